@@ -1,14 +1,15 @@
 //! The command line and its help.
 
-mod cert;
+mod path;
 mod client_tls;
-mod installing;
+mod shared;
 mod jobs;
-mod locks;
 mod log;
+mod cert;
+mod installing;
+mod locks;
 mod proxy;
 mod services;
-mod shared;
 mod snapshot;
 mod top;
 
@@ -30,6 +31,7 @@ pub use top::*;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use self::path::parse_path;
 use crate::input;
 use crate::settings::source::{Given, Source};
 use crate::settings::table::{Default, Kind, SETTINGS};
@@ -43,8 +45,7 @@ Exit codes:
   3  certainly not done, because no replica or no leader could be reached: it is safe to try again
   4  may have been done: check before you try again
 
-The client retries by itself, and no retry takes effect twice. Exit code 4 remains for the case that the time \
-ran out while the cell had the command.";
+The client retries by itself, and no retry takes effect twice. Exit code 4 means that the timeout expired after the command was sent.";
 
 /// A coordination service: replicated files, directories, counters and locks that survive the loss of machines.
 #[derive(Debug, Parser)]
@@ -145,7 +146,7 @@ pub enum Command {
     Status(StatusArgs),
     /// Check whether one replica, the first of --addresses, serves clients
     Ready(ReadyArgs),
-    /// Show live what happens in the cell: replicas, requests, locks, sessions, and what is wrong
+    /// Show a live view of the cell: replicas, requests, locks, sessions and problems
     Top(TopArgs),
     /// Show, add, replace and remove the replicas of the cell
     #[command(subcommand)]
@@ -220,7 +221,7 @@ pub enum MemberCommand {
     },
     /// Give learners a vote, once they have caught up
     Promote(MemberIds),
-    /// Make voters learners, which have no vote
+    /// Turn voters into learners, which have no vote
     Demote(MemberIds),
     /// Remove members permanently; their numbers cannot be used again
     Remove(MemberIds),
@@ -245,7 +246,7 @@ pub enum MemberCommand {
     ///
     /// First make sure that the lost replicas stay off, stop the one that remains, and wait a minute, in which clients
     /// notice that they may have lost their locks. The command then shows what the replica has, and changes nothing
-    /// before you have typed the name of the cell.
+    /// until you type the name of the cell.
     Recover(RecoverArgs),
 }
 
@@ -381,7 +382,7 @@ pub struct DevArgs {
     /// anonymous
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub token_key_file: Option<PathBuf>,
-    /// Use TLS, with certificates that are created in the folder for the data
+    /// Use TLS, with certificates that are created in the data folder
     #[arg(long)]
     pub tls: bool,
 }

@@ -1,19 +1,22 @@
 //! The `bramah` program: the replica, the commands and the demo. It is a library only for its tests.
 
-pub mod bench;
-pub mod cli;
-pub mod command;
-pub mod demo;
 pub mod input;
+mod numbers;
 pub mod output;
 pub mod log;
 pub mod settings;
+pub mod cli;
+pub mod command;
+pub mod bench;
+pub mod demo;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use cli::Cli;
-use output::{Exit, Failure};
+use clap::CommandFactory;
+
+use cli::{Cli, Command};
+use output::{Exit, Failure, Printer};
 
 /// Runs the command line, and returns the exit code.
 pub fn main() -> ExitCode {
@@ -22,13 +25,70 @@ pub fn main() -> ExitCode {
         Err(error) => return refuse_arguments(&error),
     };
     let as_json = cli.shared.is_json();
-    match command::run(cli) {
+    match run(cli) {
         Ok(()) => Exit::Done.into(),
         Err(failure) => {
             failure.write(as_json);
             failure.exit.into()
         }
     }
+}
+
+/// Runs the command.
+pub fn run(cli: Cli) -> Result<(), Failure> {
+    let shared = cli.shared;
+    let printer = Printer { json: shared.is_json() };
+    match cli.command {
+        Command::Bench(args) => bench::run(&shared, &args),
+        Command::Completions(args) => {
+            let mut script = Vec::new();
+            clap_complete::generate(args.shell, &mut Cli::command(), "bramah", &mut script);
+            printer.bytes(&script)
+        }
+        Command::ManPages(args) => command::man_pages::run(&shared, &args),
+        Command::Settings => printer.bytes(settings::page::page().as_bytes()),
+        Command::Server(args) => block_on(command::server::run(args)),
+        Command::Check(args) => block_on(command::check::run(&shared, args)),
+        Command::Dev(args) => block_on(command::dev::run(&shared, args)),
+        Command::Proxy(args) => block_on(command::proxy::run(&shared, args)),
+        Command::Demo(args) => block_on(demo::run(&shared, args)),
+        Command::Counter(args) => block_on(command::counter::run(&shared, args)),
+        Command::Get(args) => block_on(command::tree::get(&shared, args)),
+        Command::Set(args) => block_on(command::tree::set(&shared, args)),
+        Command::Mkdir(args) => block_on(command::tree::mkdir(&shared, args)),
+        Command::Ls(args) => block_on(command::tree::ls(&shared, args)),
+        Command::Stat(args) => block_on(command::tree::stat(&shared, args)),
+        Command::Rm(args) => block_on(command::tree::rm(&shared, args)),
+        Command::Tree(args) => block_on(command::show_tree::run(&shared, args)),
+        Command::Lock(args) => block_on(command::lock::run(&shared, args)),
+        Command::Elect(args) => block_on(command::elect::run(&shared, args)),
+        Command::Watch(args) => block_on(command::watch::run(&shared, args)),
+        Command::Txn(args) => block_on(command::txn::run(&shared, args)),
+        Command::Acl(args) => block_on(command::acl::acl(&shared, args)),
+        Command::Quota(args) => block_on(command::acl::quota(&shared, args)),
+        Command::Service(args) => block_on(command::service::run(&shared, args)),
+        Command::Run(args) => block_on(command::run_service::run(&shared, args)),
+        Command::Session(args) => block_on(command::session::run(&shared, args)),
+        Command::Tied(args) => command::tied::run(&args),
+        Command::Supervise(args) => block_on(command::job::supervise(&args)),
+        Command::Listen(args) => block_on(command::job::listen(&args)),
+        Command::Interrupted => command::job::interrupted(),
+        Command::Token(args) => block_on(command::token::run(&shared, args)),
+        Command::Cert(args) => command::cert::run(&shared, args),
+        Command::Member(args) => block_on(command::member::run(&shared, args)),
+        Command::Snapshot(args) => block_on(command::snapshot::run(&shared, args)),
+        Command::Status(args) => block_on(command::status::run(&shared, args)),
+        Command::Ready(args) => block_on(command::ready::run(&shared, &args)),
+        Command::Top(args) => block_on(command::top::run(&shared, args)),
+    }
+}
+
+/// Runs a command on the main thread. The replicas of a demo, and commands that run under a lock, die with
+/// the *thread* that started them (prctl(2), PR_SET_PDEATHSIG), so it must live as long as the process.
+fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::refused(format!("cannot start: {error}")))?;
+    runtime.block_on(command::trace::in_trace_of_caller(command))
 }
 
 /// Help and version are results; everything else means wrong usage.

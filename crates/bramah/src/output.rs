@@ -4,6 +4,7 @@ use std::io::Write;
 use std::os::fd::AsFd;
 use std::process::ExitCode;
 
+pub use bramah_client::with_causes;
 use bramah_client::{Code, Error as ClientError};
 use serde_json::{Value, json};
 use tokio::io::Interest;
@@ -120,20 +121,6 @@ impl From<ClientError> for Failure {
             next: next_step(&error).map(str::to_owned),
         }
     }
-}
-
-/// An error with the errors that caused it. Leaves out a cause whose text the message contains already.
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut message = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let text = error.to_string();
-        if !message.contains(&text) {
-            message = format!("{message}: {text}");
-        }
-        cause = error.source();
-    }
-    message
 }
 
 /// The exit code of each error.

@@ -66,8 +66,7 @@ impl Cell {
     /// Has the leader execute one request.
     ///
     /// # Errors
-    /// See [`ProposeError`]. [`ProposeError::may_have_been_done`] says whether the request was certainly not
-    /// executed.
+    /// See [`ProposeError`]. [`ProposeError::may_have_been_done`] says whether the request may have been executed.
     pub async fn propose(&self, request: &Request, deadline: Instant) -> Result<Outcome, ProposeError> {
         self.inner.replica.propose(request, deadline).await
     }
@@ -98,19 +97,19 @@ impl Cell {
         self.inner.replica.barrier(sessions_alive, deadline).await
     }
 
-    /// Reads the present state of this replica. `look` must be short, because no log entry is applied
+    /// Reads the current state of this replica. `look` must be short, because no log entry is applied
     /// meanwhile.
     pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
         self.inner.replica.machine.read(look)
     }
 
-    /// A copy of the present state of this replica. It costs a few pointers, and log entries are applied
+    /// A copy of the current state of this replica. It costs a few pointers, and log entries are applied
     /// while it is read.
     pub fn view(&self) -> State {
         self.inner.replica.view()
     }
 
-    /// Runs a long read of the present state away from async tasks. It runs to its end even if nobody waits
+    /// Runs a long read of the current state away from async tasks. It runs to its end even if nobody waits
     /// for it any more.
     ///
     /// # Errors
@@ -134,7 +133,7 @@ impl Cell {
         self.read_long(look).await
     }
 
-    /// The present state of this replica as a backup, made at this time of day. It costs a few pointers, and log
+    /// The current state of this replica as a backup, made at this time of day. It costs a few pointers, and log
     /// entries are applied while it is written.
     pub fn backup(&self) -> Backup {
         let replica = &self.inner.replica;
@@ -154,7 +153,7 @@ impl Cell {
         Backup::new(header, state)
     }
 
-    /// Computes the digest of the present state in the background (guarantee G-9). Two replicas that have
+    /// Computes the digest of the current state in the background (guarantee G-9). Two replicas that have
     /// applied the same index have the same digest.
     ///
     /// # Errors
@@ -171,7 +170,7 @@ impl Cell {
 
 /// Sessions and events.
 impl Cell {
-    /// Has the leader renew the leases of sessions whose clients this replica has heard. Afterwards the state
+    /// Has the leader renew the leases of sessions whose clients this replica has heard from. Afterwards the state
     /// of this replica contains everything that was acknowledged before the call, as after
     /// [`Cell::read_barrier`].
     ///
@@ -248,8 +247,8 @@ impl Cell {
     /// Gives up before the deadline if this replica has known no leader for 2 s.
     ///
     /// # Errors
-    /// See [`ChangeError`]. [`ChangeError::may_have_been_done`] says whether the change was certainly not
-    /// made, not even in part. It is always safe to ask for the same change again.
+    /// See [`ChangeError`]. [`ChangeError::may_have_been_done`] says whether the change may have been made, even in
+    /// part. It is always safe to ask for the same change again.
     pub async fn change_members(&self, change: Change, deadline: Instant) -> Result<(), ChangeError> {
         let Inner { replica, reconfiguration, .. } = &*self.inner;
         membership::change_members(replica, reconfiguration, change, deadline).await

@@ -145,7 +145,7 @@ impl CellConfig {
         }
         if self.replace && self.members.len() < 3 && self.join.is_empty() {
             return problem(format!(
-                "a cell of {} cannot repair a replica, because the others are no majority without it. If the \
+                "a cell of {} cannot repair a replica, because the others are not a majority without it. If the \
                  data folder is lost, so is the cell; start without --replace",
                 seen.len()
             ));

@@ -46,7 +46,7 @@ pub enum Error {
     GenerationMismatch {
         /// Which node.
         message: String,
-        /// The present generation; 0: the node does not exist.
+        /// The current generation; 0: the node does not exist.
         current: Option<u64>,
     },
     /// The counter's value is not the one that the caller expected.
@@ -54,7 +54,7 @@ pub enum Error {
     ValueMismatch {
         /// Which counter.
         message: String,
-        /// The present value.
+        /// The current value.
         current: Option<i64>,
     },
     /// The sum would be outside of the given floor and ceiling, or need more than 64 bits.
@@ -62,7 +62,7 @@ pub enum Error {
     OutOfRange {
         /// Which counter.
         message: String,
-        /// The present value.
+        /// The current value.
         current: Option<i64>,
     },
     /// The contents, or the whole call, are larger than a limit.

@@ -54,7 +54,6 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     problems.extend(dependencies::problems(&files)?);
     problems.extend(published::problems(&files)?);
     problems.extend(modules::problems(&files));
-    problems.extend(modules::unused_exceptions(&files));
     problems.extend(formats::problems(&files));
     problems.extend(guarantees::problems(&files));
     problems.extend(sources::unused_allowances(&files));

@@ -9,9 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::TextFile;
 use super::rust_code::{self, Path};
 
-/// Crates that are not yet in order. Do not add any: this list may only become shorter.
-const NOT_YET_IN_ORDER: &[&str] = &["crates/bramah", "crates/server", "crates/sim"];
-
 /// A module that has a file of its own.
 struct Module<'a> {
     file: &'a str,
@@ -30,18 +27,8 @@ pub(super) fn problems(files: &[TextFile]) -> Vec<String> {
         let (folder, name) = file.path.rsplit_once("/src/")?;
         matches!(name, "lib.rs" | "main.rs").then_some(folder)
     });
-    let crates: BTreeSet<&str> = roots.filter(|folder| !NOT_YET_IN_ORDER.contains(folder)).collect();
+    let crates: BTreeSet<&str> = roots.collect();
     crates.into_iter().flat_map(|folder| of_crate(files, folder)).collect()
-}
-
-/// Crates that are listed as not yet in order, but are.
-pub(super) fn unused_exceptions(files: &[TextFile]) -> Vec<String> {
-    let in_order = NOT_YET_IN_ORDER.iter().filter(|folder| of_crate(files, folder).is_empty());
-    in_order
-        .map(|folder| {
-            format!("the modules of {folder} are in order: take it off the list in xtask/src/tidy/modules.rs")
-        })
-        .collect()
 }
 
 fn of_crate(files: &[TextFile], folder: &str) -> Vec<String> {

@@ -105,7 +105,8 @@ pub(crate) async fn run<T: Target>(
         }
         _ => {
             let target = |caller: usize| connections[caller % connections.len()].clone();
-            let using = (0..clients).map(|caller| Using { target: target(caller), plan: plan.clone() });
+            let using =
+                (0..clients).map(|caller| KeyOperations { target: target(caller), plan: plan.clone() });
             run_callers(using.collect(), plan).await
         }
     }
@@ -199,12 +200,12 @@ async fn call_until_end<C: Caller>(mut caller: C, number: u64, plan: Plan, share
 }
 
 /// Writes, reads or increments.
-struct Using<T> {
+struct KeyOperations<T> {
     target: T,
     plan: Plan,
 }
 
-impl<T: Target> Caller for Using<T> {
+impl<T: Target> Caller for KeyOperations<T> {
     async fn call(&mut self, random: &mut SmallRng) -> Result<(), String> {
         let plan = &self.plan;
         match plan.workload {

@@ -1,14 +1,14 @@
 //! `bramah bench`: a load generator. A *client* is a caller that waits for its answer before its next call.
 //! The clients share a few connections, which are spread evenly over the replicas.
 
-mod bramah;
 pub(crate) mod cpu;
+mod target;
+mod bramah;
 mod etcd;
 mod generator;
+mod report;
 mod idle;
 mod probe;
-pub(crate) mod report;
-mod target;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

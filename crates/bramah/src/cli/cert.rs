@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
-use super::shared::parse_path;
+use super::path::parse_path;
 use crate::input;
 
 /// `bramah cert …`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Create an authority: ca.pem, which everybody may have, and ca.key, which signs certificates
+    /// Create an authority: ca.pem, which is public, and ca.key, which signs certificates
     Authority {
         /// Folder for the files; created if it does not exist
         #[arg(long, default_value = ".", value_parser = parse_path())]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::shared::parse_path_or_none;
+use super::path::parse_path_or_none;
 
 /// How commands connect by TLS. One of these flags, or `https://` in an address, is enough for them to do so.
 #[derive(Clone, Debug, Default, Args)]

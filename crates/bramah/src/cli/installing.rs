@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::shared::parse_path;
+use super::path::parse_path;
 
 /// `bramah man-pages`.
 #[derive(Debug, Args)]

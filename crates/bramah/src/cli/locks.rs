@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::{RunArgs, parse_path};
+use super::RunArgs;
+use super::path::parse_path;
 use crate::input;
 
 /// `bramah lock`.
@@ -244,7 +245,7 @@ pub enum TokenCommand {
         /// The file with the key of the cell
         #[arg(long, value_parser = parse_path())]
         key_file: PathBuf,
-        /// How long the token is valid [default: for ever; 1h for a superuser]
+        /// How long the token is valid [default: no expiry; 1h for a superuser]
         #[arg(long, value_parser = input::duration)]
         valid: Option<Duration>,
     },

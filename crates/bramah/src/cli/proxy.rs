@@ -7,7 +7,8 @@ use std::time::Duration;
 use bramah_proxy::{HashBy, PolicyKind};
 use clap::{Args, ValueEnum};
 
-use super::{LogArgs, parse_path};
+use super::LogArgs;
+use super::path::parse_path;
 use crate::input;
 
 /// `bramah proxy`.
@@ -87,7 +88,7 @@ pub struct ProxyTls {
     /// Use TLS to connect to the instances
     #[arg(long, requires = "upstream_ca")]
     pub upstream_tls: bool,
-    /// PEM file with the root certificates that the instances' certificates must lead to
+    /// PEM file with the root certificates that the instances' certificates must chain to
     #[arg(long, requires = "upstream_tls", value_name = "FILE", value_parser = parse_path())]
     pub upstream_ca: Option<PathBuf>,
     /// The name in the instances' certificates [default: the address of each instance]
@@ -126,7 +127,7 @@ pub struct ProxyLimits {
     /// Timeout for one try of a request that can be retried [default: the value of --request-timeout]
     #[arg(long, value_name = "DURATION", value_parser = parse_time)]
     pub try_timeout: Option<Duration>,
-    /// Timeout for bodies, tunnels and flows of datagrams in which nothing moves
+    /// Idle timeout for bodies, tunnels and UDP flows
     #[arg(long, default_value = "300s", value_name = "DURATION", value_parser = parse_time)]
     pub stream_timeout: Duration,
     /// Timeout for connecting to an instance

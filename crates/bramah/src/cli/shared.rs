@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser};
 use clap::{Args, ValueEnum};
 
 use super::client_tls::ClientTls;
+use super::path::parse_path_or_none;
 use crate::input;
 
 /// The addresses of a cell that `bramah dev` starts.
@@ -74,20 +74,6 @@ fn plain_address(text: &str) -> Result<String, String> {
         }
         _ => input::plain_address(text).map(str::to_owned),
     }
-}
-
-/// Parses a path with `crate::input`.
-pub(super) fn parse_path() -> ValueParser {
-    OsStringValueParser::new().try_map(|text| input::path(&text)).into()
-}
-
-/// The same, with an empty path as `None`.
-pub(super) fn parse_path_or_none() -> ValueParser {
-    let read = |text: std::ffi::OsString| match text.to_str() {
-        Some(text) if input::bare(text).is_empty() => Ok(PathBuf::new()),
-        _ => input::path(&text),
-    };
-    OsStringValueParser::new().try_map(read).into()
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {

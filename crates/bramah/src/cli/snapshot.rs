@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::shared::parse_path;
+use super::path::parse_path;
 use crate::input;
 use crate::settings;
 
 /// `bramah snapshot …`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Write a backup of the cell to a file, while the cell works
+    /// Write a backup of the cell to a file, while the cell keeps running
     Save {
         /// The file; an existing one is replaced once the new backup is complete. '-' writes to standard output
         #[arg(value_parser = parse_path())]

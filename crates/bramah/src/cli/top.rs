@@ -9,10 +9,10 @@ use crate::input;
 /// `bramah top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// Time between two pictures, 200 ms to 60 s
+    /// Time between refreshes, 200 ms to 60 s
     #[arg(long, default_value = "1s", value_parser = parse_interval)]
     pub interval: Duration,
-    /// Print one picture and end, as when the output is no terminal
+    /// Print one screen and exit; the default when the output is not a terminal
     #[arg(long)]
     pub once: bool,
 }

@@ -4,8 +4,8 @@ use bramah_client::{AclNames, QuotaLimits};
 use serde_json::json;
 
 use super::connect::client;
-use crate::bench::report::with_separators;
 use crate::cli::{AclCommand, QuotaCommand, Shared};
+use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
 
 /// Shows or sets the names of a node's ACLs.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bramah_client::{Client, Error, Handle, LockStatus, LostReason, Sequencer, SessionEntry, SessionEvent};
 use tokio::time::{Instant, sleep};
 
-use super::lock::PAGE;
+use super::PAGE;
 use crate::output::Failure;
 
 /// How often to check for former holders.

@@ -8,15 +8,12 @@ use serde_json::json;
 use super::connect::{client, client_for_lock};
 use super::holding::{lost_or_in_jeopardy, wait_for_former_holders};
 use super::job::{self, Ended, Job, Signals, asked_to_end};
-use super::table;
+use super::{PAGE, table};
 use crate::cli::{LockArgs, LockCommand, Shared};
 use crate::output::{Exit, Failure, Printer};
 
 /// Maximum lock-delay (guarantee L-5).
 pub(super) const MAX_LOCK_DELAY: Duration = Duration::from_secs(60);
-
-/// Number of locks or sessions to request at a time.
-pub(super) const PAGE: u32 = 1_000;
 
 /// Runs `bramah lock`.
 pub async fn run(shared: &Shared, args: LockArgs) -> Result<(), Failure> {

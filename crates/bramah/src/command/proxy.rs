@@ -18,9 +18,9 @@ use bramah_server::dns;
 
 use super::connect::long_client;
 use super::server::{Signals, exit_with_parent};
-use crate::bench::report::with_noun;
 use crate::cli::{LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared};
 use crate::log::{self, LogFormat};
+use crate::numbers::with_noun;
 use crate::output::{Failure, Printer};
 
 /// Runs the proxy, and returns once it has stopped.

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use bramah_client::{Code, Error, ReplicaStatus};
-use bramah_server::recovery::{self, RecoveryError, Remains, Succession, Survivor};
+use bramah_server::recovery::{self, RecoveryError, Succession, SurvivingData, Survivor};
 use serde_json::json;
 
 use super::connect::{plain_builder, status_of_all};
-use crate::bench::report::with_separators;
 use crate::cli::{RecoverArgs, Shared};
+use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
 
 /// How long the other members have to answer.
@@ -38,7 +38,7 @@ pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
 }
 
 /// The members of the same cell that answer.
-async fn living(shared: &Shared, remains: &Remains) -> Result<Vec<ReplicaStatus>, Failure> {
+async fn living(shared: &Shared, remains: &SurvivingData) -> Result<Vec<ReplicaStatus>, Failure> {
     let others = remains.members.iter().filter(|(id, ..)| *id != remains.owner.replica);
     let addresses: Vec<String> = others.map(|(_, member, _)| member.client_address.clone()).collect();
     let replies = status_of_all(&plain_builder(&shared.tls), &addresses, false, ANSWER_LIMIT).await;
@@ -59,7 +59,7 @@ fn check_understood<'a>(mut errors: impl Iterator<Item = &'a Error>) -> Result<(
 }
 
 /// Refuses to lose more than necessary.
-fn check_lost(remains: &Remains, living: &[ReplicaStatus]) -> Result<(), Failure> {
+fn check_lost(remains: &SurvivingData, living: &[ReplicaStatus]) -> Result<(), Failure> {
     let voters: Vec<u64> = remains.members.iter().filter(|(.., votes)| *votes).map(|(id, ..)| *id).collect();
     let here =
         |id: &&u64| **id == remains.owner.replica || living.iter().any(|status| status.replica == **id);
@@ -86,8 +86,8 @@ fn check_lost(remains: &Remains, living: &[ReplicaStatus]) -> Result<(), Failure
     }
 }
 
-fn describe(remains: &Remains, living: &[ReplicaStatus], data: &Path) -> String {
-    let Remains { owner, last_index, committed_index, .. } = remains;
+fn describe(remains: &SurvivingData, living: &[ReplicaStatus], data: &Path) -> String {
+    let SurvivingData { owner, last_index, committed_index, .. } = remains;
     let others = remains.members.iter().filter(|(id, ..)| *id != owner.replica);
     let others: Vec<String> = others
         .map(|(id, member, votes)| {

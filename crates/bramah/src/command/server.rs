@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::scheduled_backups::schedule;
+pub use super::tied::exit_with_parent;
 use super::{job::is_ignored, service_manager};
 use crate::cli::ServerArgs;
 use crate::log::{self, LogFormat};
@@ -125,21 +126,6 @@ async fn next_of(signal: &mut Option<Signal>) -> Option<()> {
     signal.as_mut()?.recv().await
 }
 
-/// From now on, the kernel kills this process when its parent dies.
-pub fn exit_with_parent(parent: u32) -> Result<(), Failure> {
-    use rustix::process::{Signal, getppid, set_parent_process_death_signal};
-    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| {
-        Failure::refused(format!("cannot make this process end with process {parent}: {error}"))
-    })?;
-    // The parent may have died before the line above.
-    match getppid() {
-        Some(actual) if actual.as_raw_nonzero().get() as u32 == parent => Ok(()),
-        _ => Err(Failure::refused(format!(
-            "this process was to end with process {parent}, which has ended already"
-        ))),
-    }
-}
-
 /// Settings for DNS, with each member that has an IP address as a name server.
 fn dns(settings: &Settings) -> Option<dns::Settings> {
     if settings.dns_listen.is_empty() {
@@ -200,6 +186,12 @@ impl From<StartError> for Failure {
     fn from(error: StartError) -> Self {
         Failure::refused(with_causes(&error))
     }
+}
+
+/// The earlier form of [`log::start`].
+#[deprecated(note = "use `log::start`")]
+pub fn start_log(level: &str, json: bool) -> Result<(), Failure> {
+    log::start(level, if json { LogFormat::Json(Map::new()) } else { LogFormat::Text })
 }
 
 /// The format of the log. In JSON, each message says which replica wrote it.

@@ -4,10 +4,10 @@ use bramah_client::{Client, Error, SessionEntry};
 use serde_json::json;
 
 use super::connect::client;
-use super::lock::{PAGE, since};
-use super::table;
-use crate::bench::report::with_separators;
+use super::lock::since;
+use super::{PAGE, table};
 use crate::cli::{SessionCommand, Shared};
+use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
 
 /// Runs the command.

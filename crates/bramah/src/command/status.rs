@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use self::replicas::{Replica, Reply, each_once};
 use super::connect::{plain_builder, status_of_all};
 use super::table;
-use crate::bench::report::{with_noun, with_separators};
 use crate::cli::{Shared, StatusArgs};
+use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
 
 /// From this latency on, a replica reports in its log that its disk is slow.

@@ -3,7 +3,6 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use super::server::exit_with_parent;
 use crate::cli::TiedArgs;
 use crate::output::Failure;
 
@@ -17,4 +16,17 @@ pub fn run(args: &TiedArgs) -> Result<(), Failure> {
     };
     let error = Command::new(program).args(arguments).exec();
     Err(Failure::usage(format!("cannot run {}: {error}", program.display())))
+}
+
+/// From now on, the kernel kills this process when its parent dies.
+pub fn exit_with_parent(parent: u32) -> Result<(), Failure> {
+    use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| {
+        Failure::refused(format!("cannot make this process end with process {parent}: {error}"))
+    })?;
+    // The parent may have died before the line above.
+    match getppid() {
+        Some(actual) if actual.as_raw_nonzero().get() as u32 == parent => Ok(()),
+        _ => Err(Failure::refused(format!("the parent process {parent} has already exited"))),
+    }
 }

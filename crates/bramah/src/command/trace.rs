@@ -7,7 +7,7 @@ const VARIABLE: &str = "TRACEPARENT";
 
 /// Makes the calls of a command part of the trace that the environment names. As everywhere, an invalid context
 /// is ignored.
-pub(super) async fn in_trace_of_caller<T>(command: impl Future<Output = T>) -> T {
+pub(crate) async fn in_trace_of_caller<T>(command: impl Future<Output = T>) -> T {
     let command = Box::pin(command);
     match std::env::var(VARIABLE).ok().and_then(|text| text.parse::<TraceContext>().ok()) {
         Some(context) => in_trace(context, command).await,

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::connect::client;
 use super::table;
-use crate::bench::report::with_separators;
 use crate::cli::{LsArgs, MkdirArgs, PathArgs, RmArgs, SetArgs, Shared};
 use crate::input::read_at_most;
+use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
 
 /// Maximum size of a file in bytes (guarantee N-6).

@@ -247,7 +247,7 @@ impl Progress {
             let now = (Instant::now(), load.acknowledged());
             let rate = (now.1 - before.1) as f64 / now.0.duration_since(before.0).as_secs_f64();
             before = now;
-            self.bar.set_message(crate::bench::report::with_separators(rate.round() as u64));
+            self.bar.set_message(crate::numbers::with_separators(rate.round() as u64));
             self.bar.set_position(now.1);
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::load::Promised;
-use crate::bench::report::with_separators;
+use crate::numbers::with_separators;
 
 /// The acknowledged increments of a counter, and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]

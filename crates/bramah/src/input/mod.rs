@@ -1,8 +1,8 @@
 //! Parses what people type: values, addresses, names, paths and files, whatever their quotes, case, encoding
 //! and line ends. Ambiguous input is refused, and each error says why, and what to write instead.
 
-mod address;
 mod amount;
+mod address;
 mod level;
 mod node;
 mod path;

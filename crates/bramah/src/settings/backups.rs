@@ -14,7 +14,7 @@ const SHORTEST_INTERVAL: Duration = Duration::from_secs(60);
 pub enum BackupPlace {
     /// A folder.
     Folder(PathBuf),
-    /// An object store that speaks the protocol of S3.
+    /// An object store that supports the S3 protocol.
     S3 {
         /// The name of the bucket.
         bucket: String,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use toml::de::{DeArray, DeTable, DeValue};
 
-use super::source::{Given, SettingError, Source};
+use super::given::{Given, SettingError, Source};
 use super::table::{self, Kind, SETTINGS};
 use crate::input;
 

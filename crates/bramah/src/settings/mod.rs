@@ -1,14 +1,15 @@
 //! The settings of a replica: one table, four sources, and one type with the checked values.
 
+pub mod table;
+pub mod value;
+mod given;
+pub mod file;
+pub mod source;
 pub mod backups;
 mod encryption;
-pub mod file;
-pub mod page;
-mod reach;
-pub mod source;
-pub mod table;
 mod telemetry;
-pub mod value;
+mod reach;
+pub mod page;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -13,7 +13,7 @@ const OPENING: &str = "\
 `BRAMAH_CONFIG` names. Flags take precedence over variables, variables over the file, and the file over the defaults. An
 unknown key is an error.
 
-Values may have quotes around them, as in files of variables. Words such as `true` and units such as `ms` may be in
+Values may have quotes around them, as in environment files. Words such as `true` and units such as `ms` may be in
 upper or lower case. Lists may be separated by commas, semicolons or blanks. `~/` is the home folder of the user who
 starts the replica. The file may be in UTF-8 or UTF-16, with any line endings.
 

@@ -218,7 +218,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "token_key_file",
         kind: Kind::Path,
         default: Default::Derived("everybody is anonymous"),
-        help: "File with the key that verifies clients' tokens: at least 32 random bytes, the same on each replica, readable only by its owner (chmod 600). If root owns it, its group may read it, too, as with secrets of Kubernetes. Without it, tokens are refused",
+        help: "File with the key that verifies clients' tokens: at least 32 random bytes, the same on each replica, readable only by its owner (chmod 600). If root owns it, its group may read it, too, as with Kubernetes secrets. Without it, tokens are refused",
     },
     Setting {
         key: "token_keys",
@@ -260,7 +260,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "clients.tls_cert",
         kind: Kind::Path,
         default: Default::Derived("the file in `tls.cert`"),
-        help: "As `tls.cert`, for the port for clients only",
+        help: "Like `tls.cert`, but only for the client port",
     },
     Setting {
         key: "clients.tls_key",
@@ -326,7 +326,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "backup.endpoint",
         kind: Kind::Text,
         default: Default::Derived("that of Amazon"),
-        help: "URL of an object store that speaks the protocol of S3, such as https://storage.example:9000",
+        help: "URL of an object store that supports the S3 protocol, such as https://storage.example:9000",
     },
     Setting {
         key: "backup.region",
@@ -362,13 +362,13 @@ pub const SETTINGS: &[Setting] = &[
         key: "audit.file_bytes",
         kind: Kind::Bytes,
         default: Default::Value("64MiB"),
-        help: "Size at which the file of the audit log is renamed, and a new one begun",
+        help: "Size at which the audit log is rotated",
     },
     Setting {
         key: "audit.keep_files",
         kind: Kind::Number,
         default: Default::Value("8"),
-        help: "How many full files of the audit log to keep",
+        help: "How many rotated audit log files to keep",
     },
     Setting {
         key: "traces.endpoint",

@@ -111,11 +111,7 @@ fn a_command_runs_under_a_lock_as_it_would_alone() {
         .stderr(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn();
-    assert_fails(
-        &finish(orphan.expect("it starts")),
-        1,
-        &["this process was to end with process 1, which has ended already"],
-    );
+    assert_fails(&finish(orphan.expect("it starts")), 1, &["the parent process 1 has already exited"]);
     assert!(lock_of(&cell, "/l").is_none(), "it is given back each time");
 }
 

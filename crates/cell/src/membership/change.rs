@@ -95,7 +95,7 @@ pub enum ChangeError {
     },
     /// Too few of the voters that would remain answer the leader.
     #[error(
-        "refused: of the {voters} voters after the change, {silent:?} do not answer, and the others are no majority; start those first, or remove them first"
+        "refused: of the {voters} voters after the change, {silent:?} do not answer, and the others are not a majority; start those first, or remove them first"
     )]
     NoLiveMajority {
         /// How many voters there would be.

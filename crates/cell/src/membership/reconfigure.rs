@@ -33,7 +33,7 @@ pub(crate) const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 
 /// How many log entries a replica may be behind the leader when it begins to vote. Few, because a majority
 /// may have to wait until it has them.
-const CLOSE_ENTRIES: u64 = 1_000;
+const MAX_PROMOTION_LAG: u64 = 1_000;
 
 /// A member that has not answered the leader for this long counts as silent.
 const SILENT: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const SILENT: Duration = Duration::from_secs(1);
 pub(crate) const TURN_LIMIT: Duration = Duration::from_millis(500);
 
 /// The pause before openraft's metrics are read again.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest name or address of a host (RFC 1035 §2.3.4). The head of each snapshot contains the members'
 /// addresses, and its length is limited.
@@ -191,7 +191,7 @@ impl Reconfiguration {
         let new = match change {
             Change::Promote { ids } | Change::Voters { ids } => ids.clone(),
             Change::Replace { old, new, member } => {
-                self.prepare_place(*old, *new, member.as_ref(), progress).await?
+                self.prepare_replacement(*old, *new, member.as_ref(), progress).await?
             }
             _ => return Ok(()),
         };
@@ -207,7 +207,7 @@ impl Reconfiguration {
     }
 
     /// Adds the new replica, and returns it if it will vote. A learner is replaced by a learner.
-    async fn prepare_place(
+    async fn prepare_replacement(
         &self,
         old: ReplicaId,
         new: ReplicaId,
@@ -285,7 +285,7 @@ impl Reconfiguration {
         let mut applied = self.machine.applied_index();
         let applied = applied.wait_for(|applied| *applied >= index);
         match timeout(CHANGE_LIMIT, applied).await.map(|applied| applied.map(drop)) {
-            Ok(Ok(())) => self.see_members().await,
+            Ok(Ok(())) => self.wait_for_committed_membership().await,
             Ok(Err(_)) => Err(ChangeError::Stopping),
             Err(_) => Err(ChangeError::Refused {
                 why: format!("the leader did not apply the committed entry {index} within {CHANGE_LIMIT:?}"),
@@ -294,13 +294,13 @@ impl Reconfiguration {
     }
 
     /// Waits until openraft's metrics show the committed membership, which takes a moment.
-    async fn see_members(&self) -> Result<(), ChangeError> {
+    async fn wait_for_committed_membership(&self) -> Result<(), ChangeError> {
         let until = Instant::now() + TURN_LIMIT;
         while let Err(under_way) = self.membership() {
             if Instant::now() >= until {
                 return Err(under_way);
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -319,7 +319,7 @@ impl Reconfiguration {
         Ok(self.membership()?.voter_ids().collect())
     }
 
-    /// A replica that starts again with an empty log is no member for a moment, but counts as one here.
+    /// A replica that starts again with an empty log is briefly not a member, but counts as one here.
     fn check_members(&self, ids: &Ids) -> Result<(), ChangeError> {
         ids.iter().try_for_each(|id| match self.standing(*id) {
             Standing::Removed => Err(ChangeError::Removed { id: *id }),
@@ -445,7 +445,7 @@ impl Reconfiguration {
             if Instant::now() >= until {
                 return Err(ChangeError::NoLiveMajority { voters: voters.len(), silent });
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -465,7 +465,7 @@ impl Reconfiguration {
             self.raft.server_metrics().borrow_watched().membership_config.log_id().map_or(0, |id| id.index);
         let wait = self.raft.wait(None);
         let is_settled =
-            |now: &RaftMetrics<TypeConfig>| now.replication.is_none() || is_close(now, id, added);
+            |now: &RaftMetrics<TypeConfig>| now.replication.is_none() || has_caught_up(now, id, added);
         let close = wait.metrics(is_settled, "a replica is catching up");
         match timeout_at(deadline, close).await {
             Ok(Ok(seen)) if seen.replication.is_some() => Ok(()),
@@ -484,7 +484,7 @@ impl Reconfiguration {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let live = to - &self.silent(to);
         if let Some(successor) = most_advanced(&metrics, &live) {
-            tracing::info!(successor, "this leader is to lose its vote: handing over leadership");
+            tracing::info!(successor, "this leader is about to lose its vote: handing over leadership");
             self.leader_transfer.hand_over_to(successor).await;
         }
         Err(ChangeError::NotLeader)
@@ -568,9 +568,9 @@ fn matched(metrics: &RaftMetrics<TypeConfig>, id: ReplicaId) -> u64 {
 }
 
 /// Whether a replica has the entry that added it, and nearly all entries since.
-fn is_close(metrics: &RaftMetrics<TypeConfig>, replica: ReplicaId, added: u64) -> bool {
+fn has_caught_up(metrics: &RaftMetrics<TypeConfig>, replica: ReplicaId, added: u64) -> bool {
     let matched = matched(metrics, replica);
-    matched >= added && metrics.last_log_index.unwrap_or(0).saturating_sub(matched) <= CLOSE_ENTRIES
+    matched >= added && metrics.last_log_index.unwrap_or(0).saturating_sub(matched) <= MAX_PROMOTION_LAG
 }
 
 fn no_member(id: ReplicaId) -> Status {

@@ -36,7 +36,7 @@ use super::addresses::PeerAddresses;
 use super::codec::{MAX_MESSAGE_BYTES, encode};
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::disk::Disk;
-use crate::storage::log::{Log, Reached};
+use crate::storage::log::{Log, LogProgress};
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 
 /// How long a replica that can't be reached is left alone.
@@ -63,7 +63,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) snapshots: SnapshotStore,
     pub(crate) addresses: PeerAddresses,
     /// Up to which entry this replica's log has come.
-    pub(crate) reached: watch::Receiver<Reached>,
+    pub(crate) reached: watch::Receiver<LogProgress>,
     /// Holds this replica's own votes.
     pub(crate) log: Log,
 }

@@ -31,7 +31,7 @@ fn changes_acls(event: &Event) -> bool {
         && event.changes_acls()
 }
 
-/// Applies for openraft what the log contains, to the [`StateMachine`] that readers share.
+/// Applies openraft's log entries to the [`StateMachine`] that readers share.
 pub(crate) struct StateMachineAdapter {
     machine: Arc<StateMachine>,
     disk: Arc<dyn Disk>,

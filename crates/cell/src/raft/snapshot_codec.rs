@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bramah_machine::State;
 
-use super::state_machine::{AppliedState, Away, Removed, check_version};
+use super::state_machine::{AppliedState, ReadmittedMembers, Removed, check_version};
 use crate::consensus::ReplicaId;
 use crate::storage::snapshots::SnapshotFile;
 
@@ -44,7 +44,7 @@ pub(super) fn read(file: &SnapshotFile, newest_version: u32) -> io::Result<Appli
     Ok(AppliedState { state, last: file.meta().last_log_id, membership, removed, away })
 }
 
-fn write_gone(removed: &Removed, away: &Away, body: &mut impl Write) -> io::Result<()> {
+fn write_gone(removed: &Removed, away: &ReadmittedMembers, body: &mut impl Write) -> io::Result<()> {
     if !removed.is_empty() {
         body.write_all(REMOVED_MAGIC)?;
         body.write_all(&(removed.len() as u32).to_le_bytes())?;
@@ -60,8 +60,8 @@ fn write_gone(removed: &Removed, away: &Away, body: &mut impl Write) -> io::Resu
 }
 
 /// Reads to the end of the body. This is also the only way to learn that the end of the file is intact.
-fn read_gone(body: &mut impl Read) -> io::Result<(Removed, Away)> {
-    let (mut removed, mut away, mut magic) = (Removed::new(), Away::new(), [0; 8]);
+fn read_gone(body: &mut impl Read) -> io::Result<(Removed, ReadmittedMembers)> {
+    let (mut removed, mut away, mut magic) = (Removed::new(), ReadmittedMembers::new(), [0; 8]);
     while body.read(&mut magic[..1])? != 0 {
         body.read_exact(&mut magic[1..])?;
         match &magic {
@@ -82,7 +82,7 @@ fn read_removed(body: &mut impl Read) -> io::Result<Removed> {
     Ok(removed)
 }
 
-fn read_away(body: &mut impl Read) -> io::Result<Away> {
+fn read_away(body: &mut impl Read) -> io::Result<ReadmittedMembers> {
     let mut bytes = vec![0; read_u32(body, MAX_AWAY_BYTES)? as usize];
     body.read_exact(&mut bytes)?;
     match postcard::take_from_bytes(&bytes) {
@@ -111,14 +111,14 @@ mod tests {
     #[test]
     fn members_that_are_gone_stand_behind_the_state() {
         let mut bytes = Vec::new();
-        write_gone(&Removed::new(), &Away::new(), &mut bytes).expect("a Vec takes all");
+        write_gone(&Removed::new(), &ReadmittedMembers::new(), &mut bytes).expect("a Vec takes all");
         assert!(bytes.is_empty());
         let member = Member { peer_address: "a:1".to_owned(), client_address: "b:1".to_owned() };
         for (removed, away) in [
-            (Removed::new(), Away::new()),
-            (Removed::from([2, 9]), Away::new()),
-            (Removed::new(), Away::from([(4, member.clone())])),
-            (Removed::from([2, 9]), Away::from([(4, member)])),
+            (Removed::new(), ReadmittedMembers::new()),
+            (Removed::from([2, 9]), ReadmittedMembers::new()),
+            (Removed::new(), ReadmittedMembers::from([(4, member.clone())])),
+            (Removed::from([2, 9]), ReadmittedMembers::from([(4, member)])),
         ] {
             let mut bytes = Vec::new();
             write_gone(&removed, &away, &mut bytes).expect("a Vec takes all");

@@ -7,9 +7,9 @@ use tokio::sync::oneshot;
 
 /// Captures the state when a chosen entry is applied. This copies only a pointer.
 #[derive(Default)]
-pub(super) struct StateCapture(Mutex<Option<Wanted>>);
+pub(super) struct StateCapture(Mutex<Option<CaptureRequest>>);
 
-struct Wanted {
+struct CaptureRequest {
     index: u64,
     captured: oneshot::Sender<State>,
 }
@@ -19,7 +19,7 @@ impl StateCapture {
     /// `applied`. A new request replaces an earlier one, whose sender is dropped.
     pub(super) fn request(&self, index: u64, applied: u64, state: &State) -> oneshot::Receiver<State> {
         let (captured, when_applied) = oneshot::channel();
-        *self.0.lock() = Some(Wanted { index, captured });
+        *self.0.lock() = Some(CaptureRequest { index, captured });
         self.applied(applied, state);
         when_applied
     }

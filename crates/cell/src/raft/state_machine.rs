@@ -20,7 +20,7 @@ use crate::events::{Bounds, Hub};
 pub(super) type Removed = BTreeSet<ReplicaId>;
 
 /// Members that are out of the cell for a moment, with their addresses.
-pub(super) type Away = BTreeMap<ReplicaId, Member>;
+pub(super) type ReadmittedMembers = BTreeMap<ReplicaId, Member>;
 
 /// The state, and the log entry after which it is the state.
 #[derive(Clone, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct AppliedState {
     pub(crate) removed: Arc<Removed>,
     /// Members that a leader took out in order to add them again with an empty log. They keep their
     /// addresses.
-    pub(crate) away: Arc<Away>,
+    pub(crate) away: Arc<ReadmittedMembers>,
 }
 
 impl AppliedState {

@@ -16,7 +16,7 @@ use crate::storage::disk::{self, Disk};
 use crate::storage::log::LogOptions;
 
 /// What the cell begins with.
-pub(crate) struct Beginning {
+pub(crate) struct InitialState {
     /// The cell and its only replica.
     pub(crate) owner: Owner,
     pub(crate) member: Member,
@@ -25,10 +25,10 @@ pub(crate) struct Beginning {
     pub(crate) after: LogIdOf<TypeConfig>,
 }
 
-impl Beginning {
+impl InitialState {
     /// Writes everything to a new data folder.
     pub(crate) async fn write(self, disk: &Arc<dyn Disk>, path: PathBuf) -> Result<(), RecoveryError> {
-        let Beginning { owner, member, state, after } = self;
+        let InitialState { owner, member, state, after } = self;
         let replica = owner.replica;
         let membership =
             Membership::new(vec![BTreeSet::from([replica])], BTreeMap::from([(replica, member)]))

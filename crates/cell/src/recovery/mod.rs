@@ -15,7 +15,7 @@ use bramah_machine::{NEWEST_VERSION, Refusal};
 use futures_util::TryStreamExt;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
-use self::beginning::Beginning;
+use self::beginning::InitialState;
 pub use self::restore::{Restored, restore};
 use crate::consensus::{Members, ReplicaId};
 use crate::events::Bounds;
@@ -71,7 +71,7 @@ pub enum RecoveryError {
 
 /// What the replica's data contains.
 #[derive(Clone, Debug)]
-pub struct Remains {
+pub struct SurvivingData {
     /// The replica and its cell.
     pub owner: Owner,
     /// The members of the cell, and whether each votes.
@@ -97,7 +97,7 @@ pub struct Survivor {
     folder: DataFolder,
     log: Log,
     applied: AppliedState,
-    remains: Remains,
+    remains: SurvivingData,
 }
 
 impl Survivor {
@@ -135,7 +135,7 @@ impl Survivor {
         store.apply(Box::pin(entries)).await?;
         let applied = store.machine().view();
         let last = applied.last.ok_or(RecoveryError::Empty { replica: owner.replica })?;
-        let remains = Remains {
+        let remains = SurvivingData {
             members: applied.members(),
             last_index: last.index,
             last_term: last.leader_id.term,
@@ -149,7 +149,7 @@ impl Survivor {
     }
 
     /// What the folder contains.
-    pub fn remains(&self) -> &Remains {
+    pub fn remains(&self) -> &SurvivingData {
         &self.remains
     }
 
@@ -159,7 +159,7 @@ impl Survivor {
     /// # Errors
     /// Before anything was changed, or during the last steps, which [`finish`] can repeat.
     pub async fn begin_new_cell(self) -> Result<Succession, RecoveryError> {
-        let Survivor { disk, folder, log, applied, remains: Remains { owner, members, .. } } = self;
+        let Survivor { disk, folder, log, applied, remains: SurvivingData { owner, members, .. } } = self;
         log.close().await;
         let mut state = applied.state;
         let state = disk::run(&disk, move || Ok(state.begin_new_cell().map(|()| state))).await??;
@@ -169,7 +169,7 @@ impl Survivor {
         };
         let owner = Owner { cell_id: rand::random(), ..owner };
         let prepared = folder.prepare_successor()?;
-        Beginning { owner, member, state, after }.write(&disk, prepared).await?;
+        InitialState { owner, member, state, after }.write(&disk, prepared).await?;
         Ok(disk::run(&disk, move || Ok(folder.succeed())).await??)
     }
 }

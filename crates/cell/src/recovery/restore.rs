@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf};
 
-use super::beginning::Beginning;
+use super::beginning::InitialState;
 use super::{Owner, RecoveryError};
 use crate::backup::Backup;
 use crate::clock::WallClock;
@@ -47,6 +47,6 @@ pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owne
     let owner = Owner { cell, cell_id: rand::random(), replica };
     let leader_id = CommittedLeaderIdOf::<TypeConfig> { term: header.term, node_id: replica };
     let after = LogIdOf::<TypeConfig> { leader_id, index: header.index };
-    Beginning { owner, member, state, after }.write(&disk, prepared).await?;
+    InitialState { owner, member, state, after }.write(&disk, prepared).await?;
     Ok(disk::run(&disk, move || Ok(folder.fill())).await??)
 }

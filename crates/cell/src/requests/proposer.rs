@@ -127,7 +127,7 @@ impl Proposer {
                     self.settle(batch, result);
                 }
                 () = stopped(&mut self.stop) => return self.end(),
-                Some(submissions) = self.returned.recv() => self.take_back(submissions),
+                Some(submissions) = self.returned.recv() => self.requeue(submissions),
                 count = self.submitted.recv_many(&mut arrived, 1_024) => {
                     if count == 0 {
                         return self.end();
@@ -154,7 +154,7 @@ impl Proposer {
         }
     }
 
-    /// Ends the streams to a replica that leads no more. The requests on them come back, to be sent to the
+    /// Ends the streams to a replica that no longer leads. The requests on them come back, to be sent to the
     /// next leader.
     fn leave_old_leader(&self) {
         let leadership = self.leadership.borrow();
@@ -178,7 +178,7 @@ impl Proposer {
             {
                 let submissions = self.waiting.take().into();
                 if let Err(submissions) = self.forwarders.to(id, &member, Lane::Writes).submit(submissions) {
-                    self.take_back(submissions);
+                    self.requeue(submissions);
                 }
             }
         }
@@ -204,7 +204,7 @@ impl Proposer {
                 }
                 return;
             }
-            if self.is_too_early() {
+            if self.awaits_version() {
                 return;
             }
             self.propose_batch(term);
@@ -213,7 +213,7 @@ impl Proposer {
 
     /// Whether the first requests of a new cell have to wait. They would be executed by the oldest rules if
     /// they came before the leader has tried to raise the version.
-    fn is_too_early(&self) -> bool {
+    fn awaits_version(&self) -> bool {
         !self.version_attempted.load(Ordering::Relaxed) && self.machine.read(State::revision) == 0
     }
 
@@ -288,15 +288,15 @@ impl Proposer {
         match result {
             Ok((index, outcomes)) => {
                 self.record_spans(index, &batch);
-                hand_out(batch, outcomes);
+                deliver_outcomes(batch, outcomes);
             }
-            Err(BatchFailure::Refused) => self.take_back(left_of(batch).collect()),
+            Err(BatchFailure::Refused) => self.requeue(unexpired(batch).collect()),
             Err(BatchFailure::Unknown) => {
-                let (again, lost): (Vec<_>, Vec<_>) = left_of(batch).partition(|s| s.retriable);
-                self.take_back(again.into_iter().map(Submission::retried).collect());
+                let (again, lost): (Vec<_>, Vec<_>) = unexpired(batch).partition(|s| s.retriable);
+                self.requeue(again.into_iter().map(Submission::retried).collect());
                 lost.into_iter().for_each(|submission| submission.fail(ProposeError::LeaderLost));
             }
-            Err(BatchFailure::Stopped(why)) => left_of(batch).for_each(|submission| {
+            Err(BatchFailure::Stopped(why)) => unexpired(batch).for_each(|submission| {
                 submission.fail(ProposeError::Stopping { why: why.clone(), under_way: true });
             }),
         }
@@ -315,14 +315,14 @@ impl Proposer {
     }
 
     /// Puts submissions back at the head of the queue, in their order.
-    fn take_back(&mut self, submissions: Vec<Submission>) {
+    fn requeue(&mut self, submissions: Vec<Submission>) {
         self.pause_until = Instant::now() + TICK;
         for submission in submissions.into_iter().rev() {
             self.waiting.push_front(submission);
         }
     }
 
-    /// Answers the callers whose deadline has passed, also if others in their batch still have time.
+    /// Answers the callers whose deadline has passed, even if others in their batch still have time.
     fn expire(&mut self) {
         let now = Instant::now();
         for submission in self.proposed.overdue(now) {
@@ -352,7 +352,7 @@ impl Proposer {
         }
         self.waiting.take().into_iter().for_each(|submission| submission.fail(stopping(false)));
         for (_, batch) in self.proposed.batches.drain() {
-            left_of(batch).for_each(|submission| submission.fail(stopping(true)));
+            unexpired(batch).for_each(|submission| submission.fail(stopping(true)));
         }
     }
 }
@@ -383,11 +383,11 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-fn left_of(batch: Vec<(u32, Option<Submission>)>) -> impl Iterator<Item = Submission> {
+fn unexpired(batch: Vec<(u32, Option<Submission>)>) -> impl Iterator<Item = Submission> {
     batch.into_iter().filter_map(|(_, submission)| submission)
 }
 
-fn hand_out(batch: Vec<(u32, Option<Submission>)>, outcomes: Vec<Outcome>) {
+fn deliver_outcomes(batch: Vec<(u32, Option<Submission>)>, outcomes: Vec<Outcome>) {
     let mut outcomes = outcomes.into_iter();
     for (count, submission) in batch {
         let own = outcomes.by_ref().take(count as usize).collect();

@@ -206,7 +206,7 @@ async fn a_healthy_replica_is_not_replaced() {
             config.replace = true;
             config.members.truncate(members);
         });
-        let error = too_few.await.expect_err("the others are no majority");
+        let error = too_few.await.expect_err("the others are not a majority");
         assert!(matches!(error, StartError::Config(_)), "{error}");
     }
     assert!(!trio.data(1).exists(), "refused before anything was written");

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::files::{Deleted, deleted};
-use super::request::{Request, Through};
+use super::request::{Request, Target};
 use crate::error::Error;
 use crate::node::AclNames;
 
@@ -21,12 +21,12 @@ pub struct AclSet {
     pub revision: u64,
 }
 
-/// How much a directory may contain; none: no limit.
+/// How much a directory may contain; `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct QuotaLimits {
-    /// The most nodes below the directory.
+    /// The maximum number of nodes below the directory.
     pub nodes: Option<u64>,
-    /// The most bytes of contents below the directory. A counter has 8 bytes.
+    /// The maximum number of bytes of contents below the directory. A counter has 8 bytes.
     pub bytes: Option<u64>,
 }
 
@@ -82,7 +82,7 @@ pub struct LockInfo {
     pub delay_left_ms: u64,
 }
 
-/// A part of a list of locks, ordered by path.
+/// A page of a list of locks, ordered by path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct LockPage {
@@ -114,7 +114,7 @@ pub struct SessionEntry {
     pub open_for_ms: u64,
 }
 
-/// A part of a list of sessions, oldest first.
+/// A page of a list of sessions, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SessionPage {
@@ -156,7 +156,7 @@ impl From<v1::SessionInfo> for SessionEntry {
 
 impl Request<'_, AclSet> {
     /// Only if the node has this ACL generation. Otherwise the call fails with [`Error::GenerationMismatch`], which
-    /// has the present one. None: no condition.
+    /// has the current one. `None` means no condition.
     pub fn if_generation(self, generation: impl Into<Option<u64>>) -> Self {
         self.refine(|operation| {
             if let Operation::SetAcl(set) = operation {
@@ -194,7 +194,7 @@ impl Request<'_, LockPage> {
         })
     }
 
-    /// The most locks to return. Default: 100; at most 1,000.
+    /// The maximum number of locks to return. Default: 100; at most 1,000.
     pub fn limit(self, locks: u32) -> Self {
         self.refine(|operation| {
             if let Operation::ListLocks(list) = operation {
@@ -214,7 +214,7 @@ impl Request<'_, SessionPage> {
         })
     }
 
-    /// The most sessions to return. Default: 100; at most 1,000.
+    /// The maximum number of sessions to return. Default: 100; at most 1,000.
     pub fn limit(self, sessions: u32) -> Self {
         self.refine(|operation| {
             if let Operation::ListSessions(list) = operation {
@@ -231,7 +231,7 @@ impl Client {
     /// [`Error::NotFound`], [`Error::PermissionDenied`].
     pub fn set_acl_names(&self, path: impl Into<String>, names: AclNames) -> Request<'_, AclSet> {
         let set = v1::SetAcl { path: path.into(), names: Some(names.into()), if_generation: None };
-        Request::new(Through::Client(self), Operation::SetAcl(set), acl_set)
+        Request::new(Target::Client(self), Operation::SetAcl(set), acl_set)
     }
 
     /// Sets the ACL names of a node. `if_generation`: the ACL generation that the node must have.
@@ -284,7 +284,7 @@ impl Client {
     /// # Errors
     /// [`Error::InvalidArgument`], [`Error::PermissionDenied`].
     pub fn lock_page(&self) -> Request<'_, LockPage> {
-        Request::new(Through::Client(self), Operation::ListLocks(v1::ListLocks::default()), locks)
+        Request::new(Target::Client(self), Operation::ListLocks(v1::ListLocks::default()), locks)
     }
 
     /// As [`Client::lock_page`]: the locks at and below `below` (empty: all), after the path `after` (empty: from the
@@ -307,7 +307,7 @@ impl Client {
     /// # Errors
     /// [`Error::PermissionDenied`].
     pub fn session_page(&self) -> Request<'_, SessionPage> {
-        Request::new(Through::Client(self), Operation::ListSessions(v1::ListSessions::default()), sessions)
+        Request::new(Target::Client(self), Operation::ListSessions(v1::ListSessions::default()), sessions)
     }
 
     /// As [`Client::session_page`]: the sessions after the one with the number `after` (0: from the first one), at

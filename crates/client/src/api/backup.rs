@@ -37,8 +37,8 @@ impl BackupStream {
     /// The next bytes, or `None` when the backup is complete.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] or [`Error::DeadlineExceeded`] if the rest does not arrive. What has arrived is then
-    /// no backup.
+    /// [`Error::Unavailable`] or [`Error::DeadlineExceeded`] if the rest does not arrive. The bytes received so far are
+    /// then not a usable backup.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let piece = tokio::time::timeout(PIECE_TIMEOUT, self.pieces.message()).await;
         let piece = piece.map_err(|_| late(&self.address))?;
@@ -54,7 +54,7 @@ impl ClientBuilder {
     /// # Errors
     /// [`Error::PermissionDenied`] and [`Error::Unauthenticated`] if the token is not sufficient: once the cell uses
     /// ACLs, it must be that of a superuser. [`Error::Unavailable`], [`Error::Overloaded`] and
-    /// [`Error::DeadlineExceeded`] if there is no backup now.
+    /// [`Error::DeadlineExceeded`] if no backup can be made now.
     pub async fn backup_from(&self, address: &str) -> Result<BackupStream, Error> {
         let deadline = self.deadline;
         check_deadline(deadline)?;

@@ -109,7 +109,7 @@ impl Client {
         Self::builder().addresses(addresses).connect().await
     }
 
-    /// Begins a client with other settings than the defaults.
+    /// Returns a builder for a client with custom settings.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
@@ -155,13 +155,13 @@ impl ClientBuilder {
         self
     }
 
-    /// How long each call may take, and [`ClientBuilder::connect`]. Default: 10 s; at most 60 s.
+    /// The time limit for each call and for [`ClientBuilder::connect`]. Default: 10 s; at most 60 s.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// To which replica the client connects. Default: to the leader.
+    /// Which replica the client connects to. Default: the leader.
     pub fn route(mut self, route: Route) -> Self {
         self.route = route;
         self
@@ -190,9 +190,9 @@ impl ClientBuilder {
         Client::start(runtime, self.settings().await?, deadline).await
     }
 
-    /// Makes a client without a session, which connects for each call. Use it for few calls, or if a cell cannot open
-    /// a session because its disks are full. As with a session, the cell does each call only once. Handles, locks and
-    /// watches need a session. This must be called in a tokio runtime.
+    /// Makes a client without a session, which connects for each call. Use it for occasional calls, or if a cell cannot
+    /// open a session because its disks are full. As with a session, the cell does each call only once. Handles, locks
+    /// and watches need a session. This must be called in a tokio runtime.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for a wrong setting, and outside of a runtime.

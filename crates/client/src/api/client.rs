@@ -57,7 +57,7 @@ impl Drop for Shared {
     }
 }
 
-/// The present state of a client's session; see [`Client::session`].
+/// The current state of a client's session; see [`Client::session`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SessionInfo {
@@ -136,7 +136,7 @@ impl Client {
         self.deadline
     }
 
-    /// The present state of the session; none: the session expired, or was ended because it was idle. The next call
+    /// The current state of the session; `None` if the session expired, or was ended because it was idle. The next call
     /// opens another one.
     #[must_use]
     pub fn session(&self) -> Option<SessionInfo> {

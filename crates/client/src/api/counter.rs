@@ -7,7 +7,7 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 
 use super::client::Client;
-use super::request::{Request, Through};
+use super::request::{Request, Target};
 use crate::error::Error;
 
 /// How to add to a counter.
@@ -73,7 +73,7 @@ impl Counter {
     /// [`Error::WrongKind`] if the node is not a counter.
     pub fn set(&self, value: i64) -> Request<'_, i64> {
         let set = v1::ResetCounter { path: self.path.to_string(), value, expect: None, create: true };
-        Request::new(Through::Client(&self.client), Operation::ResetCounter(set), self::value)
+        Request::new(Target::Client(&self.client), Operation::ResetCounter(set), self::value)
     }
 
     /// As [`Counter::set`].
@@ -85,10 +85,10 @@ impl Counter {
         self.set(value).await
     }
 
-    /// Sets the value if the present value is `expect`.
+    /// Sets the value if the current value is `expect`.
     ///
     /// # Errors
-    /// [`Error::ValueMismatch`] with the present value; [`Error::NotFound`].
+    /// [`Error::ValueMismatch`] with the current value; [`Error::NotFound`].
     #[deprecated(note = "use `set(value).if_value(expect)`")]
     pub async fn compare_and_reset(&self, expect: i64, value: i64) -> Result<i64, Error> {
         self.set(value).if_value(expect).await
@@ -97,7 +97,7 @@ impl Counter {
 
 impl Request<'_, i64> {
     /// Only if the counter exists and has this value. Otherwise the call fails with [`Error::NotFound`], or with
-    /// [`Error::ValueMismatch`], which has the present value. None: no condition.
+    /// [`Error::ValueMismatch`], which has the current value. `None` means no condition.
     pub fn if_value(self, value: impl Into<Option<i64>>) -> Self {
         self.refine(|operation| {
             if let Operation::ResetCounter(set) = operation {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::client::Client;
-use super::request::{Request, Through};
+use super::request::{Request, Target};
 use crate::error::Error;
 use crate::node::Stat;
 
@@ -77,7 +77,7 @@ pub struct SetOptions {
 
 impl Request<'_, Written> {
     /// Only if the file has this content generation. Otherwise the call fails with [`Error::GenerationMismatch`],
-    /// which has the present one. None: no condition.
+    /// which has the current one. `None` means no condition.
     pub fn if_generation(self, generation: impl Into<Option<u64>>) -> Self {
         self.refine(|operation| {
             if let Operation::SetContents(set) = operation {
@@ -104,7 +104,7 @@ impl Request<'_, Written> {
 
 impl Request<'_, Deleted> {
     /// Only if the node has this content generation. Otherwise the call fails with [`Error::GenerationMismatch`],
-    /// which has the present one. None: no condition.
+    /// which has the current one. `None` means no condition.
     pub fn if_generation(self, generation: impl Into<Option<u64>>) -> Self {
         self.refine(|operation| {
             if let Operation::Delete(delete) = operation {
@@ -124,7 +124,7 @@ impl Request<'_, DirectoryPage> {
         })
     }
 
-    /// The most children to return. Default: 1,000; at most 10,000.
+    /// The maximum number of children to return. Default: 1,000; at most 10,000.
     pub fn limit(self, children: u32) -> Self {
         self.refine(|operation| {
             if let Operation::ReadDirectory(read) = operation {
@@ -134,7 +134,7 @@ impl Request<'_, DirectoryPage> {
     }
 
     /// The directory as it was at the revision of an earlier part. The call fails with [`Error::RevisionGone`] if the
-    /// cell no longer keeps this revision. Default: the present state.
+    /// cell no longer keeps this revision. Default: the current state.
     pub fn at_revision(self, revision: u64) -> Self {
         self.refine(|operation| {
             if let Operation::ReadDirectory(read) = operation {
@@ -153,13 +153,13 @@ impl Client {
     /// [`Error::TooLarge`] if the contents exceed the cell's limit of 256 KiB.
     pub fn set(&self, path: impl Into<String>, contents: impl Into<Bytes>) -> Request<'_, Written> {
         let set = v1::SetContents { path: path.into(), contents: contents.into(), ..Default::default() };
-        Request::new(Through::Client(self), Operation::SetContents(set), written)
+        Request::new(Target::Client(self), Operation::SetContents(set), written)
     }
 
     /// Sets the contents of a file with these options.
     ///
     /// # Errors
-    /// As [`Client::set`]; [`Error::GenerationMismatch`] with the present generation.
+    /// As [`Client::set`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `set(path, contents).if_generation(7).parents()`")]
     pub async fn set_with(
         &self,
@@ -193,13 +193,13 @@ impl Client {
     /// [`Error::NotFound`], [`Error::NotEmpty`].
     pub fn delete(&self, path: impl Into<String>) -> Request<'_, Deleted> {
         let delete = v1::Delete { path: path.into(), if_generation: None };
-        Request::new(Through::Client(self), Operation::Delete(delete), deleted)
+        Request::new(Target::Client(self), Operation::Delete(delete), deleted)
     }
 
     /// Deletes a node if it has this content generation.
     ///
     /// # Errors
-    /// As [`Client::delete`]; [`Error::GenerationMismatch`] with the present generation.
+    /// As [`Client::delete`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `delete(path).if_generation(7)`")]
     pub async fn delete_if(&self, path: impl Into<String>, generation: u64) -> Result<Deleted, Error> {
         self.delete(path).if_generation(generation).await
@@ -213,7 +213,7 @@ impl Client {
         self.make_directory(path.into(), false).await
     }
 
-    /// Creates a directory and its missing ancestors. It is no error if the directory exists.
+    /// Creates a directory and its missing ancestors. It is not an error if the directory exists.
     ///
     /// # Errors
     /// [`Error::WrongKind`] if one of them is not a directory.
@@ -229,8 +229,8 @@ impl Client {
     /// large directory in parts of 1,000 children, and each part has the client's deadline.
     ///
     /// # Errors
-    /// [`Error::NotFound`]; [`Error::WrongKind`] if the node is not a directory; [`Error::RevisionGone`] if three
-    /// times the cell no longer kept the revision before the client had read everything.
+    /// [`Error::NotFound`]; [`Error::WrongKind`] if the node is not a directory; [`Error::RevisionGone`] if the
+    /// revision expired during each of three attempts.
     pub async fn list(&self, path: impl Into<String>) -> Result<Vec<DirectoryEntry>, Error> {
         Ok(self.list_at(&path.into()).await?.0)
     }
@@ -247,7 +247,7 @@ impl Client {
     /// As [`Client::list`].
     pub fn directory_page(&self, path: impl Into<String>) -> Request<'_, DirectoryPage> {
         let read = v1::ReadDirectory { path: path.into(), ..Default::default() };
-        Request::new(Through::Client(self), Operation::ReadDirectory(read), page)
+        Request::new(Target::Client(self), Operation::ReadDirectory(read), page)
     }
 
     /// The children of a directory whose names come after `after` (empty: from the first one), at most `limit` of
@@ -265,7 +265,7 @@ impl Client {
         self.directory_page(path).after(after).limit(limit).await
     }
 
-    /// As [`Client::list_page`], at the revision of an earlier part (0: the present state).
+    /// As [`Client::list_page`], at the revision of an earlier part (0: the current state).
     ///
     /// # Errors
     /// As [`Client::list`]; [`Error::RevisionGone`] if the cell no longer keeps this revision.

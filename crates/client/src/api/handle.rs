@@ -20,7 +20,7 @@ use super::counter::{IncrementOptions, value};
 use super::files::{
     Deleted, DirectoryEntry, DirectoryPage, File, Written, deleted, file, page, read_all, stat, written,
 };
-use super::request::{Request, Through};
+use super::request::{Request, Target};
 use super::sequencer::Sequencer;
 use super::watch::WatchRequest;
 use crate::error::Error;
@@ -87,14 +87,14 @@ impl OpenRequest {
         self
     }
 
-    /// Makes a node that is created ephemeral: the cell deletes it when no handle is open on it; a directory only
+    /// If the node is created, makes it ephemeral: the cell deletes it when no handle is open on it; a directory only
     /// when it is empty, too (guarantee N-4).
     pub fn ephemeral(mut self) -> Self {
         self.creation.ephemeral = true;
         self
     }
 
-    /// The first contents of a file that is created.
+    /// The initial contents of a file that is created.
     pub fn contents(mut self, contents: impl Into<Bytes>) -> Self {
         self.creation.contents = contents.into();
         self
@@ -113,7 +113,7 @@ impl OpenRequest {
     }
 
     /// How long nobody gets a lock that the handle held when its session expired; at most 60 s (guarantee L-5).
-    /// Default: no time.
+    /// Default: zero.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
         self
@@ -241,8 +241,8 @@ impl Handle {
         OpenRequest::new(self.client.clone(), path, Some(self.lock_state.clone()))
     }
 
-    fn through(&self) -> Through<'_> {
-        Through::Handle(&self.client, &self.lock_state)
+    fn through(&self) -> Target<'_> {
+        Target::Handle(&self.client, &self.lock_state)
     }
 
     pub(super) async fn call(&self, operation: Op) -> Result<Outcome, Error> {
@@ -326,7 +326,7 @@ impl Handle {
     /// Sets the contents of the file if it has this content generation.
     ///
     /// # Errors
-    /// As [`Handle::set_contents`]; [`Error::GenerationMismatch`] with the present generation.
+    /// As [`Handle::set_contents`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `set_contents(contents).if_generation(7)`")]
     pub async fn set_contents_if(
         &self,
@@ -363,10 +363,10 @@ impl Handle {
         Request::new(self.through(), Op::ResetCounter(set), self::value)
     }
 
-    /// Sets the counter if its present value is `expect`; none: no condition.
+    /// Sets the counter if its current value is `expect`; `None` means no condition.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::ValueMismatch`] with the present value.
+    /// As [`Handle::contents`]; [`Error::ValueMismatch`] with the current value.
     #[deprecated(note = "use `set_value(new).if_value(expect)`")]
     pub async fn reset(&self, new: i64, expect: Option<i64>) -> Result<i64, Error> {
         self.set_value(new).if_value(expect).await
@@ -403,7 +403,7 @@ impl Handle {
     /// Deletes the node if it has this content generation.
     ///
     /// # Errors
-    /// As [`Handle::delete`]; [`Error::GenerationMismatch`] with the present generation.
+    /// As [`Handle::delete`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `delete().if_generation(7)`")]
     pub async fn delete_if(&self, generation: u64) -> Result<Deleted, Error> {
         self.delete().if_generation(generation).await
@@ -414,14 +414,14 @@ impl Handle {
         self.client.watch(self.path())
     }
 
-    /// Makes all present and later calls on the handle fail with [`Error::Poisoned`], without closing the handle
+    /// Makes all current and later calls on the handle fail with [`Error::Poisoned`], without closing the handle
     /// (guarantee H-4). The cell may still do what was requested. The handle keeps a lock that it holds.
     pub fn poison(&self) {
         self.lock_state.poison();
     }
 
     /// Binds the handle to a lock: its calls fail with [`Error::SequencerInvalid`] once the lock is not held any more
-    /// as the sequencer says. None ends this.
+    /// as the sequencer says. `None` removes the binding.
     ///
     /// # Errors
     /// As [`Handle::contents`].

@@ -64,13 +64,13 @@ impl LockRequest {
     }
 
     /// How long nobody gets the lock if this session expires while it holds the lock; at most 60 s (guarantee L-5).
-    /// Default: no time.
+    /// Default: zero.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
         self
     }
 
-    /// Makes a lock file that is created ephemeral: the cell deletes it when no handle is open on it. Default: the
+    /// If the lock file is created, makes it ephemeral: the cell deletes it when no handle is open on it. Default: the
     /// file stays.
     pub fn ephemeral(mut self) -> Self {
         self.ephemeral = true;
@@ -89,7 +89,7 @@ impl LockRequest {
         self
     }
 
-    /// The first contents of a lock file that is created. Default: none.
+    /// The initial contents of a lock file that is created. Default: none.
     pub fn contents(mut self, contents: impl Into<Bytes>) -> Self {
         self.contents = contents.into();
         self
@@ -208,7 +208,7 @@ impl Lock {
         self.handle.lost().await
     }
 
-    /// Reports when another session waits for the lock, also if it already does. So a holder can keep the lock
+    /// Reports when another session waits for the lock, even if it is already waiting. So a holder can keep the lock
     /// between two uses, and release it when it is wanted (guarantee L-7).
     ///
     /// # Errors
@@ -221,7 +221,7 @@ impl Lock {
         Ok(Wanted { watch, already_wanted })
     }
 
-    /// Releases the lock, which then goes to the next one who waits.
+    /// Releases the lock, which then goes to the next waiter.
     ///
     /// # Errors
     /// As [`Handle::release`], if the lock was already lost.

@@ -143,7 +143,7 @@ impl Handle {
         self.call(Op::Acquire(acquire)).await.map(drop)
     }
 
-    /// Releases the lock, which then goes to the next one who waits. It is released even if you drop the future, or
+    /// Releases the lock, which then goes to the next waiter. It is released even if you drop the future, or
     /// if no answer comes.
     ///
     /// # Errors

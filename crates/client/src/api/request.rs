@@ -29,7 +29,7 @@ use crate::session::lock_state::LockState;
 /// ```
 #[must_use = "the call is made when this is awaited"]
 pub struct Request<'a, T> {
-    through: Through<'a>,
+    through: Target<'a>,
     /// None: the call is running.
     operation: Option<Operation>,
     read: fn(Outcome) -> Result<T, Error>,
@@ -38,12 +38,12 @@ pub struct Request<'a, T> {
 
 /// How a call names its node: by the path, or by a handle.
 #[derive(Clone, Copy)]
-pub(crate) enum Through<'a> {
+pub(crate) enum Target<'a> {
     Client(&'a Client),
     Handle(&'a Client, &'a Arc<LockState>),
 }
 
-impl Through<'_> {
+impl Target<'_> {
     async fn call(self, operation: Operation) -> Result<Outcome, Error> {
         match self {
             Self::Client(client) => client.call(operation).await,
@@ -74,7 +74,7 @@ fn on_handle(handle: u64, operation: Operation) -> Operation {
 impl<'a, T: 'a> Request<'a, T> {
     /// `read` turns the answer of the cell into the result.
     pub(crate) fn new(
-        through: Through<'a>,
+        through: Target<'a>,
         operation: Operation,
         read: fn(Outcome) -> Result<T, Error>,
     ) -> Self {

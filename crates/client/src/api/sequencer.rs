@@ -138,9 +138,8 @@ impl Default for SequencerCheck {
 }
 
 impl SequencerCheck {
-    /// Remembers this many locks, at least one. If there are more, it forgets the one that was not used for the
-    /// longest time, and would then accept an old sequencer of it. So choose a limit above the number of locks that
-    /// you have.
+    /// Remembers this many locks, at least one. If there are more, it forgets the least recently used one, and would
+    /// then accept an old sequencer of it. So choose a limit above the number of locks that you have.
     #[must_use]
     pub fn with_limit(limit: usize) -> Self {
         Self {

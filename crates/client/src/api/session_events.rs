@@ -10,7 +10,7 @@ use crate::session::events::SessionEvent;
 pub struct SessionEvents(broadcast::Receiver<SessionEvent>);
 
 impl SessionEvents {
-    /// Waits for the next event; none: the client is closed. If more than 64 events wait, the oldest are dropped.
+    /// Waits for the next event; `None` if the client is closed. If more than 64 events wait, the oldest are dropped.
     /// Cancel-safe.
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {

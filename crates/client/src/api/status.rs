@@ -77,21 +77,22 @@ pub struct ReplicaStatus {
     pub digest_index: u64,
     /// The CPU time of the process.
     pub cpu_us: u64,
-    /// How long the disk usually takes for a sync; none: the replica's version does not measure this.
+    /// How long the disk usually takes for a sync; `None` if the replica's version does not measure this.
     pub sync_us: Option<u64>,
     /// Differs after each start of the replica, and between copies of it that run at the same time; 0: the replica's
     /// version does not report this.
     pub process: u64,
     /// What an operator should know although the replica works, such as that it listens in plain text.
     pub warnings: Vec<Warning>,
-    /// The scheduled backups of the replica; none: there is no schedule, or the replica's version does not report this.
+    /// The scheduled backups of the replica; `None` if there is no schedule, or the replica's version does not report
+    /// this.
     pub scheduled_backups: Option<ScheduledBackups>,
-    /// The time of day on the replica's machine when it answered, in milliseconds since 1970; none: the replica's
+    /// The time of day on the replica's machine when it answered, in milliseconds since 1970; `None` if the replica's
     /// version does not report this.
     pub clock_ms: Option<u64>,
-    /// The replica's settings for elections; none: the replica's version does not report them.
+    /// The replica's settings for elections; `None` if the replica's version does not report them.
     pub election_times: Option<ElectionTimes>,
-    /// What clients have asked of the replica since it started; none: the replica's version does not count this.
+    /// What clients have asked of the replica since it started; `None` if the replica's version does not count this.
     pub traffic: Option<Traffic>,
 }
 

@@ -6,7 +6,7 @@ use bramah_metrics::end_of;
 use bramah_wire::v1;
 use serde::Serialize;
 
-/// What clients have asked of a replica since it started.
+/// The requests that a replica has received since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Traffic {
@@ -34,7 +34,7 @@ impl Traffic {
         }
     }
 
-    /// Adds what clients have asked of another replica.
+    /// Adds the requests of another replica.
     pub fn add(&mut self, other: &Traffic) {
         self.writes.add(&other.writes);
         self.reads.add(&other.reads);
@@ -49,7 +49,7 @@ impl Latencies {
         self.0.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The latency within which this part of the requests was answered, such as 0.99, rounded up by at most a
+    /// The latency within which this fraction of the requests was answered, such as 0.99, rounded up by at most a
     /// third. `None` if there were no requests.
     #[must_use]
     pub fn quantile(&self, part: f64) -> Option<Duration> {

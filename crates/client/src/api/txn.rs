@@ -201,7 +201,7 @@ impl Txn {
         self
     }
 
-    /// Does the transaction. It is no error if the conditions do not hold: see [`TxnResult::held`].
+    /// Commits the transaction. It is not an error if the conditions do not hold: see [`TxnResult::held`].
     ///
     /// # Errors
     /// [`Error::InTransaction`] if an operation was refused, and so none was done; [`Error::TooLarge`] if the

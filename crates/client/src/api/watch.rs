@@ -83,9 +83,9 @@ impl IntoFuture for WatchRequest {
     }
 }
 
-/// Reports what happens to a node, or to all nodes below it. The events come in order, and each comes once, also
-/// after lost connections, changes of leader and expired sessions. The client does not end its session as idle while
-/// it has a watch. Dropping the watch ends it.
+/// Reports what happens to a node, or to all nodes below it. The events come in order, and each comes once, even after
+/// lost connections, changes of leader and expired sessions. The client does not end its session as idle while it has a
+/// watch. Dropping the watch ends it.
 ///
 /// It is a [`Stream`] that ends only with an error, and then returns this error each time.
 #[derive(Debug)]

@@ -25,7 +25,7 @@ const MOST_PROBES: usize = 64;
 /// The pause after an error of the cell.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Checks an instance for ever. `instance` gives its present description. Calls `write` after each check at which the
+/// Checks an instance for ever. `instance` gives its current description. Calls `write` after each check at which the
 /// health differs from the `registered` one, so a write that failed is tried again.
 pub(super) async fn run<F: Future<Output = ()>>(
     instance: impl Fn() -> Instance,

@@ -67,7 +67,7 @@ impl Follower {
         self.snapshots.clone()
     }
 
-    /// Waits for a snapshot that this follower has not returned yet; none: the client was closed. Cancel-safe.
+    /// Waits for a snapshot that this follower has not returned yet; `None` if the client was closed. Cancel-safe.
     pub async fn changed(&mut self) -> Option<Arc<Snapshot>> {
         self.snapshots.changed().await.ok()?;
         Some(self.snapshots.borrow_and_update().clone())

@@ -32,7 +32,7 @@ impl HealthState {
         Self { health, rise: rise.max(1), fall: fall.max(1), streak: None }
     }
 
-    /// The present health.
+    /// The current health.
     #[must_use]
     pub fn health(&self) -> Health {
         self.health

@@ -148,7 +148,7 @@ impl Registry {
         }
     }
 
-    /// The names of all services, also of those without instances.
+    /// The names of all services, including those without instances.
     ///
     /// # Errors
     /// As [`Client::list`].
@@ -244,7 +244,7 @@ impl Registry {
     /// over when it ends.
     ///
     /// # Errors
-    /// An error that trying again cannot help, such as [`Error::PermissionDenied`] or [`Error::Closed`].
+    /// An error that a retry cannot fix, such as [`Error::PermissionDenied`] or [`Error::Closed`].
     pub async fn check_all(&self, service: &str) -> Result<(), Error> {
         self.client.runtime().run(checker::check_all(&self.client, &valid_service(service)?)).await
     }

@@ -19,7 +19,7 @@ type DesiredInstance = DesiredFile<Instance>;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum RegistrationState {
-    /// The instance is registered, with its present description.
+    /// The instance is registered, with its current description.
     Registered {
         /// The session to which the registration belongs.
         session: u64,
@@ -92,13 +92,13 @@ impl Registration {
         Ok(Self { client, path, desired, state, task, checks: Mutex::default() })
     }
 
-    /// The present state.
+    /// The current state.
     #[must_use]
     pub fn state(&self) -> RegistrationState {
         self.state.borrow().clone()
     }
 
-    /// A channel with the present state.
+    /// A channel with the current state.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<RegistrationState> {
         self.state.clone()

@@ -94,7 +94,7 @@ impl Snapshot {
         Self { revision, services, invalid: Arc::new(invalid) }
     }
 
-    /// Takes over what was read of an instance; none: it is gone. Snapshots that others have stay as they are.
+    /// Takes over what was read of an instance; `None` if it is gone. Snapshots that others have stay as they are.
     pub(super) fn apply(&mut self, service: &Arc<str>, id: &Arc<str>, entry: Option<&Entry>) {
         match entry.map(|entry| &entry.contents) {
             Some(Ok(registered)) => {

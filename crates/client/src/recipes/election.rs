@@ -29,7 +29,7 @@ pub struct Election {
     lock_delay: Duration,
 }
 
-/// The present leader.
+/// The current leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Elected {
@@ -49,7 +49,7 @@ impl Client {
 }
 
 impl Election {
-    /// How long there is no leader after the session of a leader has expired; at most 60 s. Default: no time.
+    /// How long there is no leader after the session of a leader has expired; at most 60 s. Default: zero.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
@@ -68,7 +68,7 @@ impl Election {
         Ok(leadership)
     }
 
-    /// The present leader; none: there is no leader, or it has not published a value yet.
+    /// The current leader; `None` if there is no leader, or it has not published a value yet.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -85,7 +85,7 @@ impl Election {
         Ok(holder.map(|holder| Elected { term, value, session: holder.session }))
     }
 
-    /// Reports the present leader, and then each change.
+    /// Reports the current leader, and then each change.
     ///
     /// # Errors
     /// As [`Client::watch`].
@@ -108,7 +108,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// The first call returns the present leader at once. Later calls wait until the leader has changed. Between two
+    /// The first call returns the current leader at once. Later calls wait until the leader has changed. Between two
     /// calls the leader may change several times. Cancel-safe.
     ///
     /// # Errors

@@ -34,7 +34,7 @@ impl Client {
         }
     }
 
-    /// The contents of the ephemeral file at `path`; none: it does not exist.
+    /// The contents of the ephemeral file at `path`; `None` if it does not exist.
     ///
     /// # Errors
     /// As [`Client::get`].

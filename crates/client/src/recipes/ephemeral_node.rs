@@ -73,7 +73,7 @@ impl From<FileStatus> for EphemeralNodeState {
 }
 
 impl Client {
-    /// Keeps an ephemeral file with these contents at `path`, over all sessions, until you drop what this returns.
+    /// Keeps an ephemeral file with these contents at `path`, across sessions, until you drop what this returns.
     ///
     /// ```no_run
     /// # async fn example(client: bramah_client::Client) -> Result<(), bramah_client::Error> {
@@ -107,7 +107,7 @@ impl EphemeralNode {
         &self.path
     }
 
-    /// The present state.
+    /// The current state.
     #[must_use]
     pub fn state(&self) -> EphemeralNodeState {
         self.state.borrow().clone()

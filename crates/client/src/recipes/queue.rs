@@ -95,7 +95,7 @@ impl Queue {
     }
 
     /// Takes the first item, if there is one. Waits for other clients that are taking an item, for the client's
-    /// deadline at most. You can drop the future, as that of [`Queue::take`].
+    /// deadline at most. You can drop the future, as with [`Queue::take`].
     ///
     /// # Errors
     /// As [`Queue::take`].

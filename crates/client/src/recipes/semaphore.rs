@@ -74,7 +74,7 @@ impl Client {
 
 impl Semaphore {
     /// How long nobody gets a permit that this session held when it expired; at most 60 s (guarantee L-5). Default:
-    /// no time. If there is only one permit, this also holds for the lock of the directory.
+    /// zero. If there is only one permit, this also holds for the lock of the directory.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
@@ -82,7 +82,7 @@ impl Semaphore {
     }
 
     /// Waits for a permit, without a time limit. If you drop the future, the client leaves all queues, and releases a
-    /// permit that it has got meanwhile.
+    /// permit that it was granted meanwhile.
     ///
     /// # Errors
     /// As [`Client::open`] and [`Handle::acquire`]; [`Error::WrongKind`] if the node at the path is not a directory;

@@ -9,13 +9,13 @@ const MOST: usize = 64;
 
 /// The addresses that the application gave, and after them those that the cell named.
 pub(crate) struct Addresses {
-    known: Vec<Known>,
+    known: Vec<KnownAddress>,
     current: usize,
-    /// The index of the address that was tried last in search of a replica other than the present one.
+    /// The index of the address that was tried last in search of a replica other than the current one.
     last_searched: usize,
 }
 
-struct Known {
+struct KnownAddress {
     address: String,
     /// The number of the replica that has this address; 0: unknown. A replica may have several addresses.
     replica: u64,
@@ -44,7 +44,7 @@ impl Addresses {
         if let Some(known) = self.known.iter_mut().find(|known| known.address == address) {
             known.replica = if replica == 0 { known.replica } else { replica };
         } else if !address.is_empty() && self.known.len() < MOST {
-            self.known.push(Known {
+            self.known.push(KnownAddress {
                 address: address.to_owned(),
                 replica,
                 error: None,
@@ -58,7 +58,8 @@ impl Addresses {
     /// if they are no member's any more, except the one in use.
     pub(crate) fn update_members(&mut self, members: &[v1::Member]) {
         let current = self.current().to_owned();
-        let is_member = |known: &Known| members.iter().any(|member| member.client_address == known.address);
+        let is_member =
+            |known: &KnownAddress| members.iter().any(|member| member.client_address == known.address);
         self.known.retain(|known| !known.named_by_cell || known.address == current || is_member(known));
         self.current = self.known.iter().position(|known| known.address == current).unwrap_or(0);
         members.iter().for_each(|member| self.learn(&member.client_address, member.replica));
@@ -87,7 +88,7 @@ impl Addresses {
         }
     }
 
-    /// The address to try in search of a replica other than the present one.
+    /// The address to try in search of a replica other than the current one.
     pub(crate) fn other_replica(&self) -> Option<&str> {
         self.next_other(self.last_searched).map(|other| &*self.known[other].address)
     }
@@ -147,7 +148,7 @@ impl Addresses {
     /// The last error at each address that had one, for error texts.
     pub(crate) fn errors(&self) -> String {
         let mut all = String::new();
-        for Known { address, error, .. } in &self.known {
+        for KnownAddress { address, error, .. } in &self.known {
             if let Some(error) = error {
                 let separator = if all.is_empty() { "" } else { "; " };
                 let _ = write!(all, "{separator}{address}: {error}");

@@ -101,7 +101,7 @@ impl Reply {
 enum Stage {
     /// It waits to be sent.
     ToSend,
-    /// It was sent on the present connection.
+    /// It was sent on the current connection.
     Sent,
     /// The cell refused it for now. It will be sent again later.
     BackingOff,
@@ -235,7 +235,7 @@ impl Calls {
         self.window.is_empty() && self.unnumbered.is_empty() && self.to_renumber.is_empty()
     }
 
-    /// Whether an answer is due from the present connection.
+    /// Whether an answer is due from the current connection.
     pub(crate) fn is_awaiting_answers(&self) -> bool {
         self.awaited > 0
     }

@@ -120,7 +120,7 @@ pub(crate) struct State {
     taken: bool,
     /// The newest lock generation that this handle has released.
     released: u64,
-    /// The cell has not confirmed `phase` on the present connection. An answer may be one that the cell had stored
+    /// The cell has not confirmed `phase` on the current connection. An answer may be one that the cell had stored
     /// before.
     unconfirmed: bool,
     pub(crate) poisoned: bool,

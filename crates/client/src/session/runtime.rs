@@ -16,7 +16,7 @@ impl Runtime {
     pub(crate) fn here() -> Result<Self, Error> {
         Handle::try_current().map(Self).map_err(|_| {
             let message =
-                "there is no tokio runtime here: call this within one, such as #[tokio::main] starts";
+                "there is no tokio runtime here: call this inside one, for example under #[tokio::main]";
             Error::InvalidArgument { message: message.into() }
         })
     }

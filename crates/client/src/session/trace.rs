@@ -10,7 +10,7 @@ tokio::task_local! {
 /// Makes the calls that `work` awaits part of a trace, such as that of the request which a server is answering.
 /// Calls of tasks that `work` spawns are not part of it.
 ///
-/// With the feature `opentelemetry`, the trace of the present `tracing` span takes precedence.
+/// With the feature `opentelemetry`, the trace of the current `tracing` span takes precedence.
 ///
 /// ```no_run
 /// # async fn example(client: bramah_client::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-/// The present state of the session.
+/// The current state of the session.
 #[derive(Default)]
 pub(crate) struct SessionView {
     pub(crate) session: u64,

@@ -92,7 +92,7 @@ pub(crate) struct Watches {
     table: HashMap<u64, Watch>,
     to_begin: BTreeSet<u64>,
     to_end: VecDeque<u64>,
-    /// All events up to this revision have arrived on the present connection.
+    /// All events up to this revision have arrived on the current connection.
     complete: u64,
     /// How often the cell has confirmed such a revision.
     confirmations: u64,

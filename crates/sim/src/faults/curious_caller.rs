@@ -19,7 +19,7 @@ impl Fault for CuriousCaller {
     fn strike(&self, storm: &mut Storm) -> Option<String> {
         let lasts = storm.random().random_range(4_000..12_000);
         storm
-            .hide_and_pry(self.name(), lasts)
+            .hide_and_probe(self.name(), lasts)
             .then(|| format!("somebody tries to learn secrets for {lasts} ms"))
     }
 }

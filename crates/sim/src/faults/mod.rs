@@ -35,20 +35,9 @@ mod slow_disk;
 mod slow_replica;
 mod slow_syncs;
 
-use crate::storm::Storm;
+mod selection;
 
-/// A fault.
-pub trait Fault: Sync {
-    /// The name for tables and the command line.
-    fn name(&self) -> &'static str;
-
-    /// Why a cell must survive it.
-    fn why(&self) -> &'static str;
-
-    /// Begins the fault, and arranges for its end (`Storm::later`). Returns a description of what it did;
-    /// `None`: nothing.
-    fn strike(&self, storm: &mut Storm) -> Option<String>;
-}
+pub use crate::storm::Fault;
 
 /// Events that are part of other faults, or happen in any storm, and must have occurred, too.
 pub const BESIDES: [(&str, &str); 5] = [

@@ -15,7 +15,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::client::Application;
+use super::application::Application;
 use super::locks::pause;
 use super::observations::KEYLESS;
 

@@ -5,17 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_client::{Client, ClientBuilder, Route};
-use bramah_wire::transport::Transport;
+use bramah_client::{Client, Route};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::key::Key;
-use super::observations::Observations;
-use super::secrets::OWNER;
-use super::watch::Watch;
+use super::application::Application;
 use super::{caller, locks};
-use crate::history::{Answer, Begun, Call, Outcome, Recorder};
+use crate::history::{Answer, Begun, Call, Outcome};
 
 /// Number of calls under way in one process.
 const WORKERS: u64 = 3;
@@ -23,29 +19,6 @@ const WORKERS: u64 = 3;
 const CONTENDERS: u64 = 2;
 /// Number of counters, and of files.
 pub(super) const KEYS: u64 = 12;
-/// Timeout of a call.
-const CALL_LIMIT: Duration = Duration::from_secs(6);
-
-/// What the process of an application needs.
-#[derive(Clone)]
-pub(super) struct Application {
-    pub(super) number: u32,
-    /// Unique among the processes of this storm, so that the values that it writes are unique, too.
-    pub(super) incarnation: u32,
-    pub(super) seed: u64,
-    pub(super) addresses: Vec<String>,
-    pub(super) transport: Arc<dyn Transport>,
-    pub(super) recorder: Recorder,
-    pub(super) watch: Watch,
-    pub(super) observations: Observations,
-    /// Signs tokens.
-    pub(super) key: Key,
-    /// Maximum pause of a worker between two calls.
-    pub(super) think: Duration,
-    /// Set when no further calls should begin.
-    pub(super) stopping: Arc<AtomicBool>,
-}
-
 /// The path of a counter.
 pub(super) fn counter(key: u64) -> String {
     format!("/counter-{key}")
@@ -99,32 +72,6 @@ impl Application {
                 self.watch.promised(session.session, session.lease_left);
             }
         }
-    }
-
-    pub(super) async fn connect(&self, route: Route, random: &mut StdRng) -> Client {
-        self.connect_as(OWNER, route, random).await
-    }
-
-    /// Opens a session of this principal.
-    pub(super) async fn connect_as(&self, principal: &str, route: Route, random: &mut StdRng) -> Client {
-        loop {
-            match self.settings(principal, route, random).connect().await {
-                Ok(client) => return client,
-                Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
-            }
-        }
-    }
-
-    /// The settings of a client of this principal.
-    pub(super) fn settings(&self, principal: &str, route: Route, random: &mut StdRng) -> ClientBuilder {
-        Client::builder()
-            .token(self.key.token(principal))
-            .addresses(&self.addresses[..])
-            .transport(Arc::clone(&self.transport))
-            .seed(random.random())
-            .name(format!("application {}", self.number))
-            .route(route)
-            .deadline(CALL_LIMIT)
     }
 }
 
@@ -237,7 +184,7 @@ impl Worker {
 }
 
 /// Writes to a counter and a file, which a healthy cell must allow.
-pub(super) async fn prove(application: Application, done: Arc<AtomicBool>) {
+pub(super) async fn check_writes(application: Application, done: Arc<AtomicBool>) {
     let mut worker = Worker::alone(application, Route::Any).await;
     for outcome in [worker.add(0).await, worker.set(0, None).await] {
         if !matches!(outcome, Outcome::Answered(Answer::Value { .. } | Answer::Written { .. })) {

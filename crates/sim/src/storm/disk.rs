@@ -75,7 +75,7 @@ struct Inner {
 struct State {
     /// How many times each step was done.
     steps: BTreeMap<String, u64>,
-    aims: Vec<Aim>,
+    aims: Vec<PlannedPowerCut>,
     /// The step that will fail the next time.
     fails_next: Option<&'static str>,
     cut: Option<String>,
@@ -128,7 +128,7 @@ impl Failure {
     }
 }
 
-struct Aim {
+struct PlannedPowerCut {
     step: String,
     times: u64,
     done: bool,
@@ -318,7 +318,7 @@ impl HostDisk {
 
     /// Cuts the power at the `times`-th step of this name from now on, before or after it.
     pub fn cut_power_at(&self, step: &str, times: u64, done: bool) {
-        self.inner.state.lock().aims.push(Aim { step: step.to_owned(), times, done });
+        self.inner.state.lock().aims.push(PlannedPowerCut { step: step.to_owned(), times, done });
     }
 
     /// The next step of this name fails, once.

@@ -14,8 +14,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
+use super::application::OWNER;
 use super::caller::Caller;
-use super::secrets::OWNER;
 use super::{Replica, Storm, WRITE_LIMIT_MS};
 
 /// The counter that a silent session increments, and how far: the answer to each increment is kept.

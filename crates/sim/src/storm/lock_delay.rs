@@ -8,9 +8,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::Storm;
-use super::client::Application;
+use super::application::{Application, OWNER};
 use super::observations::LOCK_DELAY_MS;
-use super::secrets::OWNER;
 use crate::check::locks::Delay;
 
 const LOCK: &str = "/delayed-lock";

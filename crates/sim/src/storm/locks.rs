@@ -9,7 +9,7 @@ use bramah_client::{Client, Error, Handle, IncrementOptions, Lock, LockStatus, T
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::client::Application;
+use super::application::Application;
 use super::observations::{LOCK_DELAY_MS, PAIR, lock, now_ns};
 use crate::check::locks::Hold;
 

@@ -1,28 +1,30 @@
 //! A storm: a cell, its applications, faults from one seed, and the checks at the end.
 
-mod caller;
-mod change_text;
-mod client;
-mod controls;
+mod plan;
+mod fault;
+pub mod timeline;
+mod key;
 pub mod disk;
+mod change_text;
+mod watch;
+mod observations;
+mod replica;
+mod application;
+mod locks;
+mod caller;
+mod client;
+mod secrets;
+mod controls;
+mod temporary_clients;
 mod failover;
 mod heavy_clients;
-mod key;
 mod lock_delay;
-mod locks;
-mod observations;
 mod overtaken;
-mod picture;
-mod plan;
-mod replica;
-mod report;
-mod secrets;
 mod slow_syncs;
 mod snapshots;
-mod temporary_clients;
-pub mod timeline;
 mod upgrade;
-mod watch;
+mod report;
+mod picture;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +37,9 @@ use rand::{RngExt, SeedableRng};
 
 use crate::check::digests;
 use crate::engine::{Engine, HostId, Pace, network::Link};
-use crate::faults::{self, Fault};
 use crate::history::Recorder;
-use client::Application;
+use application::Application;
+pub use fault::Fault;
 use key::Key;
 use observations::Observations;
 pub use picture::picture;
@@ -124,11 +126,11 @@ impl std::fmt::Debug for Storm {
 }
 
 impl Storm {
-    /// Runs a storm from its beginning to its checks.
-    pub fn run(plan: Plan) -> Report {
+    /// Runs a storm from its beginning to its checks, with these faults.
+    pub(crate) fn run_with(plan: Plan, faults: &[Box<dyn Fault>]) -> Report {
         let mut storm = Storm::begin(plan);
         match storm.plan.leader_crashes {
-            0 => storm.run_faults(),
+            0 => storm.run_faults(faults),
             crashes => storm.crash_leaders(crashes),
         }
         storm.end_faults();
@@ -209,11 +211,7 @@ impl Storm {
     }
 
     /// Starts faults until the time is over.
-    fn run_faults(&mut self) {
-        let faults: Vec<Box<dyn Fault>> = faults::all()
-            .into_iter()
-            .filter(|fault| self.plan.faults.iter().any(|name| name == fault.name()))
-            .collect();
+    fn run_faults(&mut self, faults: &[Box<dyn Fault>]) {
         self.run_for(START_UP_MS);
         let end = self.now_ms() + self.plan.seconds * 1_000;
         while self.now_ms() < end {
@@ -288,7 +286,7 @@ impl Storm {
         let host = self.engine.add_host("writer");
         let application = Application { addresses, ..self.application(host, 0) };
         let done = Arc::new(AtomicBool::new(false));
-        self.engine.start(host, client::prove(application, Arc::clone(&done)));
+        self.engine.start(host, client::check_writes(application, Arc::clone(&done)));
         let limit = self.now_ms() + WRITE_LIMIT_MS;
         while !done.load(Ordering::Relaxed) && self.now_ms() < limit {
             self.run_for(50);

@@ -19,7 +19,7 @@ const LATEST_END: Duration = Duration::from_secs(120);
 const FEWEST_ANSWERS: u64 = 10;
 
 /// If workers pause for longer, there is no minimum.
-const MOST_THOUGHT: Duration = Duration::from_secs(1);
+const MAX_THINK_TIME: Duration = Duration::from_secs(1);
 
 /// The result of a storm.
 #[derive(Clone, Debug, Serialize)]
@@ -106,7 +106,7 @@ fn too_little(storm: &Storm, answered: u64, seen: &[(&str, u64)]) -> Vec<String>
         .map(|(what, _)| format!("there were no {what} to check"))
         .collect();
     let plan = &storm.plan;
-    let is_busy = plan.leader_crashes == 0 && plan.think <= MOST_THOUGHT;
+    let is_busy = plan.leader_crashes == 0 && plan.think <= MAX_THINK_TIME;
     let floor = if is_busy { FEWEST_ANSWERS * plan.seconds.min(30) / 30 } else { 1 };
     if answered < floor {
         missing.push(format!("only {answered} calls were answered, but there should be at least {floor}"));

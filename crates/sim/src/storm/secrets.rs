@@ -17,11 +17,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
+use super::application::{Application, OWNER};
 use super::caller::Caller;
-use super::client::Application;
 
-/// May read what is hidden, like all applications.
-pub(super) const OWNER: &str = "owner";
 const CURIOUS: &str = "curious";
 const SALARY: &str = "/salary";
 const PLAN: &str = "/plan";
@@ -61,7 +59,7 @@ fn hidden(path: &str, made: Part) -> Operation {
 
 /// Runs both clients for as long as it is polled. `Observations` checks the answers to the curious one.
 /// `by_writes`: it also tries commands that would change the nodes.
-pub(super) async fn hide_and_pry(application: Application, by_writes: bool) {
+pub(super) async fn hide_and_probe(application: Application, by_writes: bool) {
     let (ready, hidden) = oneshot::channel();
     let pries = application.clone();
     let pry = async move {

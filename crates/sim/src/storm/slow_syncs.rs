@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::Storm;
-use super::client::Application;
+use super::application::Application;
 
 /// How long a healthy cell is observed under constant writes.
 const WRITES_MS: u64 = 12_000;

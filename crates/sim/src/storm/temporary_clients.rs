@@ -1,7 +1,7 @@
 //! Temporary clients, each in its own process. They do not belong to the applications whose calls are
 //! checked.
 
-use super::client::Application;
+use super::application::Application;
 use super::{Storm, secrets};
 use crate::engine::HostId;
 
@@ -33,7 +33,7 @@ impl Storm {
 
     /// One client hides data, and another one tries to learn about it. Returns `false` if they are already
     /// running.
-    pub fn hide_and_pry(&mut self, fault: &'static str, lasts_ms: u64) -> bool {
+    pub fn hide_and_probe(&mut self, fault: &'static str, lasts_ms: u64) -> bool {
         if self.now_ms() < self.probing_until {
             return false;
         }
@@ -41,7 +41,7 @@ impl Storm {
         let before = self.observations.answer_count();
         // Until the cell uses this version, refusals of writes are those of the previous one.
         let by_writes = self.has_newest_version();
-        let host = self.start_client(None, |application| secrets::hide_and_pry(application, by_writes));
+        let host = self.start_client(None, |application| secrets::hide_and_probe(application, by_writes));
         self.later(lasts_ms, move |storm| {
             storm.engine.kill(host);
             let heard = storm.observations.answer_count() > before;

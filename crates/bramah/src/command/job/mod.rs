@@ -12,10 +12,10 @@
 //! ([`received_signals`]).
 
 mod connection;
-mod messages;
 mod processes;
-mod received_signals;
 mod signals;
+mod messages;
+mod received_signals;
 mod supervisor;
 
 use std::ffi::{OsStr, OsString};
@@ -176,7 +176,7 @@ impl Job<'_> {
             // This comes first: the supervisor may have connected and ended since.
             biased;
             line = listener.answer(supervisor) => line,
-            () = end_of(supervisor, children) => Err(std::io::Error::other("the process that was to supervise the command has ended")),
+            () = end_of(supervisor, children) => Err(std::io::Error::other("the command's supervisor process has exited")),
         }
     }
 

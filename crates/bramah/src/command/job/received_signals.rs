@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::own_executable;
 use super::signals::{ENDING, FORWARDED, Signals, bit};
 use crate::cli::ListenArgs;
-use crate::command::server::exit_with_parent;
+use crate::command::tied::exit_with_parent;
 use crate::output::Failure;
 
 /// After this time, the runtime has recorded the signals that the kernel delivered before.

@@ -11,8 +11,8 @@ use std::path::Path;
 use bramah_server::backup::{Backup, BackupError, BackupHeader, utc_text};
 use serde_json::{Value, json};
 
-use crate::bench::report::with_separators;
 use crate::cli::{Shared, SnapshotCommand};
+use crate::numbers::with_separators;
 use crate::output::Failure;
 
 /// Runs the command.

@@ -8,9 +8,9 @@ use bramah_server::backup::{BackupFile, utc_text};
 use tokio::task::spawn_blocking;
 
 use super::{as_json, is_stream};
-use crate::bench::report::with_separators;
 use crate::cli::Shared;
 use crate::command::connect::builder;
+use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
 
 pub(super) async fn run(shared: &Shared, file: &Path) -> Result<(), Failure> {

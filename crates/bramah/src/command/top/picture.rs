@@ -8,10 +8,10 @@ use super::lists::Lists;
 use super::problems::Problem;
 use super::sample::{Activity, Sample, activity};
 use super::text::{Line, cell, cut, wrap};
-use crate::bench::report::with_separators;
 use crate::command::lock::since;
 use crate::command::status::bytes;
 use crate::command::status::replicas::Replica;
+use crate::numbers::with_separators;
 
 /// The headings and widths of the columns for replicas. With the blanks between them they fit into 80 columns.
 const COLUMNS: [(&str, usize); 8] = [

@@ -65,7 +65,7 @@ impl Sample {
     }
 }
 
-/// What clients have asked of a replica since the last sample. `None` if it has started since then, or does not
+/// The requests that a replica has received since the last sample. `None` if it has started since then, or does not
 /// count.
 pub(super) fn activity(before: &Sample, status: &ReplicaStatus) -> Option<Activity> {
     let is_same = |earlier: &&ReplicaStatus| {

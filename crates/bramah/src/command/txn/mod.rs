@@ -1,9 +1,9 @@
 //! `bramah txn`: does several operations in one step, if all guards hold.
 
+mod language;
 mod file;
 #[cfg(test)]
 mod fuzz;
-mod language;
 
 use std::io::IsTerminal;
 

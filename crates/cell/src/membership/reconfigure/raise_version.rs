@@ -67,7 +67,7 @@ impl Reconfiguration {
     /// Raises the version of the cell to the newest that the programs of all members support, and returns it.
     async fn raise_version(&self) -> Result<u32, NotRaised> {
         // The leader of a new cell sees its members only after a moment, and the first requests wait.
-        self.see_members().await?;
+        self.wait_for_committed_membership().await?;
         // First without taking a turn, so that a member that does not answer delays no change of the members.
         self.next_version().await?;
         let leader = self.raft.as_leader().map_err(|_| ChangeError::NotLeader)?.to_committed_leader_id();

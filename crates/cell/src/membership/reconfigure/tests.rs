@@ -49,7 +49,7 @@ async fn a_member_that_is_added_again_is_not_lost_with_the_leader() {
     let deadline = Instant::now() + LIMIT;
     while !cell.members().contains(&(4, member(4), false)) {
         assert!(Instant::now() < deadline, "lost: {:?}", cell.members());
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
     cell.stop().await;
 }

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::consensus::TypeConfig;
-use crate::storage::log::Reached;
+use crate::storage::log::LogProgress;
 
 /// After an entry with this many requests, the next one follows soon.
 const MANY_REQUESTS: usize = 8;
@@ -52,7 +52,7 @@ pub(super) type Answered = watch::Receiver<u64>;
 /// more, because a message taken from `input` after that would be missing in the next stream.
 pub(super) fn piggyback_commits<S>(
     input: S,
-    reached: watch::Receiver<Reached>,
+    reached: watch::Receiver<LogProgress>,
     answered: Answered,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
@@ -112,16 +112,16 @@ impl Unanswered {
 }
 
 /// How far the log has come according to this message, if many requests share its last entry.
-fn shared_entry(message: &AppendEntriesRequest<TypeConfig>) -> Option<Reached> {
+fn shared_entry(message: &AppendEntriesRequest<TypeConfig>) -> Option<LogProgress> {
     let last = message.entries.last()?;
     let EntryPayload::Normal(batch) = &last.payload else { return None };
     let committed = message.leader_commit.map_or(0, |log_id| log_id.index);
-    (Batch::count(&batch.0) >= MANY_REQUESTS).then_some(Reached { last: last.log_id.index, committed })
+    (Batch::count(&batch.0) >= MANY_REQUESTS).then_some(LogProgress { last: last.log_id.index, committed })
 }
 
 /// Waits for an entry after those that the member knows. Once there is a commit to report, waits only a
 /// moment longer.
-async fn wait_for_next_entry(reached: &mut watch::Receiver<Reached>, told: Reached) {
+async fn wait_for_next_entry(reached: &mut watch::Receiver<LogProgress>, told: LogProgress) {
     let settled = reached.wait_for(|now| now.last > told.last || now.committed > told.committed);
     if let Ok(Ok(now)) = timeout(COMMIT_LIMIT, settled).await.map(|settled| settled.map(|now| *now))
         && now.last <= told.last
@@ -162,7 +162,7 @@ mod tests {
     }
 
     struct Made {
-        reached: watch::Sender<Reached>,
+        reached: watch::Sender<LogProgress>,
         input: mpsc::UnboundedSender<AppendEntriesRequest<TypeConfig>>,
         answered: watch::Sender<u64>,
     }
@@ -170,7 +170,7 @@ mod tests {
     /// Messages, of which the first has entry 5 with this many requests and was taken, and the second is
     /// ready.
     async fn after_an_entry(requests: usize) -> (Made, impl Stream<Item = AppendEntriesRequest<TypeConfig>>) {
-        let reached = watch::Sender::new(Reached { last: 5, committed: 4 });
+        let reached = watch::Sender::new(LogProgress { last: 5, committed: 4 });
         let (input, messages) = mpsc::unbounded_channel();
         let messages = tokio_stream::wrappers::UnboundedReceiverStream::new(messages);
         let answered = watch::Sender::new(0);

@@ -37,7 +37,7 @@ use self::segment::{PAGE_BYTES, Segment, encode_head, segment_name};
 use self::spares::{SpareMaker, Spares, URGENT_STEP_BYTES, ZeroFill};
 use self::sync_time::SyncTime;
 use self::tail::Tail;
-use self::writer::{Beginning, Writer};
+use self::writer::{Writer, WriterSetup};
 use crate::entry_times::EntryTimes;
 use crate::storage::disk::{Disk, Lock, Wake};
 
@@ -112,7 +112,7 @@ pub struct LogCounts {
 
 /// How far the log has come. Both are 0 in a new log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reached {
+pub(crate) struct LogProgress {
     /// The newest entry that was appended, whether it is on disk or not.
     pub(crate) last: u64,
     /// The newest entry that is known to be committed.
@@ -131,7 +131,7 @@ struct Shared {
     tail: Mutex<Tail>,
     spares: Mutex<Spares>,
     /// Notified of each change.
-    reached: watch::Sender<Reached>,
+    reached: watch::Sender<LogProgress>,
     /// Notified when the queue becomes shorter.
     room: Notify,
     /// Why nothing can be written any more.
@@ -186,7 +186,7 @@ impl Drop for Handle {
 
 impl Log {
     /// Reports each change of the newest appended and committed entries from now on.
-    pub(crate) fn reached(&self) -> watch::Receiver<Reached> {
+    pub(crate) fn reached(&self) -> watch::Receiver<LogProgress> {
         self.handle.shared.reached.subscribe()
     }
 
@@ -383,7 +383,7 @@ fn start_workers(
         making: None,
         _gone: maker_gone,
     };
-    let beginning = Beginning {
+    let setup = WriterSetup {
         shared: Arc::clone(shared),
         disk: disk.clone(),
         folder: folder.clone(),
@@ -395,7 +395,7 @@ fn start_workers(
     let started =
         disk.start("log-maker", Box::new(maker)).map_err(LogError::io("start a thread for", &folder))?;
     let _ = shared.maker.set(started);
-    let writer = Box::new(Writer::new(beginning, active));
+    let writer = Box::new(Writer::new(setup, active));
     let started = disk.start("log-writer", writer).map_err(LogError::io("start a thread for", &folder))?;
     let _ = shared.writer.set(started);
     Ok(vec![writer_end, maker_end])

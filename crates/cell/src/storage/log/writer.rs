@@ -61,12 +61,12 @@ impl From<LogError> for WriteError {
 #[derive(Default)]
 struct Group {
     bytes: Vec<u8>,
-    placed: Vec<Placed>,
+    placed: Vec<PlacedEntry>,
     callbacks: Vec<IOFlushed<TypeConfig>>,
     weight: u64,
 }
 
-struct Placed {
+struct PlacedEntry {
     index: u64,
     serial: u64,
     place: Place,
@@ -101,7 +101,7 @@ pub(super) struct Writer {
 }
 
 /// The state in which a writer starts.
-pub(super) struct Beginning {
+pub(super) struct WriterSetup {
     pub(super) shared: Arc<Shared>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) folder: PathBuf,
@@ -138,8 +138,8 @@ impl Drop for Writer {
 }
 
 impl Writer {
-    pub(super) fn new(beginning: Beginning, active: Active) -> Self {
-        let Beginning { shared, disk, folder, identity, options, control, gone } = beginning;
+    pub(super) fn new(setup: WriterSetup, active: Active) -> Self {
+        let WriterSetup { shared, disk, folder, identity, options, control, gone } = setup;
         let next_index = shared.tail.lock().next();
         let writer = Self {
             shared,
@@ -172,7 +172,7 @@ impl Writer {
                 return self.rest(rested, closing);
             }
             while let Some(mut job) = self.jobs.pop_front() {
-                if let Err(halt) = self.take_on(&mut job) {
+                if let Err(halt) = self.process_job(&mut job) {
                     self.jobs.push_front(job);
                     return Err(halt);
                 }
@@ -196,7 +196,7 @@ impl Writer {
     }
 
     /// May be called again for a job that could not be finished.
-    fn take_on(&mut self, job: &mut Job) -> Result<(), WriteError> {
+    fn process_job(&mut self, job: &mut Job) -> Result<(), WriteError> {
         match job {
             Job::Append { serial, entries, callback } => {
                 while let Some(entry) = entries.front() {
@@ -246,7 +246,7 @@ impl Writer {
         let end = self.durable + self.group.bytes.len() as u64;
         let offset = (end - record_bytes(payload.len()) as u64) as u32;
         let place = Place { segment: self.segment.sequence, offset, length: payload.len() as u32 };
-        self.group.placed.push(Placed { index, serial, place });
+        self.group.placed.push(PlacedEntry { index, serial, place });
         self.group.weight += weight(entry);
         self.segment.note_entry(index);
         self.next_index = index + 1;

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::format::Walk;
+use super::format::SnapshotReader;
 use super::{Meta, SnapshotError};
 use crate::storage::disk::DiskFile;
 
@@ -35,9 +35,9 @@ impl fmt::Debug for SnapshotFile {
 impl SnapshotFile {
     /// Opens a file and checks its beginning and end. The body is checked when it is read.
     pub(super) fn open(path: &Path, file: Arc<dyn DiskFile>, cell_id: u64) -> Result<Self, SnapshotError> {
-        let (walk, meta) = Walk::begin(path, file, cell_id)?;
-        let end = walk.peek_end()?;
-        let Walk { path, file, length, .. } = walk;
+        let (reader, meta) = SnapshotReader::begin(path, file, cell_id)?;
+        let end = reader.peek_end()?;
+        let SnapshotReader { path, file, length, .. } = reader;
         let (body_bytes, checksum) = (end.body_bytes, end.checksum);
         Ok(Self { inner: Arc::new(Inner { path, file, cell_id, meta, length, body_bytes, checksum }) })
     }
@@ -84,23 +84,25 @@ impl SnapshotFile {
 
     /// The body from the beginning. It is checked while it is read. Reading blocks.
     pub fn body(&self) -> io::Result<SnapshotBody> {
-        let (walk, _) = Walk::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
-        Ok(SnapshotBody { walk, chunk: Vec::new(), read: 0, ended: false })
+        let (reader, _) =
+            SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
+        Ok(SnapshotBody { reader, chunk: Vec::new(), read: 0, ended: false })
     }
 
     /// Reads the whole file and verifies all checksums. Blocks.
     pub fn verify(&self) -> Result<(), SnapshotError> {
-        let (mut walk, _) = Walk::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
+        let (mut reader, _) =
+            SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
         let mut chunk = Vec::new();
-        while walk.chunk(&mut chunk)? {}
-        walk.end()?;
+        while reader.chunk(&mut chunk)? {}
+        reader.end()?;
         Ok(())
     }
 }
 
 /// The body of a snapshot. Only one chunk at a time is in memory.
 pub struct SnapshotBody {
-    walk: Walk,
+    reader: SnapshotReader,
     chunk: Vec<u8>,
     read: usize,
     ended: bool,
@@ -110,8 +112,8 @@ impl Read for SnapshotBody {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.read == self.chunk.len() && !self.ended && !buffer.is_empty() {
             self.read = 0;
-            if !self.walk.chunk(&mut self.chunk)? {
-                self.walk.end()?;
+            if !self.reader.chunk(&mut self.chunk)? {
+                self.reader.end()?;
                 self.ended = true;
             }
         }

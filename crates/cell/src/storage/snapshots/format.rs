@@ -81,7 +81,7 @@ pub(crate) fn encode_end(body_bytes: u64, chunks: u64, checksum: u32) -> ([u8; E
 }
 
 /// Reads a file from the beginning.
-pub(super) struct Walk {
+pub(super) struct SnapshotReader {
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) length: u64,
@@ -93,7 +93,7 @@ pub(super) struct Walk {
     checksum: u32,
 }
 
-impl Walk {
+impl SnapshotReader {
     /// Reads the head.
     pub(super) fn begin(
         path: &Path,
@@ -101,21 +101,21 @@ impl Walk {
         cell_id: u64,
     ) -> Result<(Self, Meta), SnapshotError> {
         let length = file.length().map_err(SnapshotError::io("read", path))?;
-        let mut walk =
+        let mut reader =
             Self { path: path.to_owned(), file, length, offset: 0, chunks: 0, body_bytes: 0, checksum: 0 };
         let mut head = vec![0; HEAD_BYTES];
-        walk.read(&mut head)?;
+        reader.read(&mut head)?;
         if &head[..8] != MAGIC {
-            return Err(walk.damaged("this is not a snapshot"));
+            return Err(reader.damaged("this is not a snapshot"));
         }
         let meta_bytes = u32_at(&head, 24);
         if meta_bytes > MAX_META_BYTES {
-            return Err(walk.damaged("the head does not match its checksum"));
+            return Err(reader.damaged("the head does not match its checksum"));
         }
         head.resize(HEAD_BYTES + meta_bytes as usize, 0);
-        walk.read(&mut head)?;
+        reader.read(&mut head)?;
         if u32_at(&head, 12) != head_checksum(&head) {
-            return Err(walk.damaged("the head does not match its checksum"));
+            return Err(reader.damaged("the head does not match its checksum"));
         }
         if u32_at(&head, 8) != VERSION {
             let (path, found) = (path.to_owned(), u32_at(&head, 8));
@@ -126,9 +126,9 @@ impl Walk {
             return Err(SnapshotError::Foreign { path, found, cell: cell_id });
         }
         let meta = postcard::from_bytes(&head[HEAD_BYTES..])
-            .map_err(|error| walk.damaged(format!("the head cannot be read: {error}")))?;
-        walk.pass(&head);
-        Ok((walk, meta))
+            .map_err(|error| reader.damaged(format!("the head cannot be read: {error}")))?;
+        reader.pass(&head);
+        Ok((reader, meta))
     }
 
     /// Reads the next chunk into `data`. Returns false if there are no more.

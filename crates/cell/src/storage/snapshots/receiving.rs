@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use bramah_machine::planted::{self, Bug};
 
-use super::format::{CHUNK_BYTES, Walk};
+use super::format::{CHUNK_BYTES, SnapshotReader};
 use super::{Meta, RECEIVING, SYNC_BYTES, SnapshotError, SnapshotFile, SnapshotStore, file, name_of, remove};
 use crate::storage::disk::{Access, DiskFile};
 
@@ -149,20 +149,20 @@ impl ReceivingSnapshot {
     /// How many bytes of an earlier attempt are certainly correct. After a crash, some may not be.
     fn whole_bytes(&self) -> Result<u64, SnapshotError> {
         let file = Arc::clone(&self.file);
-        let begun = Walk::begin(&self.path, file, self.store.inner.cell_id);
-        let (mut walk, meta) = match begun {
+        let begun = SnapshotReader::begin(&self.path, file, self.store.inner.cell_id);
+        let (mut reader, meta) = match begun {
             Ok(begun) => begun,
             Err(error @ SnapshotError::Io { .. }) => return Err(error),
             Err(_) => return Ok(0),
         };
-        if meta != self.meta || walk.length > self.length {
+        if meta != self.meta || reader.length > self.length {
             return Ok(0);
         }
         let mut chunk = Vec::new();
         loop {
-            match walk.chunk(&mut chunk) {
+            match reader.chunk(&mut chunk) {
                 Ok(true) => {}
-                Ok(false) | Err(SnapshotError::Damaged { .. }) => return Ok(walk.offset),
+                Ok(false) | Err(SnapshotError::Damaged { .. }) => return Ok(reader.offset),
                 Err(error) => return Err(error),
             }
         }

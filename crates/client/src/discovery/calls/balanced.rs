@@ -33,7 +33,7 @@ const CHECK_AGAIN: Duration = Duration::from_millis(100);
 /// How calls are sent to a service.
 #[derive(Debug)]
 pub struct CallSettings {
-    /// Which instance gets a call, and which are left out. Give each process another seed, unless you want the same
+    /// Which instance gets a call, and which are left out. Give each process its own seed, unless you want the same
     /// choices again.
     pub balancer: Settings,
     /// How often a call is tried, and how long each try may take if the call can be tried again.

@@ -44,7 +44,7 @@ pub enum CallError {
         instance: Arc<str>,
         /// What went wrong.
         source: BoxError,
-        /// Why there was no further try; none: the call may not be done twice, or there was no other instance.
+        /// Why there was no further try; `None` if the call may not be done twice, or there was no other instance.
         give_up: Option<GiveUp>,
     },
     /// The call was sent, and no answer came in time. It may have been done.
@@ -56,7 +56,7 @@ pub enum CallError {
         instance: Arc<str>,
         /// How long the client waited.
         waited: Duration,
-        /// Why there was no further try; none: the call may not be done twice, or there was no other instance.
+        /// Why there was no further try; `None` if the call may not be done twice, or there was no other instance.
         give_up: Option<GiveUp>,
     },
     /// The request needs encryption, which this channel does not support. It was not sent.

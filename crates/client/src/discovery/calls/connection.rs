@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::connector::{BoxError, Connector};
 use crate::discovery::registered::Registered;
 
-/// The result of an attempt to connect; none: the attempt is not over.
+/// The result of an attempt to connect; `None` if the attempt is not over.
 type Connected<S> = Option<Result<S, Arc<str>>>;
 
 /// An instance, and the latest attempt to connect to it. The attempt goes on when its callers stop waiting.

@@ -39,7 +39,7 @@ pub trait Connector<Request>: Send + Sync + 'static {
         true
     }
 
-    /// A copy of the request for another try; none: it cannot be copied.
+    /// A copy of the request for another try; `None` if it cannot be copied.
     fn copy(&self, _request: &Request) -> Option<Request> {
         None
     }

@@ -88,7 +88,7 @@ impl Taking {
                 Err(error) => error,
             };
             if Instant::now() >= until || matches!(error, Error::Closed { .. }) {
-                tracing::error!(%error, item = self.path, "cannot put an item back that was not taken");
+                tracing::error!(%error, item = self.path, "cannot return an unclaimed item to the queue");
                 return;
             }
             is_certain &= !error.may_have_been_done();

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use self::reading::Limits;
-use self::shared::{Activity, Known, Shared};
+use self::shared::{Activity, CacheState, Shared};
 pub use self::tree::{CachedNode, Tree, TreeChange};
 use self::updater::Updater;
 use crate::api::client::Client;
@@ -48,7 +48,7 @@ pub struct TreeCacheRequest {
 /// A copy of all nodes at and below a path, with their contents, that stays current; made by [`Client::tree_cache`].
 /// Reading it does not ask the cell. Clones share the copy, which ends with the last of them.
 ///
-/// * The copy never goes back to an older state. Each change reaches it unless a later one replaces it, also after
+/// * The copy never goes back to an older state. Each change reaches it unless a later one replaces it, even after
 ///   lost connections, changes of leader and expired sessions.
 /// * Each node is as it was at one moment. Two nodes may be from different moments, even if one transaction wrote
 ///   both.
@@ -123,13 +123,13 @@ impl Client {
 }
 
 impl TreeCacheRequest {
-    /// The most nodes that the copy can contain. Default: 100,000.
+    /// The maximum number of nodes that the copy can contain. Default: 100,000.
     pub fn max_nodes(mut self, nodes: usize) -> Self {
         self.limits.nodes = nodes;
         self
     }
 
-    /// The most bytes that its paths and contents can have. Default: 64 MiB.
+    /// The maximum number of bytes that its paths and contents can have. Default: 64 MiB.
     pub fn max_bytes(mut self, bytes: u64) -> Self {
         self.limits.bytes = bytes;
         self
@@ -144,7 +144,7 @@ impl TreeCacheRequest {
 
     async fn begin(self) -> Result<TreeCache, Error> {
         let Self { client, path, limits, list_every } = self;
-        let known = Known {
+        let known = CacheState {
             tree: Arc::default(),
             activity: Activity::Reading,
             checkpoint: None,
@@ -172,7 +172,7 @@ impl IntoFuture for TreeCacheRequest {
 }
 
 impl TreeCache {
-    /// The present copy.
+    /// The current copy.
     #[must_use]
     pub fn tree(&self) -> Arc<Tree> {
         self.shared.tree()
@@ -261,7 +261,7 @@ pub struct TreeChanges {
 }
 
 impl TreeChanges {
-    /// Waits for the next change; none: the copy has ended. A reader that falls behind by more than 1,024 changes
+    /// Waits for the next change; `None` if the copy has ended. A reader that falls behind by more than 1,024 changes
     /// gets [the whole copy](TreeChange::Anew) instead. Cancel-safe.
     pub async fn next(&mut self) -> Option<TreeChange> {
         if let Some(receiver) = &mut self.receiver {

@@ -20,7 +20,7 @@ pub(super) enum Activity {
     Ended,
 }
 
-pub(super) struct Known {
+pub(super) struct CacheState {
     pub(super) tree: Arc<Tree>,
     pub(super) activity: Activity,
     /// The watch, as it was when everything was listed last.
@@ -30,7 +30,7 @@ pub(super) struct Known {
 }
 
 pub(super) struct Shared {
-    pub(super) known: RwLock<Known>,
+    pub(super) known: RwLock<CacheState>,
     /// How many requests there were to list everything.
     pub(super) requested: watch::Sender<u64>,
     /// How many of these requests are done, and the error of the last ones, if they failed.
@@ -68,7 +68,7 @@ impl Shared {
         known.tell(changes);
     }
 
-    /// Takes over nodes that were read; none: the node is gone.
+    /// Takes over nodes that were read; `None` if the node is gone.
     pub(super) fn apply(&self, nodes: BTreeMap<Arc<str>, Option<CachedNode>>) {
         let (mut known, mut changes) = (self.known.write(), Vec::new());
         let tree = Arc::make_mut(&mut known.tree);
@@ -94,7 +94,7 @@ impl Shared {
     }
 }
 
-impl Known {
+impl CacheState {
     fn tell(&self, changes: Vec<TreeChange>) {
         if let Some(sender) = &self.changes {
             // This fails if there are no readers.

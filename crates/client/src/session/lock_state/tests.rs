@@ -418,7 +418,7 @@ impl Bench {
         self.answers.push_back((operation, self.place()));
     }
 
-    /// On a new connection the cell reports the present state, and repeats earlier answers.
+    /// On a new connection the cell reports the current state, and repeats earlier answers.
     fn reconnect(&mut self) {
         self.lock_state.reconnected();
         self.reported = VecDeque::from([self.place()]);

@@ -7,7 +7,7 @@ use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use tokio::time::Instant;
 
-use super::leader::Learned;
+use super::leader::LeaderUpdate;
 use super::state::{Attempt, Purpose, Session};
 use crate::session::calls::is_transient;
 use crate::session::events::{Leader, SessionEvent};
@@ -18,14 +18,14 @@ use crate::session::view::SessionView;
 impl Session {
     pub(super) fn learn_leader(&mut self, leader: v1::Leader, now: Instant) {
         let learned = self.leader.learn(leader, now);
-        if learned == Learned::NoLeader {
+        if learned == LeaderUpdate::NoLeader {
             return;
         }
         self.attempt.take_if(|attempt| attempt.purpose == Purpose::FindMajority);
-        if learned == Learned::NothingNew {
+        if learned == LeaderUpdate::NothingNew {
             return;
         }
-        if learned == Learned::Changed
+        if learned == LeaderUpdate::Changed
             && let Some(v1::Leader { replica, term, address }) = self.leader.get().cloned()
         {
             self.report(SessionEvent::LeaderChanged { leader: Leader { replica, term, address } });
@@ -149,7 +149,7 @@ impl Session {
         let OpenReply { opened, leader, handles } = reply;
         let session = self.identity.id();
         if opened.session == 0 || (session != 0 && opened.session != session) {
-            let text = format!("asked for session {session} the replica opened {}", opened.session);
+            let text = format!("asked for session {session}, but the replica opened {}", opened.session);
             return self.attempt_failed(attempt, text, now);
         }
         // This connection replaces any earlier one, so unanswered calls are sent again here.

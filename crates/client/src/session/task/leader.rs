@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const SHORTEST_STAY: Duration = Duration::from_millis(200);
 /// How long after a failed move to the leader the client tries again.
 const FAILED_MOVE_BACKOFF: Duration = Duration::from_secs(10);
-/// The client looks for another replica when the present one has known of no leader for this long. Most elections
+/// The client looks for another replica when the current one has known of no leader for this long. Most elections
 /// take less.
 const LEADERLESS: Duration = Duration::from_secs(1);
 /// The longest wait after a failed search for a replica that knows of a leader. Half of it is random.
@@ -22,14 +22,14 @@ const SEARCH_BACKOFF: Duration = Duration::from_millis(500);
 pub(super) struct KnownLeader {
     leader: Option<v1::Leader>,
     next_move: Instant,
-    /// Since when the present replica has known of no leader.
+    /// Since when the current replica has known of no leader.
     leaderless_since: Option<Instant>,
     next_search: Instant,
 }
 
 /// What a replica's report about the leader changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Learned {
+pub(super) enum LeaderUpdate {
     /// The replica knows of no leader.
     NoLeader,
     /// It reports the same leader, or an earlier one.
@@ -49,16 +49,16 @@ impl KnownLeader {
         self.leader.as_ref()
     }
 
-    pub(super) fn learn(&mut self, leader: v1::Leader, now: Instant) -> Learned {
+    pub(super) fn learn(&mut self, leader: v1::Leader, now: Instant) -> LeaderUpdate {
         if leader.replica == 0 {
             self.leaderless_since.get_or_insert(now);
-            return Learned::NoLeader;
+            return LeaderUpdate::NoLeader;
         }
         self.leaderless_since = None;
         let learned = match &self.leader {
-            Some(known) if known.term > leader.term || *known == leader => return Learned::NothingNew,
-            Some(_) => Learned::Changed,
-            None => Learned::First,
+            Some(known) if known.term > leader.term || *known == leader => return LeaderUpdate::NothingNew,
+            Some(_) => LeaderUpdate::Changed,
+            None => LeaderUpdate::First,
         };
         self.next_move = self.next_move.min(now + SHORTEST_STAY);
         self.leader = Some(leader);
@@ -70,7 +70,7 @@ impl KnownLeader {
         self.next_move
     }
 
-    /// When to look for a replica that knows of a leader; none: the present one does.
+    /// When to look for a replica that knows of a leader; `None` if the current one does.
     pub(super) fn next_search(&self) -> Option<Instant> {
         Some(self.next_search.max(self.leaderless_since? + LEADERLESS))
     }
@@ -106,8 +106,8 @@ mod tests {
     fn an_earlier_leader_changes_nothing() {
         let now = Instant::now();
         let mut known = KnownLeader::new(now);
-        let reports = [(leader(1, 5), Learned::First), (leader(1, 5), Learned::NothingNew)];
-        let later = [(leader(2, 6), Learned::Changed), (leader(1, 5), Learned::NothingNew)];
+        let reports = [(leader(1, 5), LeaderUpdate::First), (leader(1, 5), LeaderUpdate::NothingNew)];
+        let later = [(leader(2, 6), LeaderUpdate::Changed), (leader(1, 5), LeaderUpdate::NothingNew)];
         for (report, expected) in reports.into_iter().chain(later) {
             assert_eq!(known.learn(report, now), expected);
         }
@@ -120,7 +120,7 @@ mod tests {
         let mut known = KnownLeader::new(now);
         known.learn(leader(1, 5), now);
         assert_eq!(known.next_search(), None);
-        assert_eq!(known.learn(v1::Leader::default(), now), Learned::NoLeader);
+        assert_eq!(known.learn(v1::Leader::default(), now), LeaderUpdate::NoLeader);
         assert_eq!(known.next_search(), Some(now + LEADERLESS));
         assert_eq!(known.get(), Some(&leader(1, 5)), "the last known leader");
         known.learn(leader(1, 5), now);

@@ -68,7 +68,7 @@ impl OwnCalls {
         self.verify_at.take_if(|at| now >= *at).is_some()
     }
 
-    /// The next call to make in `session`, the present one.
+    /// The next call to make in `session`, the current one.
     pub(super) fn next(&mut self, session: u64, now: Instant) -> Option<Call> {
         if let Some(call) = self.retries.pop_front() {
             return Some(call);

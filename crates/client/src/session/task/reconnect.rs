@@ -12,7 +12,7 @@ const ROUND_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration
 
 /// Counts failed attempts, and delays the next ones accordingly.
 pub(super) struct Reconnect {
-    /// The present connection has brought a reply after the one that opened the session.
+    /// The current connection has brought a reply after the one that opened the session.
     has_replied: bool,
     /// How many attempts have failed since a connection last brought such a reply.
     failures: usize,

@@ -14,7 +14,7 @@ const PROBE_AFTER: f64 = 0.4;
 /// After the limit the client waits this much longer, because a client that was itself suspended has unread replies.
 const SUSPICION_GRACE: Duration = Duration::from_millis(100);
 
-/// How long the present connection has brought nothing although an answer is due.
+/// How long the current connection has brought nothing although an answer is due.
 pub(super) struct Silence {
     /// When the connection last brought a message.
     heard: Instant,

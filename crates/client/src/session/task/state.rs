@@ -49,9 +49,9 @@ pub(super) struct Attempt {
 pub(super) enum Purpose {
     /// The session has no connection.
     Connect,
-    /// The session moves to the leader, and keeps its present connection until then.
+    /// The session moves to the leader, and keeps its current connection until then.
     MoveToLeader,
-    /// The present replica knows of no leader, and may be cut off from the others: the session moves to a replica
+    /// The current replica knows of no leader, and may be cut off from the others: the session moves to a replica
     /// that knows of one. Such a replica takes over the session only after a leader has confirmed it, so the session
     /// never leaves a usable replica for a useless one.
     FindMajority,

@@ -16,9 +16,9 @@
 //! | not done | doesn't have it |
 //! | unknown | may have it, at any time after its call |
 
-mod explain;
-mod models;
 mod search;
+mod models;
+mod explain;
 
 use std::collections::HashSet;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::contents::{self, Contents};
-use super::tree::{Change, File, Node, Stranded, Tree};
+use super::tree::{Change, FailedWriteback, File, Node, Tree};
 
 /// The unit that a disk writes completely or not at all, unless the sector is torn.
 pub const SECTOR_BYTES: u64 = 512;
@@ -37,11 +37,11 @@ pub enum Fate {
 /// A disk at the moment of a power cut, from which every disk that may be found afterwards can be made.
 pub struct CrashStates {
     tree: Tree,
-    loose: BTreeMap<u64, Loose>,
+    loose: BTreeMap<u64, UnsyncedData>,
 }
 
 /// The unsynced part of a file. The first version of each item is the synced one.
-struct Loose {
+struct UnsyncedData {
     lengths: Vec<u64>,
     sectors: Vec<(u64, Vec<Sector>)>,
 }
@@ -51,11 +51,11 @@ type Sector = [u8; SECTOR_BYTES as usize];
 impl CrashStates {
     pub(super) fn of(mut tree: Tree) -> Self {
         let unsynced = tree.files.iter().filter(|(_, file)| file.is_loose());
-        let loose = unsynced.map(|(id, file)| (*id, Loose::of(file))).collect();
+        let loose = unsynced.map(|(id, file)| (*id, UnsyncedData::of(file))).collect();
         for file in tree.files.values_mut() {
             file.now = file.durable.clone();
             file.unsynced.clear();
-            file.stranded = Stranded::default();
+            file.stranded = FailedWriteback::default();
         }
         Self { tree, loose }
     }
@@ -140,7 +140,7 @@ impl CrashStates {
     }
 }
 
-impl Loose {
+impl UnsyncedData {
     fn of(file: &File) -> Self {
         let mut lengths = vec![file.durable.length()];
         let mut touched: BTreeMap<u64, Vec<Sector>> = BTreeMap::new();
@@ -222,5 +222,5 @@ pub(super) fn replace(file: &mut File, bytes: &[u8]) {
     Change::Bytes { offset: 0, bytes: bytes.into() }.apply(&mut contents);
     (file.now, file.durable) = (contents.clone(), contents);
     file.unsynced.clear();
-    file.stranded = Stranded::default();
+    file.stranded = FailedWriteback::default();
 }

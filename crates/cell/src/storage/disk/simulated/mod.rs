@@ -56,14 +56,14 @@ type Flip = Option<(u64, u8)>;
 
 /// The part of a [`Verdict`] that the operation itself has to carry out.
 #[derive(Clone, Copy, Default)]
-struct Asked {
+struct InjectedFault {
     flip: Flip,
     pretend: bool,
     /// The operation fails after this many bytes were written ([`Verdict::FailInPart`]).
     fails_after: Option<u64>,
 }
 
-impl Asked {
+impl InjectedFault {
     /// How many of `length` bytes are written.
     fn landed(&self, length: u64) -> u64 {
         self.fails_after.map_or(length, |landed| landed % (length + 1))
@@ -226,7 +226,7 @@ impl SimulatedDisk {
         &self,
         path: &Path,
         kind: Kind<'_>,
-        change: impl FnOnce(&mut Tree, Asked) -> io::Result<()>,
+        change: impl FnOnce(&mut Tree, InjectedFault) -> io::Result<()>,
     ) -> io::Result<()> {
         self.operate(path, kind, |tree, asked| if asked.pretend { Ok(()) } else { change(tree, asked) })
     }
@@ -236,7 +236,7 @@ impl SimulatedDisk {
         &self,
         path: &Path,
         kind: Kind<'_>,
-        operate: impl FnOnce(&mut Tree, Asked) -> io::Result<R>,
+        operate: impl FnOnce(&mut Tree, InjectedFault) -> io::Result<R>,
     ) -> io::Result<R> {
         let serial = {
             let mut tree = self.tree();
@@ -248,7 +248,7 @@ impl SimulatedDisk {
         };
         let verdict = self.faults.before(&Operation { serial, kind, path });
         let mut tree = self.tree();
-        let mut asked = Asked::default();
+        let mut asked = InjectedFault::default();
         let mut told = Ok(());
         match verdict {
             // Another thread, or the faults themselves, may have cut the power meanwhile.
@@ -408,7 +408,7 @@ impl SimulatedFile {
     fn change(
         &self,
         kind: Kind<'_>,
-        change: impl FnOnce(&mut Tree, Asked) -> io::Result<()>,
+        change: impl FnOnce(&mut Tree, InjectedFault) -> io::Result<()>,
     ) -> io::Result<()> {
         self.disk.change(&self.path(), kind, change)
     }

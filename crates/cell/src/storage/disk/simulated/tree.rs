@@ -48,20 +48,20 @@ pub(super) struct File {
     /// The contents at the last sync.
     pub(super) durable: Contents,
     pub(super) unsynced: Vec<Change>,
-    pub(super) stranded: Stranded,
+    pub(super) stranded: FailedWriteback,
     open: u64,
 }
 
 /// Data that failed syncs should have written, and that no later sync has written.
 #[derive(Clone, Default)]
-pub(super) struct Stranded {
+pub(super) struct FailedWriteback {
     /// The file as it was at the last failed sync.
     pub(super) contents: Contents,
     /// The affected pages. Empty if no sync has failed.
     pub(super) pages: BTreeSet<u64>,
 }
 
-impl Stranded {
+impl FailedWriteback {
     fn add(&mut self, contents: &Contents, ranges: &[(u64, u64)]) {
         self.contents = contents.clone();
         self.pages.extend(ranges.iter().flat_map(|(from, to)| contents::pages(*from, *to)));
@@ -350,7 +350,7 @@ impl Tree {
     pub(super) fn settled(mut self) -> Self {
         for file in self.files.values_mut() {
             file.sync();
-            file.stranded = Stranded::default();
+            file.stranded = FailedWriteback::default();
         }
         self.durable_names.clone_from(&self.names);
         self.unsynced_names.clear();

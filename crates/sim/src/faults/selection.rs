@@ -1,0 +1,83 @@
+//! Selects the faults of a storm: by name, by seed, or for a planted bug.
+
+use std::time::Duration;
+
+use bramah_machine::planted::Bug;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::all;
+use crate::storm::{Plan, Report, Storm, UnknownFault};
+
+impl Plan {
+    /// Selects the faults: names separated by commas, `all` or `none`.
+    ///
+    /// # Errors
+    /// If a name is unknown.
+    pub fn choose_faults(&mut self, names: &str) -> Result<(), UnknownFault> {
+        let known: Vec<String> = all().iter().map(|fault| fault.name().to_owned()).collect();
+        self.faults = match names {
+            "none" => Vec::new(),
+            "all" => known,
+            _ => {
+                let chosen: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
+                match chosen.iter().find(|name| !known.contains(name)) {
+                    Some(name) => return Err(UnknownFault { name: name.clone(), known: known.join(", ") }),
+                    None => chosen,
+                }
+            }
+        };
+        Ok(())
+    }
+
+    /// Selects the fault that reveals a planted bug, where a random selection seldom would.
+    pub fn show(&mut self, bug: Bug) {
+        let faults: &[&str] = match bug {
+            Bug::ChecksumIgnored => &["flipped bit", "power cut", "rolling restart"],
+            Bug::LockDelayIgnored => &["applications die"],
+            Bug::KeylessRepeated => &["reset connections"],
+            Bug::DeletedShown => &["curious caller"],
+            Bug::ConfirmationIgnored => &["silent session"],
+            Bug::HeartbeatWaits => &["slow syncs"],
+            Bug::OutcomesUnbounded => &["largest answers"],
+            Bug::FailedSyncTrusted => &["failed arrival"],
+            Bug::DamageUnnoticed => &["damaged snapshot"],
+            Bug::EntriesBesideSnapshot => &["overtaken leader"],
+            Bug::RuleTooEarly => &["rolling upgrade"],
+            Bug::SlowLeaderStays => &["slow disk"],
+            _ => return,
+        };
+        self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
+    }
+
+    /// Derives the options from a seed.
+    pub fn of_seed(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
+        let names: Vec<String> = all().iter().map(|fault| fault.name().to_owned()).collect();
+        // Some storms have a few frequent faults, others all of them.
+        let some = if random.random_ratio(1, 3) { names.len() } else { random.random_range(2..7) };
+        let mut chosen = names;
+        while chosen.len() > some {
+            chosen.swap_remove(random.random_range(0..chosen.len()));
+        }
+        Self {
+            seed,
+            replicas: if random.random_ratio(1, 4) { 5 } else { 3 },
+            applications: 3,
+            seconds: 30,
+            think: Duration::from_millis(300),
+            far_apart: random.random_ratio(1, 5),
+            faults: chosen,
+            leader_crashes: 0,
+        }
+    }
+}
+
+impl Storm {
+    /// Runs a storm from its beginning to its checks, with the faults that the plan names.
+    pub fn run(plan: Plan) -> Report {
+        let mut faults = all();
+        faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
+        Self::run_with(plan, &faults)
+    }
+}
