@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bramah_machine::{Outcome, Request, SessionId, State};
+use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub use self::counts::Counts;
@@ -21,10 +22,11 @@ use self::tasks::until_stop;
 use crate::backup::{Backup, BackupHeader};
 use crate::clock::LastTime;
 use crate::config::Tuning;
-use crate::consensus::{Members, ReplicaId, TypeConfig};
+use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::error::ProposeError;
 use crate::events::{EventStream, Follower};
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
+use crate::peers::{PeerReport, Reports};
 use crate::raft::{AppliedState, Leadership};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -47,6 +49,7 @@ struct Inner {
     reconfiguration: Arc<Reconfiguration>,
     digests: Arc<StateDigests>,
     disk_health: Arc<DiskHealth>,
+    reports: Arc<Reports>,
     /// When the runtime of consensus last ran a task.
     pulse: Arc<LastTime>,
     peer_address: SocketAddr,
@@ -252,6 +255,16 @@ impl Cell {
     pub async fn change_members(&self, change: Change, deadline: Instant) -> Result<(), ChangeError> {
         let Inner { replica, reconfiguration, .. } = &*self.inner;
         membership::change_members(replica, reconfiguration, change, deadline).await
+    }
+
+    /// The requests of other members for a report about this replica. Only the newest receiver gets them.
+    pub fn report_requests(&self) -> mpsc::Receiver<oneshot::Sender<Bytes>> {
+        self.inner.reports.requests()
+    }
+
+    /// Asks another member for what it answers to [`Cell::report_requests`].
+    pub async fn report_of(&self, id: ReplicaId, member: &Member, deadline: Instant) -> PeerReport {
+        self.inner.reports.of(&self.inner.replica.network, id, member, deadline).await
     }
 
     /// The times and sizes with which this replica runs.

@@ -41,6 +41,7 @@ pub use events::{
     TooManyWatches, WatchCounts,
 };
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
+pub use peers::PeerReport;
 pub use raft::Leadership;
 pub use requests::leases::is_announcement;
 pub use requests::{Barrier, Done, LeaseRenewal, Outcomes, Requests, Submission};

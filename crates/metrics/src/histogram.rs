@@ -39,6 +39,19 @@ pub fn end_of(range: usize) -> Duration {
     Duration::from_micros(ENDS[range.min(RANGES - 1)])
 }
 
+/// The duration that `part` (0 to 1) of the durations did not exceed, from the count of each range. `None` if nothing
+/// was counted.
+pub fn quantile(counts: &[u64], part: f64) -> Option<Duration> {
+    let total = counts.iter().copied().fold(0, u64::saturating_add);
+    let wanted = (total as f64 * part.clamp(0.0, 1.0)).ceil().max(1.0) as u64;
+    let mut seen = 0_u64;
+    let range = counts.iter().position(|count| {
+        seen = seen.saturating_add(*count);
+        seen >= wanted
+    });
+    range.map(end_of)
+}
+
 /// A histogram of durations.
 #[derive(Debug)]
 pub struct Histogram {

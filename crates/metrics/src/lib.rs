@@ -5,5 +5,5 @@
 mod histogram;
 mod text;
 
-pub use histogram::{BUCKETS, Histogram, HistogramValues, end_of, range_of};
+pub use histogram::{BUCKETS, Histogram, HistogramValues, end_of, quantile, range_of};
 pub use text::{Kind, MetricsText};

@@ -8,10 +8,9 @@ use bramah_cell::{Cell, StartError, World};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::front;
-use crate::front::grpc::ServeOptions;
 use crate::front::observer::Observer;
 use crate::options::ServerOptions;
+use crate::port;
 use crate::server::{FRONT_STOP_LIMIT, ServerConfig, cell_config, listen, serve_options};
 use crate::warnings::Warnings;
 
@@ -38,16 +37,18 @@ impl InPlace {
         let transport = Arc::clone(&world.transport);
         let (options, clock) = (ServerOptions::default(), world.clock.clone());
         let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
-        let options = serve_options(&config, &options, observer, clock)?;
+        let mut options = serve_options(&config, &options, observer, clock)?;
         // Nobody else reaches simulated connections.
-        let options = ServeOptions { warnings: Warnings::default(), ..options };
+        options.sources.warnings = Warnings::default();
+        // A status contains figures of the real process, with which a simulation would not be repeatable.
+        options.records_history = false;
         let cell = Cell::start(cell_config(&config), world).await?;
         let listener = listen(transport.as_ref(), &config.clients_listen).await?;
         let (stop, mut stopped) = watch::channel(false);
         let stopping = async move {
             let _ = stopped.wait_for(|stop| *stop).await;
         };
-        let serving = tokio::spawn(front::grpc::serve(cell.clone(), listener, options, stopping));
+        let serving = tokio::spawn(port::serve(cell.clone(), listener, options, stopping));
         let dispatching = tokio::spawn(cell.dispatch_events());
         Ok(InPlace { cell, stop, serving, dispatching })
     }

@@ -17,10 +17,12 @@ mod encryption;
 pub mod probe;
 mod warnings;
 mod metrics;
-mod http;
 mod front;
-mod in_place;
+mod overview;
+mod http;
+mod port;
 mod server;
+mod in_place;
 #[cfg(feature = "testing")]
 mod test_cell;
 

@@ -33,6 +33,9 @@ pub struct ServerOptions {
     pub audit: Option<AuditOptions>,
     /// Where to send the spans of traced calls. `None`: none are recorded.
     pub traces: Option<TraceOptions>,
+    /// How many HTTP requests a second one client may make while others use the replica, too; 0 for no limit.
+    /// `None`: 2,000.
+    pub http_client_rate: Option<u32>,
 }
 
 /// TLS at one port.

@@ -17,9 +17,11 @@ use tokio::sync::{oneshot, watch};
 use crate::audit::{AuditLog, AuditOptions, Origin};
 use crate::backups::{self, BackupReports, BackupSchedule, BackupWork};
 use crate::front;
-use crate::front::grpc::ServeOptions;
 use crate::front::observer::Observer;
+use crate::front::status::StatusSources;
+use crate::http::HttpOptions;
 use crate::options::ServerOptions;
+use crate::port::{self, ServeOptions};
 use crate::token_keys::TokenKeys;
 use crate::traces::{Exporter, Exporting, TraceOptions};
 use crate::warnings::Warnings;
@@ -114,9 +116,9 @@ impl Server {
         let traced = options.traces.as_ref().map(|traces| SpanRecorder::new(traces.one_in));
         let spans = traced.unwrap_or_default();
         let observer = Observer::new(audit.clone(), spans.clone(), WallClock::system());
-        let serving = serve_options(&config, &options, observer, WallClock::system())?;
-        let reports = serving.backups.clone();
-        let serving = ServeOptions { process, ..serving };
+        let mut serving = serve_options(&config, &options, observer, WallClock::system())?;
+        let reports = serving.sources.backups.clone();
+        serving.sources.process = process;
         let (instructions, received) = watch::channel(Instruction::Run);
         let (ending, ended) = watch::channel(false);
         let (started, starting) = oneshot::channel();
@@ -277,15 +279,18 @@ pub(crate) fn serve_options(
     let token_keys = TokenKeys::read(config.token_key_file.as_deref(), options.token_keys.as_deref());
     let plain_text = options.check_plain_text(&config.clients_listen, &config.peers_listen)?;
     let backups = BackupReports::default();
+    let warnings = Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log());
     Ok(ServeOptions {
-        max_connections: config.max_connections,
         token_keys: token_keys.map_err(|error| StartError::Config(error.to_string()))?,
         by_certificate: options.identifies_by_certificate(),
-        warnings: Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log()),
-        clock,
-        process: 0,
-        backups,
+        sources: StatusSources { warnings, clock, process: 0, backups },
         observer,
+        http: HttpOptions {
+            max_connections: config.max_connections,
+            tls: options.clients_tls.is_some(),
+            client_rate: options.http_client_rate,
+        },
+        records_history: true,
     })
 }
 
@@ -411,7 +416,7 @@ fn front(
         };
         // The task ends with this runtime.
         tokio::spawn(cell.dispatch_events());
-        let serving = front::grpc::serve(cell, listener, options, stopping);
+        let serving = port::serve(cell, listener, options, stopping);
         tokio::pin!(serving);
         tokio::select! {
             // First, because `serving` ends by the same instruction.

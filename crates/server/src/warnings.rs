@@ -15,7 +15,7 @@ use crate::certificates::CertificateInfo;
 use crate::options::PortTls;
 
 /// Ports that accept plain text from other machines.
-const PLAIN_TEXT: &str = "plain_text";
+pub(crate) const PLAIN_TEXT: &str = "plain_text";
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";
 /// A scheduled backup that failed.

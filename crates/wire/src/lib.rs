@@ -32,3 +32,6 @@ pub mod backup {
 pub mod grpc_health {
     include!("generated/grpc.health.v1.rs");
 }
+
+pub mod election;
+pub mod sequencer;

@@ -29,6 +29,7 @@ struct CellFlags {
 pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
     let flags = CellFlags { replicas: args.replicas, port_base: args.port_base };
     check_flags(&args.data, &flags)?;
+    super::server::raise_open_files_limit();
     let mut signals = Signals::install()?;
     let files = args.tls.then(|| LocalFiles::create(&args.data.join("tls"), CELL)).transpose()?;
     let options = files.as_ref().map(options).unwrap_or_default();
@@ -146,13 +147,15 @@ fn greeting(data: &Path, addresses: &[String], authority: Option<&Path>) -> Stri
         Some(authority) => format!("{flag} --ca-file {}", authority.display()),
         None => flag,
     };
+    let scheme = if authority.is_some() { "https" } else { "http" };
     format!(
         "The cell is running: {} replica{} at {list}, data in {}.\n\nUse it from another terminal:\n  \
          bramah{flag} counter incr /visits\n  bramah{flag} set /greeting hello\n  bramah{flag} \
-         status\n\nStop it with Ctrl-C; the data stays.",
+         status\n\nIts dashboard is at {scheme}://{}/\nStop it with Ctrl-C; the data stays.",
         addresses.len(),
         if addresses.len() == 1 { "" } else { "s" },
         data.display(),
+        addresses[0],
     )
 }
 

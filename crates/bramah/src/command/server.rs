@@ -27,6 +27,7 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
         .and_then(|environment| source::collect(args.config.as_deref(), environment, args.flags));
     let settings =
         values.and_then(Settings::from_values).map_err(|error| Failure::usage(error.to_string()))?;
+    raise_open_files_limit();
     log::start(&settings.log_level, log_format(&settings))?;
     for warning in settings.warnings.iter().chain(&settings.unreachable()) {
         tracing::warn!("{warning}");
@@ -49,6 +50,15 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
         () = server.failed() => Err(ended(&server)),
         () = signals.next() => stop(server, signals, stop_timeout).await,
     }
+}
+
+/// Allows as many open files as the system does. With the usual 1,024, the connections of clients could leave none for
+/// the log.
+pub(super) fn raise_open_files_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // `bramah check` reports a limit that is still too low.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 fn ended(server: &Server) -> Failure {

@@ -25,6 +25,8 @@ const AWAY: Duration = Duration::from_millis(1_500);
 const FAILOVER_LIMIT: Duration = Duration::from_secs(30);
 /// Timeout of a call: longer than any fail-over should take.
 const CALL_LIMIT: Duration = Duration::from_secs(30);
+/// How long a person at a terminal has to open the dashboard.
+const TIME_TO_OPEN: Duration = Duration::from_secs(8);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// Runs the demo, and prints its report.
@@ -44,8 +46,13 @@ async fn demo(shared: &Shared, args: &DemoArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::refused(format!("cannot find the executable of this program: {error}")))?;
     let progress = Progress::new(args.increments, shared.is_json());
     progress.event("starting three replicas on this machine");
+    if env!("OPT_LEVEL") == "0" {
+        progress
+            .event("this build is not optimised: `cargo run --release -- demo` counts several times as fast");
+    }
     let mut cell = LocalCell::start(&executable, args.keep, args.tls).await?;
     let clients = connect(&cell).await?;
+    show_dashboard(&mut cell, &progress).await?;
 
     let load = Load::new(args.increments, args.counters);
     let working = Arc::clone(&load).run(&clients, args.workers);
@@ -70,6 +77,20 @@ async fn demo(shared: &Shared, args: &DemoArgs) -> Result<(), Failure> {
     Err(Failure::refused(
         "the counters do not match the acknowledged increments: please report this, with the output above",
     ))
+}
+
+/// Prints the address of the dashboard at a replica that the first kill spares, and gives a person time to open it.
+async fn show_dashboard(cell: &mut LocalCell, progress: &Progress) -> Result<(), Failure> {
+    let (leader, addresses) = (cell.wait_for_leader().await?, cell.addresses());
+    let scheme = if cell.authority().is_some() { "https" } else { "http" };
+    // Replicas are numbered from 1, so this is the one after the leader.
+    progress
+        .event(&format!("the dashboard is at {scheme}://{}/", addresses[leader as usize % addresses.len()]));
+    if !progress.bar.is_hidden() {
+        progress.event(&format!("open it now: counting begins in {} s", TIME_TO_OPEN.as_secs()));
+        tokio::time::sleep(TIME_TO_OPEN).await;
+    }
+    Ok(())
 }
 
 /// A client for each replica, which uses that replica as long as it is running.

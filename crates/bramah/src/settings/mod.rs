@@ -116,6 +116,8 @@ impl Settings {
         };
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
+        options.http_client_rate =
+            Some(values.parse("http.client_rate", value::number)?.try_into().unwrap_or(u32::MAX));
         let settings = Settings {
             cell: text("cell")?,
             replica,

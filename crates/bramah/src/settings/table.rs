@@ -215,6 +215,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "Maximum number of client connections; further ones are closed at once",
     },
     Setting {
+        key: "http.client_rate",
+        kind: Kind::Number,
+        default: Default::Value("2000"),
+        help: "HTTP requests a second for each client while others use the replica, too",
+    },
+    Setting {
         key: "token_key_file",
         kind: Kind::Path,
         default: Default::Derived("everybody is anonymous"),

@@ -26,6 +26,7 @@ fn a_demo_speaks_to_people_too() {
     let output = run(&["demo", "--increments", "500", "--kills", "0"]);
     assert!(output.status.success(), "{}", stderr(&output));
     assert!(stdout(&output).starts_with("Counted exactly."), "{}", stdout(&output));
+    assert!(stderr(&output).contains("the dashboard is at http://127.0.0.1:"), "{}", stderr(&output));
 }
 
 /// An interrupted demo leaves nothing behind.

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use crate::support::{BRAMAH, TestCell, finish};
 
-const GUIDES: [&str; 9] = [
+const GUIDES: [&str; 10] = [
     "README.md",
     "docs/client.md",
     "docs/getting-started.md",
@@ -19,7 +19,15 @@ const GUIDES: [&str; 9] = [
     "docs/sessions.md",
     "docs/watching.md",
     "docs/discovery.md",
+    "docs/http.md",
 ];
+
+/// Where the guides expect a replica.
+const DEV_URL: &str = "http://localhost:7501";
+
+fn url_of(cell: &TestCell) -> String {
+    format!("http://{}", cell.layout.addresses().split(',').next().expect("a replica"))
+}
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/bramah is two below").to_owned()
@@ -83,6 +91,7 @@ fn type_in(page: &str, cell: &TestCell) -> Vec<(Step, Vec<String>)> {
     }
     // What runs on in the background ends with the shell.
     script.push_str("kill $(jobs -p) 2>/dev/null\nwait\n");
+    let script = script.replace(DEV_URL, &url_of(cell));
     let program = Path::new(BRAMAH).parent().expect("a binary is in a folder");
     let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap_or_default());
     let shell = Command::new("bash")
@@ -184,6 +193,43 @@ fn the_examples_of_the_guides_run() {
             "it may have been done: false",
         ],
     );
+}
+
+/// The first address that the example is given refuses connections, so it has to retry.
+fn http_example_runs(language: &str, file: &str, command: &[&str]) {
+    let page =
+        std::fs::read_to_string(repository().join("docs/http-examples.md")).expect("the guide is there");
+    let cell = TestCell::start_with_key();
+    std::fs::write(cell.folder.path().join(file), &blocks(&page, language)[0]).expect("it is written");
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let urls = [format!("http://{}", closed.local_addr().expect("an address")), url_of(&cell)];
+    // The example limits its own time. Go may first have to compile its standard library.
+    let output = match Command::new(command[0])
+        .args(&command[1..])
+        .arg(file)
+        .args(urls)
+        .current_dir(cell.folder.path())
+        .output()
+    {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return println!("LEFT OUT: {} is not installed", command[0]);
+        }
+        output => output.expect("it starts"),
+    };
+    let expected = "hello\nvisitor 1\nwritten under the lock\ncreated /config/owner\n";
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn the_python_example_runs() {
+    http_example_runs("python", "example.py", &["python3"]);
+}
+
+#[test]
+fn the_go_example_runs() {
+    http_example_runs("go", "example.go", &["go", "run"]);
 }
 
 fn example_tells(name: &str, lines: &[&str]) {

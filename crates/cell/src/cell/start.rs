@@ -231,6 +231,7 @@ async fn build(
             reconfiguration: Arc::clone(&cell.reconfiguration),
             digests: Arc::clone(&cell.digests),
             disk_health: Arc::clone(&cell.disk_health),
+            reports: Arc::clone(&cell.reports),
         },
         entrance,
     };
@@ -261,6 +262,7 @@ fn services(
         participation: Arc::new(participation),
         reconfiguration: Arc::new(reconfiguration),
         digests: Arc::new(StateDigests::new(Arc::clone(machine), Arc::clone(&world.disk))),
+        reports: Arc::default(),
         pulse: Arc::default(),
         disk_health: Arc::new(DiskHealth::new(log.clone(), snapshots, config.tuning.slow_disk)),
         peer_address,

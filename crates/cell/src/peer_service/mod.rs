@@ -15,6 +15,7 @@ use std::time::Duration;
 use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::transport::{self, Listener};
 use bramah_wire::v1::introduce_reply::Standing as WireStanding;
+use bramah_wire::v1::peer_reports_server::{PeerReports, PeerReportsServer};
 use bramah_wire::v1::peer_server::{Peer as PeerApi, PeerServer};
 use bramah_wire::v1::readmit_request::Phase;
 use bramah_wire::v1::{
@@ -36,8 +37,8 @@ use self::votes::{follow, is_ready_to_vote};
 use crate::clock::LastTime;
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
-use crate::peers::PeerNetwork;
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
+use crate::peers::{PeerNetwork, Reports};
 use crate::raft::CellRaft;
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
@@ -61,6 +62,7 @@ pub(crate) struct PeerService {
     pub(crate) reconfiguration: Arc<Reconfiguration>,
     pub(crate) digests: Arc<StateDigests>,
     pub(crate) disk_health: Arc<DiskHealth>,
+    pub(crate) reports: Arc<Reports>,
 }
 
 /// Serves the other replicas until `stop` turns true.
@@ -70,7 +72,9 @@ pub(crate) async fn serve(
     max_connections: usize,
     mut stop: watch::Receiver<bool>,
 ) {
-    let service = PeerServer::new(service)
+    let service = Arc::new(service);
+    let reports = PeerReportsServer::from_arc(Arc::clone(&service));
+    let service = PeerServer::from_arc(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let served = tonic::transport::Server::builder()
@@ -78,6 +82,7 @@ pub(crate) async fn serve(
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
         .add_service(service)
+        .add_service(reports)
         .serve_with_incoming_shutdown(transport::incoming(listener, max_connections), async move {
             let _ = stop.wait_for(|stop| *stop).await;
         })
@@ -138,6 +143,17 @@ fn check_cell(ours: u64, theirs: u64) -> Result<(), Status> {
 
 fn message_of(cell_id: u64, body: &impl Serialize) -> Result<PeerMessage, Status> {
     Ok(PeerMessage { cell_id, body: encode(body).map_err(internal)?, ..PeerMessage::default() })
+}
+
+#[tonic::async_trait]
+impl PeerReports for PeerService {
+    async fn report(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
+        let PeerMessage { cell_id, to, .. } = request.into_inner();
+        self.check_receiver(cell_id, to)?;
+        let body =
+            self.reports.own().await.ok_or_else(|| Status::unimplemented("this replica gives no reports"))?;
+        Ok(Response::new(PeerMessage { cell_id, body, ..PeerMessage::default() }))
+    }
 }
 
 #[tonic::async_trait]

@@ -5,8 +5,11 @@ mod addresses;
 mod network;
 mod introduction;
 mod leader_transfer;
+mod reports;
 
 pub(crate) use addresses::PeerAddresses;
 pub(crate) use introduction::{introduce, is_wrong_port, who_is_at};
 pub(crate) use leader_transfer::LeaderTransfer;
 pub(crate) use network::PeerNetwork;
+pub use reports::PeerReport;
+pub(crate) use reports::Reports;

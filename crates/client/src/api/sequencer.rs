@@ -30,8 +30,7 @@ pub struct Sequencer {
 
 impl fmt::Display for Sequencer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mode = if self.shared { 's' } else { 'x' };
-        write!(formatter, "{}#{mode}{}.{}", self.path, self.instance, self.generation)
+        v1::Sequencer::from(self).fmt(formatter)
     }
 }
 
@@ -52,7 +51,7 @@ impl FromStr for Sequencer {
     type Err = InvalidSequencer;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        parse(text).ok_or_else(|| InvalidSequencer(text.to_owned()))
+        bramah_wire::sequencer::parse(text).map(Self::from).ok_or_else(|| InvalidSequencer(text.to_owned()))
     }
 }
 
@@ -62,24 +61,6 @@ impl TryFrom<String> for Sequencer {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
     }
-}
-
-/// Reads from the right, because a path may contain the same characters.
-fn parse(text: &str) -> Option<Sequencer> {
-    let (path, rest) = text.rsplit_once('#')?;
-    let shared = match rest.chars().next()? {
-        's' => true,
-        'x' => false,
-        _ => return None,
-    };
-    let (instance, generation) = rest[1..].split_once('.')?;
-    let path = path.starts_with('/').then(|| path.to_owned())?;
-    Some(Sequencer { path, instance: number(instance)?, generation: number(generation)?, shared })
-}
-
-/// Only digits are allowed. `parse` alone would accept a plus sign.
-fn number(text: &str) -> Option<u64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
 impl From<&Sequencer> for v1::Sequencer {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bramah_metrics::end_of;
 use bramah_wire::v1;
 use serde::Serialize;
 
@@ -53,13 +52,7 @@ impl Latencies {
     /// third. `None` if there were no requests.
     #[must_use]
     pub fn quantile(&self, part: f64) -> Option<Duration> {
-        let wanted = (self.count() as f64 * part.clamp(0.0, 1.0)).ceil().max(1.0) as u64;
-        let mut seen = 0_u64;
-        let range = self.0.iter().position(|count| {
-            seen = seen.saturating_add(*count);
-            seen >= wanted
-        });
-        range.map(end_of)
+        bramah_metrics::quantile(&self.0, part)
     }
 
     fn since(&self, earlier: &Latencies) -> Latencies {

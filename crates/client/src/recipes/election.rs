@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bramah_wire::election::{encode, parse};
+use bytes::Bytes;
 
 use crate::api::client::Client;
 use crate::api::lock::Lock;
@@ -185,16 +186,4 @@ impl Leadership {
     pub async fn resign(self) -> Result<(), Error> {
         self.lock.release().await
     }
-}
-
-fn encode(term: u64, value: &[u8]) -> Bytes {
-    let mut contents = BytesMut::from(format!("term {term}\n").as_bytes());
-    contents.put_slice(value);
-    contents.freeze()
-}
-
-fn parse(contents: &Bytes) -> Option<(u64, Bytes)> {
-    let end = contents.iter().position(|byte| *byte == b'\n')?;
-    let term = std::str::from_utf8(&contents[..end]).ok()?.strip_prefix("term ")?.parse().ok()?;
-    Some((term, contents.slice(end + 1..)))
 }

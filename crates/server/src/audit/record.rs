@@ -19,6 +19,8 @@ pub(crate) struct Sender {
     /// Where its connection comes from.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) session: Option<u64>,
+    /// It uses the HTTP API, and not gRPC.
+    pub(crate) over_http: bool,
 }
 
 /// What a change does: never contents, values or secrets.

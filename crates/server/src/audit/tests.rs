@@ -16,6 +16,7 @@ fn origin() -> Origin {
 
 fn record(call: u64, path: &str) -> Record {
     let sender = Sender {
+        over_http: false,
         principal: Principal::named("ann").expect("a name"),
         address: Some(([10, 0, 0, 9], 4711).into()),
         session: Some(7),

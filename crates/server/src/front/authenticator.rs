@@ -11,7 +11,8 @@ use bramah_machine::Principal;
 use bramah_wire::transport::Caller;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use tonic::metadata::MetadataMap;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
 
 use super::translate;
 use crate::certificates::CertificateInfo;
@@ -24,7 +25,7 @@ const CHECK_REVOKED: Duration = Duration::from_secs(5);
 
 /// Identifies callers by their tokens and certificates.
 #[derive(Clone, Debug)]
-pub(super) struct Authenticator {
+pub(crate) struct Authenticator {
     keys: Arc<TokenKeys>,
     revoked: Arc<RevokedTokens>,
     /// Whether callers can show certificates.
@@ -34,20 +35,24 @@ pub(super) struct Authenticator {
 
 /// Who a caller is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
-    pub(super) principal: Principal,
+pub(crate) struct Identity {
+    pub(crate) principal: Principal,
     /// The token that proves it, if one does, and the key that has signed it.
     token: Option<(TokenId, TokenKey)>,
 }
 
 impl Identity {
-    fn without_token(principal: Principal) -> Self {
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
+    pub(crate) fn without_token(principal: Principal) -> Self {
         Self { principal, token: None }
     }
 }
 
 impl Authenticator {
-    pub(super) fn new(
+    pub(crate) fn new(
         keys: Arc<TokenKeys>,
         revoked: RevokedTokens,
         by_certificate: bool,
@@ -57,48 +62,53 @@ impl Authenticator {
     }
 
     /// Whether the cell distinguishes callers at all.
-    pub(super) fn identifies_callers(&self) -> bool {
+    pub(crate) fn identifies_callers(&self) -> bool {
         self.by_certificate || self.keys.is_configured()
     }
 
     /// The sender of a request.
-    pub(super) fn principal_of<T>(&self, request: &tonic::Request<T>) -> Result<Principal, v1::Failure> {
+    pub(crate) fn principal_of<T>(&self, request: &tonic::Request<T>) -> Result<Principal, v1::Failure> {
         self.identify(request).map(|identity| identity.principal)
     }
 
     /// The same as [`Authenticator::principal_of`], for requests that take long. See
     /// [`Authenticator::until_revoked`].
-    pub(super) fn identify<T>(&self, request: &tonic::Request<T>) -> Result<Identity, v1::Failure> {
-        if let Some(identity) = self.by_token(request.metadata()).map_err(|error| refused(&error))? {
-            return Ok(identity);
+    pub(crate) fn identify<T>(&self, request: &tonic::Request<T>) -> Result<Identity, v1::Failure> {
+        let token = bearer_token(request.metadata().as_ref())?;
+        self.identify_by(token, request.extensions().get())
+    }
+
+    /// Whether the cell has a key that verifies tokens.
+    pub(crate) fn accepts_tokens(&self) -> bool {
+        self.keys.is_configured()
+    }
+
+    /// The caller that shows this token on this connection.
+    pub(crate) fn identify_by(
+        &self,
+        token: Option<&str>,
+        caller: Option<&Caller>,
+    ) -> Result<Identity, v1::Failure> {
+        if let Some(token) = token {
+            return self.by_token(token).map_err(|error| refused(&error));
         }
-        let caller = request.extensions().get::<Caller>();
         match caller.and_then(|caller| caller.certificate.as_deref()).filter(|_| self.by_certificate) {
             Some(certificate) => by_certificate(certificate).map(Identity::without_token),
             None => Ok(Identity::without_token(Principal::anonymous())),
         }
     }
 
-    /// The principal in `authorization: Bearer <token>`. `None`: the request has no token.
-    fn by_token(&self, metadata: &MetadataMap) -> Result<Option<Identity>, TokenError> {
-        let mut shown = metadata.get_all("authorization").iter();
-        let Some(shown_first) = shown.next() else { return Ok(None) };
-        if shown.next().is_some() {
-            return Err(TokenError::Malformed("there are two `authorization` headers"));
-        }
-        let text = shown_first.to_str().map_err(|_| TokenError::Malformed("it is not ASCII"))?;
-        let token = token(text)
-            .ok_or(TokenError::Malformed("`authorization` must be `Bearer`, a space and the token"))?;
+    fn by_token(&self, token: &str) -> Result<Identity, TokenError> {
         let (principal, key) = self.keys.verify(token, self.clock.now_ms() / 1_000)?;
         let id = TokenInfo::of(token)?.id;
         match self.revoked.contains(id) {
             true => Err(TokenError::Revoked { principal }),
-            false => Ok(Some(Identity { principal, token: Some((id, key)) })),
+            false => Ok(Identity { principal, token: Some((id, key)) }),
         }
     }
 
     /// Completes when the token of a caller was revoked, or its key removed; never for a caller without a token.
-    pub(super) async fn until_revoked(self, identity: Option<Identity>) {
+    pub(crate) async fn until_revoked(self, identity: Option<Identity>) {
         let Some((token, key)) = identity.and_then(|identity| identity.token) else {
             return std::future::pending().await;
         };
@@ -116,6 +126,18 @@ fn by_certificate(certificate: &[u8]) -> Result<Principal, v1::Failure> {
     Principal::named(name).map_err(|refusal| refused(format!("the certificate of the client: {refusal}")))
 }
 
+/// The token in `authorization: Bearer <token>`, if the request has this header.
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>, v1::Failure> {
+    let malformed = |why| refused(&TokenError::Malformed(why));
+    let mut shown = headers.get_all(AUTHORIZATION).iter();
+    let Some(shown_first) = shown.next() else { return Ok(None) };
+    if shown.next().is_some() {
+        return Err(malformed("there are two `authorization` headers"));
+    }
+    let text = shown_first.to_str().map_err(|_| malformed("it is not ASCII"))?;
+    token(text).map(Some).ok_or_else(|| malformed("`authorization` must be `Bearer`, a space and the token"))
+}
+
 fn token(text: &str) -> Option<&str> {
     let (scheme, token) = text.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
@@ -126,7 +148,7 @@ fn refused(error: &TokenError) -> v1::Failure {
 }
 
 /// Compares two secrets in constant time, so that the duration does not reveal where they differ.
-pub(super) fn same_secret(one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn same_secret(one: &[u8], other: &[u8]) -> bool {
     let differ = one.iter().zip(other).fold(0, |differ, (one, other)| differ | (one ^ other));
     one.len() == other.len() && std::hint::black_box(differ) == 0
 }

@@ -19,6 +19,26 @@ const SEEN_LIMIT: Duration = Duration::from_millis(500);
 /// Maximum number of replicas in one change.
 const MAX_REPLICAS: usize = 64;
 
+pub(crate) fn members(cell: &Cell) -> Vec<v1::Member> {
+    let member = |(replica, member, voter): (u64, bramah_cell::Member, bool)| v1::Member {
+        replica,
+        client_address: member.client_address,
+        peer_address: member.peer_address,
+        voter,
+    };
+    cell.members().into_iter().map(member).collect()
+}
+
+pub(crate) fn leader(cell: &Cell) -> v1::Leader {
+    let leadership = cell.leadership().borrow().clone();
+    match leadership.leader {
+        Some((replica, member)) => {
+            v1::Leader { replica, term: leadership.term, address: member.client_address }
+        }
+        None => v1::Leader { term: leadership.term, ..v1::Leader::default() },
+    }
+}
+
 /// Refuses a principal that may not change the ACL of `/`, because the members concern the whole cell.
 pub(super) async fn permit(cell: &Cell, principal: &Principal, deadline: Instant) -> Result<(), v1::Failure> {
     // An ACL that this replica has not seen yet may forbid the change. Without a leader, there is no change

@@ -1,18 +1,22 @@
-//! The fronts: each speaks one protocol for clients, and uses only the public interface of the cell.
+//! Serves the calls of clients, and uses only the public interface of the cell.
 //!
-//! `grpc` is the front for clients. `session` serves the stream of one session, and `translate` turns its
-//! messages into commands, and outcomes into messages. `directory` provides the registry for the DNS server.
+//! `calls` executes single calls for gRPC and for the HTTP API. `session` serves the gRPC stream of one session.
+//! `translate` turns messages into commands, and outcomes into messages. `directory` provides the registry for the
+//! DNS server.
 
-mod authenticator;
-mod backups;
+mod pinned;
+pub(crate) mod translate;
+pub(crate) mod authenticator;
+pub(crate) mod observer;
+mod long_reads;
 mod digests;
+pub(crate) mod members;
+pub(crate) mod status;
+pub(crate) mod opening;
+pub(crate) mod calls;
+mod session;
+mod backups;
+pub(crate) mod grpc;
 pub(crate) mod directory;
 #[cfg(test)]
 mod fuzz;
-pub(crate) mod grpc;
-mod long_reads;
-mod members;
-pub(crate) mod observer;
-mod pinned;
-mod session;
-mod translate;

@@ -11,6 +11,8 @@ use bramah_machine::{Answer, Command, HandleId, Path, SessionId, TxnOperation, V
 use bramah_wire::trace_context::TraceContext;
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change as Members;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use tracing::Level;
 
 use super::translate;
@@ -27,6 +29,7 @@ pub(crate) struct Observer {
     audit: Option<AuditLog>,
     spans: SpanRecorder,
     clock: WallClock,
+    last_grpc_call: Arc<Mutex<Option<Instant>>>,
 }
 
 /// A change that is under way.
@@ -50,7 +53,7 @@ impl Observed {
 
 impl Observer {
     pub(crate) fn new(audit: Option<AuditLog>, spans: SpanRecorder, clock: WallClock) -> Self {
-        Self { requests: Arc::default(), audit, spans, clock }
+        Self { requests: Arc::default(), audit, spans, clock, last_grpc_call: Arc::default() }
     }
 
     /// What was counted.
@@ -64,8 +67,17 @@ impl Observer {
     }
 
     /// Begins to measure the requests of a message that has arrived.
-    pub(super) fn arrival(&self) -> Arrival {
+    pub(crate) fn arrival(&self) -> Arrival {
         Arrival::now(&self.requests)
+    }
+
+    pub(super) fn note_grpc_call(&self) {
+        *self.last_grpc_call.lock() = Some(Instant::now());
+    }
+
+    /// When a gRPC client last read or wrote something.
+    pub(crate) fn last_grpc_call(&self) -> Option<Instant> {
+        *self.last_grpc_call.lock()
     }
 
     fn logs() -> bool {
@@ -121,7 +133,7 @@ impl Observer {
     }
 
     /// Reports a change that has no command, and was done.
-    pub(super) fn done(&self, sender: &Arc<Sender>, change: Change) {
+    pub(crate) fn done(&self, sender: &Arc<Sender>, change: Change) {
         if self.audit.is_some() || Self::logs() {
             log(sender, &change, None, "OK");
             self.audit([self.record(sender, None, change, None)]);
@@ -204,8 +216,12 @@ fn described(mut span: OpenSpan, operation: &'static str, sender: &Sender, path:
     let method = if sender.session.is_some() { "Session" } else { "Call" };
     span.set("db.system.name", text("bramah"));
     span.set("db.operation.name", text(operation));
-    span.set("rpc.system.name", text("grpc"));
-    span.set("rpc.method", SpanValue::Text(format!("bramah.v1.Bramah/{method}")));
+    if sender.over_http {
+        span.set("network.protocol.name", text("http"));
+    } else {
+        span.set("rpc.system.name", text("grpc"));
+        span.set("rpc.method", SpanValue::Text(format!("bramah.v1.Bramah/{method}")));
+    }
     if let Some(session) = sender.session {
         span.set("bramah.session", SpanValue::Number(session));
     }

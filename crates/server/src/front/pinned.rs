@@ -24,7 +24,7 @@ const MAX_STATES_WITHOUT_SESSION: usize = 16;
 
 /// The kept states, by revision. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(in crate::front) struct PinnedStates(Arc<Mutex<Pins>>);
+pub(crate) struct PinnedStates(Arc<Mutex<Pins>>);
 
 #[derive(Debug, Default)]
 struct Pins {

@@ -3,7 +3,6 @@
 //! A replica is live unless it has to be started again. It is ready if it can serve linearizable reads.
 
 use std::fmt::Write;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::Cell;
@@ -12,7 +11,7 @@ use http::request::Parts;
 use tokio::time::Instant;
 
 use super::response::{Response, text};
-use super::router::Context;
+use crate::front::calls::Front;
 
 /// How long the thread of consensus may run no task. It has one every second.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
@@ -26,18 +25,18 @@ struct Check {
     problem: Option<String>,
 }
 
-pub(super) async fn live(context: Arc<Context>, head: Parts) -> Response {
-    report("livez", &head, live_checks(&context.cell))
+pub(super) fn live(front: &Front, head: &Parts) -> Response {
+    report("livez", head, live_checks(&front.cell))
 }
 
-pub(super) async fn ready(context: Arc<Context>, head: Parts) -> Response {
-    let mut checks = live_checks(&context.cell);
-    let stops = *context.stop.borrow() || context.cell.is_stopping();
+pub(super) async fn ready(front: &Front, head: &Parts) -> Response {
+    let mut checks = live_checks(&front.cell);
+    let stops = *front.stop.borrow() || front.cell.is_stopping();
     checks.push(Check { name: "shutdown", problem: stops.then(|| "the replica is stopping".to_owned()) });
-    checks.push(Check { name: "membership", problem: context.cell.absence() });
-    let read = context.cell.read_barrier(Instant::now() + READ_LIMIT).await;
+    checks.push(Check { name: "membership", problem: front.cell.absence() });
+    let read = front.cell.read_barrier(Instant::now() + READ_LIMIT).await;
     checks.push(Check { name: "linearizable-read", problem: read.err().map(|error| error.to_string()) });
-    report("readyz", &head, checks)
+    report("readyz", head, checks)
 }
 
 fn live_checks(cell: &Cell) -> Vec<Check> {

@@ -6,13 +6,12 @@ use std::time::Duration;
 use bramah_metrics::MetricsText;
 use bytes::Bytes;
 use http::StatusCode;
-use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::response::{Response, respond};
-use super::router::Context;
-use crate::metrics::{Sources, write};
+use crate::front::calls::Front;
+use crate::metrics::{Sources, Traffic, write};
 
 /// A text answers all requests that come within this time, so that many scrapers cost no more than one, and slow ones
 /// share its memory.
@@ -20,7 +19,7 @@ const REUSED_FOR: Duration = Duration::from_millis(100);
 
 /// The newest text, and when it was written.
 #[derive(Default)]
-pub(super) struct NewestText(Mutex<Option<(Instant, Bytes)>>);
+struct NewestText(Mutex<Option<(Instant, Bytes)>>);
 
 impl NewestText {
     fn get(&self, write: impl FnOnce() -> String) -> Bytes {
@@ -32,16 +31,29 @@ impl NewestText {
     }
 }
 
-pub(super) async fn metrics(context: Arc<Context>, _: Parts) -> Response {
-    let warnings = context.warnings.now().await;
-    let sources = Sources {
-        warnings: &warnings,
-        cell: &context.cell,
-        requests: &context.requests,
-        traffic: &context.traffic,
-        max_connections: context.max_connections,
-    };
-    respond(StatusCode::OK, MetricsText::CONTENT_TYPE, context.newest_metrics.get(|| write(&sources)))
+/// Answers scrapers.
+pub(super) struct Metrics {
+    traffic: Arc<Traffic>,
+    max_connections: usize,
+    newest: NewestText,
+}
+
+impl Metrics {
+    pub(super) fn new(traffic: Arc<Traffic>, max_connections: usize) -> Self {
+        Self { traffic, max_connections, newest: NewestText::default() }
+    }
+
+    pub(super) async fn serve(&self, front: &Front) -> Response {
+        let warnings = front.sources.warnings.now().await;
+        let sources = Sources {
+            warnings: &warnings,
+            cell: &front.cell,
+            requests: front.observer.requests(),
+            traffic: &self.traffic,
+            max_connections: self.max_connections,
+        };
+        respond(StatusCode::OK, MetricsText::CONTENT_TYPE, self.newest.get(|| write(&sources)))
+    }
 }
 
 #[cfg(test)]

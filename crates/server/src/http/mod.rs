@@ -1,16 +1,25 @@
-//! Plain HTTP on the port for clients, next to gRPC: metrics and health.
+//! HTTP on the port for clients, next to gRPC: the API, the dashboard, metrics and health (docs/http.md).
 //!
-//! `router` finds the endpoint of a request. To add one, write a module with a function like those in `health`, and
-//! add a row to the table of the router. `connection` keeps HTTP/1.1 clients from taking what others need.
-//! `services` keeps their requests away from gRPC.
+//! `router` takes a request through the checks to its handler. `api` has the handlers of the API, and the table of
+//! its routes, from which `openapi` writes the description.
 
 mod response;
-mod connection;
-mod health;
+mod problem;
+mod headers;
+mod body;
+mod pacing;
+mod browser;
 mod metrics;
+mod health;
+mod assets;
+mod dashboard;
+mod context;
+mod call;
+mod route;
+mod api;
+mod openapi;
 mod router;
-mod services;
 
-pub(crate) use connection::{ClientConnection, Places};
-pub(crate) use router::{Context, Router};
-pub(crate) use services::Services;
+pub(crate) use context::{Context, HttpOptions};
+pub(crate) use response::Response;
+pub(crate) use router::{Router, is_grpc};

@@ -1,23 +1,58 @@
 //! Responses of the HTTP endpoints.
 
+use std::io;
+
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderValue, StatusCode};
-use http_body_util::Full;
+use futures_util::{Stream, TryStreamExt};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderName, HeaderValue, StatusCode};
+use http_body::Frame;
+use http_body_util::{Full, StreamBody};
+use serde::Serialize;
 use tonic::body::Body;
 
 pub(crate) type Response = http::Response<Body>;
 
-/// A response whose contents nobody may cache, because they are only true now.
+pub(super) const JSON: &str = "application/json";
+pub(super) const BYTES: &str = "application/octet-stream";
+
 pub(super) fn respond(status: StatusCode, media_type: &'static str, body: impl Into<Bytes>) -> Response {
-    let mut response = Response::new(Body::new(Full::<Bytes>::new(body.into())));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+    with_body(status, media_type, Body::new(Full::<Bytes>::new(body.into())))
 }
 
 /// A response for people.
 pub(super) fn text(status: StatusCode, body: impl Into<Bytes>) -> Response {
     respond(status, "text/plain; charset=utf-8", body)
+}
+
+/// A response that is sent while it is produced. After an error the client sees that it is incomplete.
+pub(super) fn streamed(
+    media_type: &'static str,
+    pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+) -> Response {
+    with_body(StatusCode::OK, media_type, Body::new(StreamBody::new(pieces.map_ok(Frame::data))))
+}
+
+/// Nobody may cache a response, because it is only true now, and browsers must not guess what it contains.
+fn with_body(status: StatusCode, media_type: &'static str, body: Body) -> Response {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// Adds a header, unless the value has control characters.
+pub(super) fn with_header(mut response: Response, name: HeaderName, value: &str) -> Response {
+    if let Ok(value) = HeaderValue::try_from(value) {
+        response.headers_mut().insert(name, value);
+    }
+    response
+}
+
+/// JSON with a line end, for terminals.
+pub(super) fn json_line(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are strings") + "\n"
 }

@@ -1,76 +1,34 @@
-//! Finds the endpoint of an HTTP request.
+//! Takes an HTTP request through the checks to its handler.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
+use std::time::Duration;
 
-use bramah_cell::Cell;
 use bramah_machine::Principal;
+use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
+use bramah_wire::transport::Caller;
+use bramah_wire::v1::failure::Code;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
-use tokio::sync::watch;
+use http_body::Body as _;
 use tonic::Status;
-use tower::Service;
+use tonic::body::Body;
+use tower::{BoxError, Service};
 
-use super::metrics::NewestText;
-use super::response::{Response, text};
-use super::{health, metrics};
-use crate::metrics::{RequestCounts, Traffic};
-use crate::warnings::Warnings;
-
-/// What the endpoints need.
-pub(crate) struct Context {
-    pub(super) cell: Cell,
-    pub(super) requests: Arc<RequestCounts>,
-    pub(super) traffic: Arc<Traffic>,
-    pub(super) warnings: Warnings,
-    pub(super) max_connections: usize,
-    /// Turns true when the fronts stop.
-    pub(super) stop: watch::Receiver<bool>,
-    pub(super) newest_metrics: NewestText,
-}
-
-impl Context {
-    pub(crate) fn new(
-        cell: Cell,
-        requests: Arc<RequestCounts>,
-        traffic: Arc<Traffic>,
-        warnings: Warnings,
-        max_connections: usize,
-        stop: watch::Receiver<bool>,
-    ) -> Context {
-        let newest_metrics = NewestText::default();
-        Context { cell, requests, traffic, warnings, max_connections, stop, newest_metrics }
-    }
-}
-
-/// An endpoint. A path with several methods has a row for each.
-struct Endpoint {
-    method: Method,
-    path: &'static str,
-    answer: fn(Arc<Context>, Parts) -> BoxFuture<'static, Response>,
-}
-
-/// HEAD counts as GET: the HTTP server removes the body.
-static ENDPOINTS: [Endpoint; 3] = [
-    Endpoint {
-        method: Method::GET,
-        path: "/metrics",
-        answer: |context, head| Box::pin(metrics::metrics(context, head)),
-    },
-    Endpoint {
-        method: Method::GET,
-        path: "/livez",
-        answer: |context, head| Box::pin(health::live(context, head)),
-    },
-    Endpoint {
-        method: Method::GET,
-        path: "/readyz",
-        answer: |context, head| Box::pin(health::ready(context, head)),
-    },
-];
+use super::api::ROUTES;
+use super::call::Call;
+use super::context::Context;
+use super::headers::{CALL, IF_MATCH, IF_NONE_MATCH, TIMEOUT, number};
+use super::pacing::Admission;
+use super::problem::{Problem, Result};
+use super::response::{JSON, Response, respond, with_header};
+use super::route::{Route, decode_path};
+use super::{body, dashboard, health, openapi};
+use crate::front::authenticator::{Identity, bearer_token};
 
 /// Answers all requests that are not for a gRPC service of this replica.
 #[derive(Clone)]
@@ -82,68 +40,170 @@ impl Router {
     }
 }
 
-impl<B> Service<http::Request<B>> for Router {
+impl<B> Service<http::Request<B>> for Router
+where
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
     type Response = Response;
     type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+    type Future = BoxFuture<'static, std::result::Result<Response, Infallible>>;
 
-    fn poll_ready(&mut self, _: &mut TaskContext<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut TaskContext<'_>) -> Poll<std::result::Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        let context = Arc::clone(&self.0);
-        let (head, _) = request.into_parts();
-        Box::pin(async move { Ok(answer(context, head).await) })
+        let (head, body) = request.into_parts();
+        let (context, head, body) = (Arc::clone(&self.0), Arc::new(head), Body::new(body));
+        Box::pin(async move { Ok(serve(&context, &head, body).await) })
     }
 }
 
-async fn answer(context: Arc<Context>, head: Parts) -> Response {
-    let Some(endpoint) = find(&head) else { return refuse(&head) };
-    // This needs no token, so none is verified.
-    let everybody = Principal::anonymous();
-    if !context.cell.read(|state| state.permissions(&everybody).may_monitor()) {
-        return text(
-            StatusCode::FORBIDDEN,
-            "the rules of the cell do not allow you to monitor this replica\n",
-        );
+/// What a request is for.
+enum Target<'a> {
+    Api(&'static Route, &'a str),
+    Dashboard(dashboard::Asset),
+    OpenApi,
+    Metrics,
+    Live,
+    Ready,
+}
+
+impl Target<'_> {
+    fn find<'a>(method: &Method, path: &'a str) -> Option<Target<'a>> {
+        // The HTTP server removes the body of the answer to HEAD.
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        let mut routes = ROUTES.iter().filter(|route| route.method == method);
+        routes.find_map(|route| Some(Target::Api(route, route.matches(path)?))).or_else(|| match path {
+            _ if method != Method::GET => None,
+            "/openapi.json" => Some(Target::OpenApi),
+            "/metrics" => Some(Target::Metrics),
+            "/livez" => Some(Target::Live),
+            "/readyz" => Some(Target::Ready),
+            _ => dashboard::find(path).map(Target::Dashboard),
+        })
     }
-    (endpoint.answer)(context, head).await
 }
 
-fn find(head: &Parts) -> Option<&'static Endpoint> {
-    let is_meant = |endpoint: &&Endpoint| {
-        let as_get = head.method == Method::HEAD && endpoint.method == Method::GET;
-        endpoint.path == head.uri.path() && (as_get || endpoint.method == head.method)
-    };
-    ENDPOINTS.iter().find(is_meant)
-}
-
-/// The answer to a request for which there is no endpoint.
-fn refuse(head: &Parts) -> Response {
-    let path = head.uri.path();
+async fn serve(context: &Arc<Context>, head: &Arc<Parts>, mut body: Body) -> Response {
     if is_grpc(head.version, &head.headers) {
-        let why = format!("this version of the replica does not know the method {path}");
+        let why = format!("this version of the replica does not know the method {}", head.uri.path());
         return Status::unimplemented(why).into_http();
     }
-    let methods: Vec<&str> =
-        ENDPOINTS.iter().filter(|one| one.path == path).map(|one| one.method.as_str()).collect();
-    if methods.is_empty() {
-        let paths: Vec<&str> = ENDPOINTS.iter().map(|endpoint| endpoint.path).collect();
-        let why =
-            format!("there is nothing at this path; besides gRPC, this port serves {}\n", paths.join(", "));
-        return text(StatusCode::NOT_FOUND, why);
+    let mut response = answer(context, head, &mut body).await.unwrap_or_else(Problem::into_response);
+    if !response.status().is_success() {
+        body::discard(&head.headers, body).await;
     }
-    let allowed = methods.join(", ");
-    let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, format!("{path} supports only {allowed}\n"));
-    if let Ok(allowed) = HeaderValue::try_from(allowed) {
-        refusal.headers_mut().insert(ALLOW, allowed);
+    // Over HTTP/2, the server would send it.
+    if head.method == Method::HEAD && head.version == Version::HTTP_2 {
+        *response.body_mut() = Body::empty();
     }
-    refusal
+    context.browsers.share_with_members(&head.headers, response)
+}
+
+async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> Result<Response> {
+    let (front, everybody) = (&context.front, Principal::anonymous());
+    let response = match Target::find(&head.method, head.uri.path()) {
+        Some(Target::Api(route, path)) => return call(context, head, route, path, body).await,
+        // Monitoring needs no token and is never delayed.
+        Some(Target::Metrics | Target::Live | Target::Ready)
+            if !front.cell.read(|state| state.permissions(&everybody).may_monitor()) =>
+        {
+            return Err(Problem::new(
+                Code::PermissionDenied,
+                "the rules of the cell do not allow you to monitor this replica",
+            ));
+        }
+        Some(Target::Metrics) => return Ok(context.metrics.serve(front).await),
+        Some(Target::Live) => return Ok(health::live(front, head)),
+        Some(Target::Ready) => return Ok(health::ready(front, head).await),
+        Some(Target::OpenApi) => respond(StatusCode::OK, JSON, openapi::DOCUMENT.as_str()),
+        Some(Target::Dashboard(asset)) => dashboard::serve(&context.browsers, asset),
+        None => no_target(head.uri.path()),
+    };
+    admit(context, head, everybody).await?.charge(response.body().size_hint().lower());
+    Ok(response)
+}
+
+async fn call(
+    context: &Arc<Context>,
+    head: &Arc<Parts>,
+    route: &Route,
+    path: &str,
+    body: &mut Body,
+) -> Result<Response> {
+    let identity = identify(context, head);
+    let principal =
+        identity.as_ref().map_or_else(|_| Principal::anonymous(), |identity| identity.principal.clone());
+    let admission = admit(context, head, principal).await?;
+    let identity = match identity {
+        Err(_) if route.is_public => Identity::without_token(Principal::anonymous()),
+        identity => identity?,
+    };
+    if route.method != Method::GET {
+        context.browsers.permit_change(head, identity.has_token() || route.is_public)?;
+        refuse_unsupported_conditions(route, &head.headers)?;
+    }
+    let timeout = TIMEOUT.read(&head.headers, number)?.filter(|milliseconds| *milliseconds > 0);
+    let call = Call {
+        context: Arc::clone(context),
+        head: Arc::clone(head),
+        identity,
+        route: route.name,
+        path: decode_path(path)?,
+        timeout: timeout.map_or(DEFAULT_DEADLINE, Duration::from_millis).min(MAX_DEADLINE),
+        _admission: Arc::clone(&admission),
+    };
+    let body = context.bodies.read(&head.headers, body, route.max_body_bytes).await?;
+    admission.charge(body.len() as u64);
+    let response = (route.handler)(call, body)?.await?;
+    admission.charge(response.body().size_hint().lower());
+    Ok(response)
+}
+
+fn identify(context: &Context, head: &Parts) -> Result<Identity> {
+    let token = bearer_token(&head.headers)?.or_else(|| context.browsers.token(&head.headers));
+    Ok(context.front.authenticator.identify_by(token, head.extensions.get())?)
+}
+
+/// Waits until it is the turn of this request.
+async fn admit(context: &Context, head: &Parts, principal: Principal) -> Result<Arc<Admission>> {
+    let address = head.extensions.get::<Caller>().map(|caller| caller.remote.ip());
+    let admission = context.pacing.admit((address, principal), context.front.observer.last_grpc_call())?;
+    if !admission.delay.is_zero() {
+        tokio::time::sleep(admission.delay).await;
+    }
+    Ok(Arc::new(admission))
+}
+
+/// A caller that sends one of these relies on it, so it must not be ignored.
+fn refuse_unsupported_conditions(route: &Route, headers: &HeaderMap) -> Result<()> {
+    for name in [IF_MATCH.name, IF_NONE_MATCH.name, CALL.name] {
+        if route.headers.iter().all(|header| header.name != name) && headers.contains_key(name) {
+            return Err(Problem::invalid(format!(
+                "`{} {}` does not support the header `{name}`",
+                route.method, route.template
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn no_target(path: &str) -> Response {
+    let all = [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE];
+    let allowed = all.iter().filter(|method| Target::find(method, path).is_some());
+    let allowed = allowed.map(Method::as_str).collect::<Vec<_>>().join(", ");
+    if allowed.is_empty() {
+        let why = "there is no such route; besides gRPC, this port serves /metrics, /livez, /readyz, the dashboard at /, \
+                   and the API that /openapi.json describes, such as /v1/files/PATH";
+        return Problem::invalid(why).with_status(StatusCode::NOT_FOUND).into_response();
+    }
+    let problem = Problem::invalid(format!("this path supports only {allowed}"));
+    with_header(problem.with_status(StatusCode::METHOD_NOT_ALLOWED).into_response(), ALLOW, &allowed)
 }
 
 /// Whether a request with this head is a call of gRPC, which needs HTTP/2.
-pub(super) fn is_grpc(version: Version, headers: &HeaderMap) -> bool {
+pub(crate) fn is_grpc(version: Version, headers: &HeaderMap) -> bool {
     let media_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     version == Version::HTTP_2
         && media_type.is_some_and(|media_type| media_type.starts_with(b"application/grpc"))

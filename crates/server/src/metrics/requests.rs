@@ -109,7 +109,11 @@ impl RequestOutcome {
         }
     }
 
-    pub(crate) fn of_failure(failure: &v1::Failure) -> RequestOutcome {
+    pub(crate) fn of_result<T>(result: &Result<T, v1::Failure>) -> RequestOutcome {
+        result.as_ref().err().map_or(RequestOutcome::Ok, RequestOutcome::of_failure)
+    }
+
+    fn of_failure(failure: &v1::Failure) -> RequestOutcome {
         match failure.code() {
             Code::Overloaded | Code::NoSpace => RequestOutcome::Overloaded,
             Code::Unavailable => RequestOutcome::Unavailable,

@@ -16,7 +16,7 @@ use crate::raw::{
 
 const KEY: [u8; 32] = [42; 32];
 
-fn token(name: &str) -> String {
+pub(crate) fn token(name: &str) -> String {
     TokenKey::new(&KEY).and_then(|key| key.create(name, None)).expect("a token")
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn key_file(config: &mut ServerConfig, bytes: &[u8], mode: u32) {
 }
 
 /// A cell in which only `ann` may read and write `/secret`, and `ben` may only read `/shared`.
-async fn guarded() -> Alone {
+pub(crate) async fn guarded() -> Alone {
     let alone = alone_with(|config| key_file(config, &KEY, 0o600)).await;
     let put = |path: &str, text: &'static str| {
         Operation::SetContents(v1::SetContents {

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::completion_queue::CompletionQueue;
-use super::opening::expired;
 use super::replies::Outgoing;
+use crate::front::opening::expired;
 use crate::metrics::{Arrival, RequestKind, RequestOutcome};
 
 /// How long a KeepAlive waits for the leader. It is answered in any case, because the client takes a second

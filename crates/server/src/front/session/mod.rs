@@ -1,11 +1,10 @@
 //! The stream of a session (guarantee S-3): it carries lists of numbered calls and of their answers, the
 //! lease, and the events of watches.
 
+mod replies;
 mod completion_queue;
 mod keep_alives;
 mod notifications;
-mod opening;
-mod replies;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,9 +13,7 @@ use std::time::Duration;
 
 use bramah_cell::spans::OpenSpan;
 use bramah_cell::{Cell, ProposeError, Requests};
-use bramah_machine::{
-    Command, EndSession, Identity, MAX_BATCH_REQUESTS, Principal, Refusal, Request, SessionId,
-};
+use bramah_machine::{Identity, MAX_BATCH_REQUESTS, Principal, Request, SessionId};
 use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -29,8 +26,11 @@ pub(super) use self::completion_queue::CompletionQueue;
 pub(super) use self::keep_alives::KeepAlives;
 use self::notifications::{MAX_WATCH_STATES, Notifier};
 use self::replies::{Backlog, Outgoing, Reader, replies};
+use super::calls::Front;
 use super::long_reads::LongReads;
+use super::members::{leader, members};
 use super::observer::{Observed, Observer};
+use super::opening;
 use super::pinned::PinnedStates;
 use super::translate::{self, Caller, Read, Work};
 use crate::audit::{Change, Sender};
@@ -58,15 +58,11 @@ const SUBMISSION_BYTES: usize = 256 << 10;
 
 /// What serving a stream needs.
 pub(super) struct StreamContext {
-    pub(super) cell: Cell,
-    pub(super) pinned: PinnedStates,
-    pub(super) long_reads: LongReads,
+    pub(super) front: Arc<Front>,
     pub(super) completions: CompletionQueue,
     pub(super) keep_alives: KeepAlives,
-    pub(super) observer: Observer,
     /// Where the connection comes from.
     pub(super) address: Option<SocketAddr>,
-    pub(super) stop: watch::Receiver<bool>,
 }
 
 /// Opens or resumes the session of a stream, and serves it in a task until one side ends it. The returned
@@ -84,7 +80,7 @@ pub(super) async fn serve(
     let backlog: Arc<Backlog> = Arc::default();
     let head = match begin(&context, principal, &first, sender, &backlog).await {
         Ok((session, head)) => {
-            tokio::spawn(session.run(first, requests, context.stop));
+            tokio::spawn(session.run(first, requests, context.front.stop.clone()));
             head
         }
         Err(failure) => v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() },
@@ -100,18 +96,24 @@ async fn begin(
     backlog: &Arc<Backlog>,
 ) -> Result<(Session, v1::SessionReply), v1::Failure> {
     let principal = principal?;
-    let cell = context.cell.clone();
-    let opening::Opened { id, mut head } = opening::open(&cell, &principal, first).await?;
-    let sender = Sender { principal: principal.clone(), address: context.address, session: Some(id.0) };
-    let (observer, sender) = (context.observer.clone(), Arc::new(sender));
+    let cell = context.front.cell.clone();
+    let opening::Opened { id, mut head } =
+        opening::open(&cell, &principal, first, Instant::now() + OPEN_LIMIT).await?;
+    let sender = Sender {
+        principal: principal.clone(),
+        address: context.address,
+        session: Some(id.0),
+        over_http: false,
+    };
+    let (observer, sender) = (context.front.observer.clone(), Arc::new(sender));
     if first.open.as_ref().is_some_and(|open| open.session == 0) {
         observer.done(&sender, Change { operation: "open_session", ..Change::default() });
     }
     let notifier = Notifier::new(cell.clone(), id, principal, Arc::clone(backlog));
     head.handles = notifier.handles_with_locks();
-    let (pinned, backlog) = (context.pinned.clone(), Arc::clone(backlog));
+    let (pinned, backlog) = (context.front.pinned.clone(), Arc::clone(backlog));
     let long_reads = StreamLongReads {
-        all: context.long_reads.clone(),
+        all: context.front.long_reads.clone(),
         permits: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
     };
     let (completions, keep_alives) = (context.completions.clone(), context.keep_alives.clone());
@@ -133,26 +135,6 @@ async fn begin(
         },
         head,
     ))
-}
-
-pub(super) fn members(cell: &Cell) -> Vec<v1::Member> {
-    let member = |(replica, member, voter): (u64, bramah_cell::Member, bool)| v1::Member {
-        replica,
-        client_address: member.client_address,
-        peer_address: member.peer_address,
-        voter,
-    };
-    cell.members().into_iter().map(member).collect()
-}
-
-pub(super) fn leader(cell: &Cell) -> v1::Leader {
-    let leadership = cell.leadership().borrow().clone();
-    match leadership.leader {
-        Some((replica, member)) => {
-            v1::Leader { replica, term: leadership.term, address: member.client_address }
-        }
-        None => v1::Leader { term: leadership.term, ..v1::Leader::default() },
-    }
 }
 
 /// The task that serves one stream.
@@ -268,20 +250,8 @@ impl Session {
 
     /// Ends the session at the client's request.
     async fn finish(self) {
-        let request = Request {
-            identity: Identity::Anonymous,
-            command: Command::EndSession(EndSession { session: self.id }),
-        };
-        let deadline = Instant::now() + OPEN_LIMIT;
-        // The log entry had too much to do, so the command goes into the next one. If this fails, the session
-        // ends with its lease.
-        let ended = loop {
-            match self.cell.propose(&request, deadline).await {
-                Ok(Err(Refusal::EntryFull)) => {}
-                ended => break ended,
-            }
-        };
-        if let Ok(Ok(_)) = ended {
+        // If this fails, the session ends with its lease.
+        if opening::end(&self.cell, self.id, Instant::now() + OPEN_LIMIT).await.is_ok() {
             self.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
         }
         // This comes after the outcomes of the calls, because it is the last message on the stream.
@@ -346,6 +316,9 @@ impl Session {
     }
 
     fn process_calls(&self, calls: Vec<v1::SessionCall>, confirmed: u64) {
+        if !calls.is_empty() {
+            self.observer.note_grpc_call();
+        }
         let mut writes = Writes::default();
         let mut reads = Vec::new();
         let mut refused = Vec::new();

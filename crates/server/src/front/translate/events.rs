@@ -10,7 +10,7 @@ use super::failures::invalid;
 use super::outcomes::kind;
 
 /// Translates what a watch asks for.
-pub(in crate::front) fn interest(watch: &v1::Watch, cell: &str) -> Result<Interest, v1::Failure> {
+pub(crate) fn interest(watch: &v1::Watch, cell: &str) -> Result<Interest, v1::Failure> {
     if watch.number == 0 {
         return Err(invalid("the numbers of watches begin at 1"));
     }
@@ -46,7 +46,7 @@ fn kinds(watch: &v1::Watch) -> Result<Kinds, v1::Failure> {
 }
 
 /// An event for some watches; `None` if it only concerns the session of a handle.
-pub(in crate::front) fn event(event: &Event, watches: Vec<u64>) -> Option<v1::Event> {
+pub(crate) fn event(event: &Event, watches: Vec<u64>) -> Option<v1::Event> {
     let path = event.path.as_str().to_owned();
     let whose = event.change.handle().unwrap_or((SessionId(0), HandleId(0)));
     let told = v1::Event {
@@ -79,7 +79,7 @@ pub(in crate::front) fn event(event: &Event, watches: Vec<u64>) -> Option<v1::Ev
 
 /// The state of a session's handle after an event; `None` if the client caused it. The state of the replica
 /// is at least as new as the event, and this returns the newer one.
-pub(in crate::front) fn changed_handle(state: &State, change: &Change) -> Option<v1::HandleState> {
+pub(crate) fn changed_handle(state: &State, change: &Change) -> Option<v1::HandleState> {
     let (session, id) = change.handle()?;
     match change {
         Change::LockAcquired { .. } => Some(match state.handle(session, id) {
@@ -93,7 +93,7 @@ pub(in crate::front) fn changed_handle(state: &State, change: &Change) -> Option
 }
 
 /// The relations of all handles of a session to their locks.
-pub(in crate::front) fn handle_states(state: &State, session: SessionId) -> Vec<v1::HandleState> {
+pub(crate) fn handle_states(state: &State, session: SessionId) -> Vec<v1::HandleState> {
     state.handles_of(session).map(|(id, handle)| handle_state(state, session, id, handle)).collect()
 }
 

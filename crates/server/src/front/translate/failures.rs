@@ -10,17 +10,17 @@ use bramah_wire::v1::outcome::Outcome as Reply;
 const RETRY_AFTER_MS: u32 = 100;
 
 /// A failure as an outcome.
-pub(in crate::front) fn failed(failure: v1::Failure) -> v1::Outcome {
+pub(crate) fn failed(failure: v1::Failure) -> v1::Outcome {
     v1::Outcome { outcome: Some(Reply::Failure(failure)) }
 }
 
 /// A failure because of an invalid argument.
-pub(in crate::front) fn invalid(message: &str) -> v1::Failure {
+pub(crate) fn invalid(message: &str) -> v1::Failure {
     failure(Code::InvalidArgument, message.to_owned())
 }
 
 /// A failure because the request does not fit into a log entry.
-pub(in crate::front) fn batch_failure(error: &BatchError) -> v1::Failure {
+pub(crate) fn batch_failure(error: &BatchError) -> v1::Failure {
     let code = match error {
         BatchError::RequestTooLarge { .. } | BatchError::Full { .. } => Code::TooLarge,
         _ => Code::InvalidArgument,
@@ -29,12 +29,12 @@ pub(in crate::front) fn batch_failure(error: &BatchError) -> v1::Failure {
 }
 
 /// A failure without further details.
-pub(in crate::front) fn failure(code: Code, message: String) -> v1::Failure {
+pub(crate) fn failure(code: Code, message: String) -> v1::Failure {
     v1::Failure { code: code.into(), message, ..v1::Failure::default() }
 }
 
 /// A refusal of the state machine: the command was not done.
-pub(in crate::front) fn refused(refusal: &Refusal) -> v1::Failure {
+pub(crate) fn refused(refusal: &Refusal) -> v1::Failure {
     let failure = failure(code(refusal), refusal.to_string());
     detailed(refusal, failure)
 }
@@ -99,7 +99,7 @@ fn detailed(refusal: &Refusal, failure: v1::Failure) -> v1::Failure {
 }
 
 /// Why the cell has no outcome.
-pub(in crate::front) fn propose_failure(error: &ProposeError) -> v1::Failure {
+pub(crate) fn propose_failure(error: &ProposeError) -> v1::Failure {
     let (code, retry_after_ms) = match error {
         ProposeError::Overloaded { retry_after_ms, .. } => (Code::Overloaded, *retry_after_ms),
         ProposeError::TooLarge { .. } => (Code::TooLarge, 0),

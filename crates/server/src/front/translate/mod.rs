@@ -1,10 +1,10 @@
 //! Translates between gRPC messages and the state machine: operations to commands, and outcomes, failures and
 //! events to messages.
 
-mod events;
 mod failures;
 mod operations;
 mod outcomes;
+mod events;
 mod reads;
 
 use std::time::Duration;
@@ -14,14 +14,14 @@ use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-pub(super) use events::{changed_handle, event, handle_states, interest};
-pub(super) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused};
-pub(super) use operations::{Read, Work, work};
-pub(super) use outcomes::outcome;
-pub(super) use reads::{Caller, read};
+pub(crate) use events::{changed_handle, event, handle_states, interest};
+pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused};
+pub(crate) use operations::{Read, Work, work};
+pub(crate) use outcomes::{outcome, sequencer};
+pub(crate) use reads::{Caller, read};
 
 /// The deadline for the cell.
-pub(super) fn deadline(deadline_ms: u32) -> Instant {
+pub(crate) fn deadline(deadline_ms: u32) -> Instant {
     let asked = match deadline_ms {
         0 => DEFAULT_DEADLINE,
         ms => Duration::from_millis(ms.into()).min(MAX_DEADLINE),
@@ -30,12 +30,12 @@ pub(super) fn deadline(deadline_ms: u32) -> Instant {
 }
 
 /// The key under which the opening of a session is recorded. Callers cannot choose its prefix.
-pub(super) fn session_identity(principal: Principal, nonce: &[u8]) -> Identity {
+pub(crate) fn session_identity(principal: Principal, nonce: &[u8]) -> Identity {
     Identity::sessionless(principal, Some([b"session:", nonce].concat()))
 }
 
 /// The identity of a single call, whose key may be empty.
-pub(super) fn caller_identity(principal: Principal, key: &[u8]) -> Identity {
+pub(crate) fn caller_identity(principal: Principal, key: &[u8]) -> Identity {
     let key = match (key.is_empty(), principal.name().is_empty()) {
         (true, _) => None,
         (false, true) => Some([b"call:", key].concat()),

@@ -29,14 +29,14 @@ const DEFAULT_LIST: usize = 100;
 const MAX_LIST: u32 = 1_000;
 
 /// What a caller asks for: a change of the state, or a read.
-pub(in crate::front) enum Work {
+pub(crate) enum Work {
     Write(Command),
     Read(Read),
 }
 
 /// The kinds of reads.
 #[derive(Debug)]
-pub(in crate::front) enum Read {
+pub(crate) enum Read {
     /// Of a node, by name.
     Node(Path, NodeRead),
     /// Of the node on which a handle is open.
@@ -61,14 +61,14 @@ pub(in crate::front) enum Read {
 
 impl Read {
     /// Whether the read may visit much more of the state than it returns.
-    pub(in crate::front) fn is_long(&self) -> bool {
+    pub(crate) fn is_long(&self) -> bool {
         matches!(self, Read::Locks { .. } | Read::Sessions { .. } | Read::Quota(_))
     }
 }
 
 /// What to read of a node.
 #[derive(Debug)]
-pub(in crate::front) enum NodeRead {
+pub(crate) enum NodeRead {
     Contents,
     Stat,
     Counter,
@@ -83,7 +83,7 @@ pub(in crate::front) enum NodeRead {
 type Translated<T> = Result<T, v1::Failure>;
 
 /// Translates an operation, or says what is wrong with it. `cell` is the name of this cell.
-pub(in crate::front) fn work(operation: Option<v1::Operation>, cell: &str) -> Translated<Work> {
+pub(crate) fn work(operation: Option<v1::Operation>, cell: &str) -> Translated<Work> {
     let operation = operation.and_then(|operation| operation.operation).ok_or_else(|| {
         invalid("this version does not know the operation of the call; is the client newer than the cell?")
     })?;

@@ -10,7 +10,7 @@ use super::failures::{failure, refused};
 
 /// Translates an outcome of the state machine. `tried_before`: another copy of the command may have been
 /// done.
-pub(in crate::front) fn outcome(outcome: Outcome, tried_before: bool) -> v1::Outcome {
+pub(crate) fn outcome(outcome: Outcome, tried_before: bool) -> v1::Outcome {
     let reply = match outcome {
         Ok(answer) => answered(answer),
         Err(refusal) => {
@@ -93,7 +93,7 @@ fn acl(names: &AclNames) -> v1::AclNames {
     v1::AclNames { read: text(&names.read), write: text(&names.write), change_acl: text(&names.change_acl) }
 }
 
-pub(super) fn sequencer(sequencer: Sequencer) -> v1::Sequencer {
+pub(crate) fn sequencer(sequencer: Sequencer) -> v1::Sequencer {
     let Sequencer { path, instance, generation, shared } = sequencer;
     v1::Sequencer { path: path.as_str().to_owned(), instance, generation, shared }
 }

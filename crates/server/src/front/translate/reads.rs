@@ -25,9 +25,9 @@ const MAX_HANDLES_COUNTED: u64 = 100_000;
 
 /// The caller for whom a read is made.
 #[derive(Clone, Debug)]
-pub(in crate::front) struct Caller {
-    pub(in crate::front) principal: Principal,
-    pub(in crate::front) session: Option<SessionId>,
+pub(crate) struct Caller {
+    pub(crate) principal: Principal,
+    pub(crate) session: Option<SessionId>,
 }
 
 impl Caller {
@@ -38,12 +38,7 @@ impl Caller {
 }
 
 /// Reads the newest state, or the kept state of a listing that continues.
-pub(in crate::front) fn read(
-    state: &State,
-    pinned: &PinnedStates,
-    caller: &Caller,
-    read: &Read,
-) -> v1::Outcome {
+pub(crate) fn read(state: &State, pinned: &PinnedStates, caller: &Caller, read: &Read) -> v1::Outcome {
     let permissions = state.permissions(&caller.principal);
     let reply = StateReader { state, permissions, pinned, caller }.read(read);
     reply.map_or_else(failed, |reply| v1::Outcome { outcome: Some(reply) })

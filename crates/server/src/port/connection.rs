@@ -13,102 +13,78 @@ use std::time::Duration;
 
 use http::Version;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
+use super::places::{Place, Places, Silent};
 use crate::metrics::Traffic;
 
-/// How long a client may take until its protocol is known. From then on, the HTTP server has limits of its own.
+/// How long a client may take for its [`Beginning`]. From then on, the HTTP server has limits of its own.
 const BEGINNING_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long a client may take no data although there is some for it.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
-/// The part of the connections that may speak HTTP/1.1: one in this many.
-const HTTP1_PART: usize = 4;
-
 /// The beginning of every HTTP/2 connection. The HTTP server sends no pings until it has all of it.
 const HTTP2_BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The answer to an HTTP/1.1 client for which there is no place.
-const NO_PLACE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
-    content-type: text/plain; charset=utf-8\r\nretry-after: 5\r\nconnection: close\r\ncontent-length: 63\r\n\r\n\
-    too many HTTP/1.1 connections to this replica; try again later\n";
+const NO_PLACE: &str = concat!(
+    "HTTP/1.1 503 Service Unavailable\r\n",
+    "content-type: application/problem+json\r\nretry-after: 5\r\nconnection: close\r\ncontent-length: 166\r\n\r\n",
+    r#"{"status":503,"title":"Service Unavailable","code":"unavailable","may_have_been_done":false,"#,
+    r#""detail":"too many HTTP/1.1 connections to this replica; try again later"}"#,
+);
 
-/// How many connections more than the maximum are accepted. Only HTTP/1.1 may stay there: if probes failed because
-/// there are many clients, the replica would be started again, and the clients would go to the next one.
-const RESERVE: usize = 16;
-
-/// The places for connections. Clones share them.
-#[derive(Clone, Debug)]
-pub(crate) struct Places {
-    all: Arc<Semaphore>,
-    /// A part of them, so that the others stay free for gRPC.
-    http1: Arc<Semaphore>,
+/// What a client has sent of the preface of HTTP/2, or of the head of its first HTTP/1.1 request.
+#[derive(Clone, Copy)]
+enum Beginning {
+    Http2 { bytes: usize },
+    Http1 { line_is_empty: bool },
 }
 
-impl Places {
-    pub(crate) fn of(max_connections: usize) -> Places {
-        let places = |count| Arc::new(Semaphore::new(count));
-        Places { all: places(max_connections), http1: places(max_connections.div_ceil(HTTP1_PART)) }
-    }
-
-    /// How many connections to accept.
-    pub(crate) fn to_accept(max_connections: usize) -> usize {
-        max_connections.saturating_add(RESERVE)
+impl Beginning {
+    /// Takes the next byte. Returns the protocol if the beginning is now complete.
+    fn push(&mut self, byte: u8) -> Option<Version> {
+        *self = match (*self, byte) {
+            (Self::Http2 { bytes }, _) if HTTP2_BEGINNING[bytes..] == [byte] => return Some(Version::HTTP_2),
+            (Self::Http2 { bytes }, _) if HTTP2_BEGINNING[bytes] == byte => Self::Http2 { bytes: bytes + 1 },
+            (Self::Http1 { line_is_empty: true }, b'\n') => return Some(Version::HTTP_11),
+            (Self::Http1 { .. }, b'\r') => *self,
+            _ => Self::Http1 { line_is_empty: byte == b'\n' },
+        };
+        None
     }
 }
 
-/// What a client speaks.
-enum Protocol {
-    /// It has sent only this many bytes of [`HTTP2_BEGINNING`].
-    Unknown {
-        seen: usize,
-        deadline: Pin<Box<Sleep>>,
-    },
-    Http1 {
-        _place: OwnedSemaphorePermit,
-    },
-    Http2,
+enum Phase {
+    Silent { beginning: Beginning, silent: Silent, deadline: Pin<Box<Sleep>> },
+    Served { _place: Place },
 }
 
 /// An accepted connection.
-pub(crate) struct ClientConnection<S> {
+pub(super) struct ClientConnection<S> {
     stream: S,
-    protocol: Protocol,
-    /// `None`: it is one more than the maximum.
-    place: Option<OwnedSemaphorePermit>,
+    phase: Phase,
     /// Runs while the client takes no data.
     stalled: Option<Pin<Box<Sleep>>>,
-    places: Places,
     traffic: Arc<Traffic>,
 }
 
 impl<S> ClientConnection<S> {
-    pub(crate) fn new(stream: S, places: Places, traffic: Arc<Traffic>) -> ClientConnection<S> {
+    pub(super) fn new(stream: S, places: Places, traffic: Arc<Traffic>) -> ClientConnection<S> {
         traffic.connections.fetch_add(1, Relaxed);
-        let protocol = Protocol::Unknown { seen: 0, deadline: Box::pin(sleep(BEGINNING_LIMIT)) };
-        let place = Arc::clone(&places.all).try_acquire_owned().ok();
-        ClientConnection { stream, protocol, place, stalled: None, places, traffic }
+        let (beginning, deadline) = (Beginning::Http2 { bytes: 0 }, Box::pin(sleep(BEGINNING_LIMIT)));
+        let phase = Phase::Silent { beginning, silent: places.arrive(), deadline };
+        ClientConnection { stream, phase, stalled: None, traffic }
     }
 
     /// Finds out what the client speaks. An error is the protocol for which there is no place.
     fn recognise(&mut self, bytes: &[u8]) -> Result<(), Version> {
-        let Protocol::Unknown { seen, .. } = &mut self.protocol else { return Ok(()) };
-        for byte in bytes {
-            if HTTP2_BEGINNING.get(*seen) == Some(byte) {
-                *seen += 1;
-                if *seen < HTTP2_BEGINNING.len() {
-                    continue;
-                }
-            } else {
-                let place = Arc::clone(&self.places.http1).try_acquire_owned();
-                self.protocol = Protocol::Http1 { _place: place.map_err(|_| Version::HTTP_11)? };
-                return Ok(());
-            }
-            self.protocol = Protocol::Http2;
-            return if self.place.is_some() { Ok(()) } else { Err(Version::HTTP_2) };
+        if let Phase::Silent { beginning, silent, .. } = &mut self.phase
+            && let Some(protocol) = bytes.iter().find_map(|byte| beginning.push(*byte))
+        {
+            self.phase = Phase::Served { _place: silent.take_place(protocol).ok_or(protocol)? };
         }
         Ok(())
     }
@@ -131,7 +107,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientConnection<S> {
         self.traffic.http1_refused.fetch_add(1, Relaxed);
         let mut rest = [0; 4_096];
         let _ = Pin::new(&mut self.stream).poll_read(context, &mut ReadBuf::new(&mut rest));
-        let _ = Pin::new(&mut self.stream).poll_write(context, NO_PLACE);
+        let _ = Pin::new(&mut self.stream).poll_write(context, NO_PLACE.as_bytes());
         let _ = Pin::new(&mut self.stream).poll_flush(context);
         io::Error::other("there are too many HTTP/1.1 connections")
     }
@@ -187,9 +163,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
                 return Poll::Ready(Err(this.refuse(context, protocol)));
             }
         } else if read.is_pending()
-            && let Protocol::Unknown { deadline, .. } = &mut this.protocol
+            && let Phase::Silent { silent, deadline, .. } = &mut this.phase
+            && (silent.is_evicted(context) || deadline.as_mut().poll(context).is_ready())
         {
-            ready!(deadline.as_mut().poll(context));
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client sends no request")));
         }
         read
@@ -248,7 +224,7 @@ mod tests {
         let (places, traffic) = (Places::of(4), Arc::new(Traffic::default()));
         let mut buffer = [0; 64];
         let (mut first, mut client) = connect(&places, &traffic);
-        for part in ["P", "UT / HTTP/1.1\r\n"] {
+        for part in ["P", "UT / HTTP/1.1\r\n", "\r\n"] {
             client.write_all(part.as_bytes()).await.expect("it is open");
             assert_eq!(first.read(&mut buffer).await.expect("there is a place"), part.len());
         }
@@ -262,7 +238,7 @@ mod tests {
         assert!(head.starts_with("HTTP/1.1 503 ") && body.contains("too many"), "{answer}");
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{answer}");
         let (mut grpc, mut client) = connect(&places, &traffic);
-        for part in ["P", "RI * HTTP/2.0\r\n"] {
+        for part in ["P", "RI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
             client.write_all(part.as_bytes()).await.expect("it is open");
             assert_eq!(grpc.read(&mut buffer).await.expect("gRPC needs no such place"), part.len());
         }

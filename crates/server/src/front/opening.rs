@@ -1,18 +1,18 @@
-//! How a stream gets its session: a new one, or an existing one if the client knows its secret.
+//! How a client gets its session: a new one, or an existing one if it knows the secret.
 
 use bramah_cell::Cell;
 use bramah_machine::{
-    Answer, Command, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Principal, Refusal, Request, SECRET_BYTES,
-    Session, SessionId,
+    Answer, Command, EndSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Principal, Refusal,
+    Request, SECRET_BYTES, Session, SessionId,
 };
 use bramah_wire::limits::{MAX_LEASE, MIN_LEASE};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use tokio::time::Instant;
 
-use super::{OPEN_LIMIT, members};
-use crate::front::authenticator::same_secret;
-use crate::front::translate;
+use super::authenticator::same_secret;
+use super::members::{leader, members};
+use super::translate;
 
 /// The lease of a session if the client does not request one (Chubby §2.8).
 const DEFAULT_LEASE_MS: u32 = 12_000;
@@ -22,23 +22,24 @@ const _: () =
     assert!(MIN_LEASE.as_millis() == MIN_LEASE_MS as u128 && MAX_LEASE.as_millis() == MAX_LEASE_MS as u128);
 
 /// The session of a stream.
-pub(super) struct Opened {
-    pub(super) id: SessionId,
+pub(crate) struct Opened {
+    pub(crate) id: SessionId,
     /// The first reply, with the lease that was granted now.
-    pub(super) head: v1::SessionReply,
+    pub(crate) head: v1::SessionReply,
 }
 
 /// The credentials of a client: its principal, and the secret of the session.
-struct Credentials<'a> {
-    principal: &'a Principal,
-    secret: [u8; SECRET_BYTES],
+pub(crate) struct Credentials<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) secret: [u8; SECRET_BYTES],
 }
 
 /// Opens a new session, or resumes an existing one. Its lease begins now.
-pub(super) async fn open(
+pub(crate) async fn open(
     cell: &Cell,
     principal: &Principal,
     first: &v1::SessionRequest,
+    deadline: Instant,
 ) -> Result<Opened, v1::Failure> {
     let open = first
         .open
@@ -46,7 +47,6 @@ pub(super) async fn open(
         .ok_or_else(|| translate::invalid("the first message of a session's stream must be `open`"))?;
     let secret = open.nonce[..].try_into().map_err(|_| translate::invalid(wants_nonce(open)))?;
     let credentials = Credentials { principal, secret };
-    let deadline = Instant::now() + OPEN_LIMIT;
     let id = match open.session {
         0 => start(cell, open, &credentials, deadline).await?,
         id => SessionId(id),
@@ -62,7 +62,7 @@ pub(super) async fn open(
     let head = v1::SessionReply {
         opened: Some(opened),
         lease_ms: granted_ms,
-        leader: Some(super::leader(cell)),
+        leader: Some(leader(cell)),
         ..v1::SessionReply::default()
     };
     Ok(Opened { id, head })
@@ -75,7 +75,8 @@ fn wants_nonce(open: &v1::OpenSession) -> &'static str {
     }
 }
 
-async fn start(
+/// Opens a session with the lease and the name in `open`.
+pub(crate) async fn start(
     cell: &Cell,
     open: &v1::OpenSession,
     credentials: &Credentials<'_>,
@@ -101,29 +102,48 @@ async fn start(
 
 /// Returns the length of the lease and the lease that was granted now. The secret is checked before asking
 /// the leader, because a client that does not know it must not extend the lease.
-async fn resume(
+pub(crate) async fn resume(
     cell: &Cell,
     id: SessionId,
     credentials: &Credentials<'_>,
     deadline: Instant,
 ) -> Result<(u32, u32), v1::Failure> {
-    let propose_failure = |error: &_| translate::propose_failure(error);
-    let look = |session: &Session| (session.lease_ms, credentials.check(id, session));
-    let look = || cell.read(|state| state.session(id).map(look));
-    let found = match look() {
-        Some(found) => found,
-        // This replica may not have seen the session yet.
-        None => {
-            cell.read_barrier(deadline).await.map_err(|error| propose_failure(&error))?;
-            look().ok_or_else(|| expired(id))?
-        }
-    };
-    let (lease_ms, checked) = found;
-    checked?;
-    let renewal = cell.renew_leases(vec![id], deadline).await.map_err(|error| propose_failure(&error))?;
-    match look().is_some() && !renewal.lapsed.contains(&id) {
+    let lease_ms = verify(cell, id, credentials, deadline).await?;
+    let renewal =
+        cell.renew_leases(vec![id], deadline).await.map_err(|error| translate::propose_failure(&error))?;
+    match cell.read(|state| state.session(id).is_some()) && !renewal.lapsed.contains(&id) {
         true => Ok((lease_ms, renewal.granted_ms.max(lease_ms))),
         false => Err(expired(id)),
+    }
+}
+
+/// Checks that the session belongs to the client, and returns the length of its lease.
+pub(crate) async fn verify(
+    cell: &Cell,
+    id: SessionId,
+    credentials: &Credentials<'_>,
+    deadline: Instant,
+) -> Result<u32, v1::Failure> {
+    let look = |session: &Session| credentials.check(id, session).map(|()| session.lease_ms);
+    let look = || cell.read(|state| state.session(id).map(look));
+    if let Some(found) = look() {
+        return found;
+    }
+    // This replica may not have seen the session yet.
+    cell.read_barrier(deadline).await.map_err(|error| translate::propose_failure(&error))?;
+    look().ok_or_else(|| expired(id))?
+}
+
+/// Ends a session at the request of its client.
+pub(crate) async fn end(cell: &Cell, session: SessionId, deadline: Instant) -> Result<(), v1::Failure> {
+    let request =
+        Request { identity: Identity::Anonymous, command: Command::EndSession(EndSession { session }) };
+    loop {
+        match cell.propose(&request, deadline).await.map_err(|error| translate::propose_failure(&error))? {
+            // The log entry had too much to do, so the command goes into the next one.
+            Err(Refusal::EntryFull) => {}
+            ended => return ended.map(drop).map_err(|refusal| translate::refused(&refusal)),
+        }
     }
 }
 
@@ -146,6 +166,6 @@ impl Credentials<'_> {
     }
 }
 
-pub(super) fn expired(session: SessionId) -> v1::Failure {
+pub(crate) fn expired(session: SessionId) -> v1::Failure {
     translate::refused(&Refusal::SessionExpired { session })
 }

@@ -1,0 +1,73 @@
+//! Reports of replicas about themselves. The user of the cell writes them, and this crate only carries them.
+
+use std::collections::BTreeMap;
+
+use bramah_wire::v1::PeerMessage;
+use bramah_wire::v1::peer_reports_client::PeerReportsClient;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::network::{PeerNetwork, channel};
+use crate::consensus::{Member, ReplicaId};
+
+/// Maximum number of requests that wait for the report of this replica.
+const MAX_WAITING: usize = 64;
+
+/// What another member says about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerReport {
+    /// Its report.
+    Given(Bytes),
+    /// It runs, but gives no reports: its program is older, or it is starting.
+    Unsupported,
+    /// It did not answer in time.
+    Unreachable,
+}
+
+/// Asks other members for reports, and passes their requests on to the user of the cell.
+#[derive(Default)]
+pub(crate) struct Reports {
+    requests: Mutex<Option<mpsc::Sender<oneshot::Sender<Bytes>>>>,
+    /// Connections to the members that answered last time.
+    connections: Mutex<BTreeMap<ReplicaId, Channel>>,
+}
+
+impl Reports {
+    pub(crate) fn requests(&self) -> mpsc::Receiver<oneshot::Sender<Bytes>> {
+        let (sender, receiver) = mpsc::channel(MAX_WAITING);
+        *self.requests.lock() = Some(sender);
+        receiver
+    }
+
+    /// The report of this replica; `None` if nobody writes one.
+    pub(crate) async fn own(&self) -> Option<Bytes> {
+        let (answer, answered) = oneshot::channel();
+        self.requests.lock().as_ref()?.try_send(answer).ok()?;
+        answered.await.ok()
+    }
+
+    pub(crate) async fn of(
+        &self,
+        network: &PeerNetwork,
+        id: ReplicaId,
+        member: &Member,
+        deadline: Instant,
+    ) -> PeerReport {
+        let kept = self.connections.lock().remove(&id);
+        let connect = || channel(&network.transport, &network.addresses.peer_address(id, member)).ok();
+        let Some(connection) = kept.or_else(connect) else { return PeerReport::Unreachable };
+        let request = PeerMessage { cell_id: network.cell_id, to: id, ..PeerMessage::default() };
+        let report =
+            match timeout_at(deadline, PeerReportsClient::new(connection.clone()).report(request)).await {
+                Ok(Ok(reply)) => PeerReport::Given(reply.into_inner().body),
+                Ok(Err(status)) if status.code() == Code::Unimplemented => PeerReport::Unsupported,
+                _ => return PeerReport::Unreachable,
+            };
+        self.connections.lock().insert(id, connection);
+        report
+    }
+}

@@ -1,0 +1,77 @@
+//! What a replica says about itself.
+
+use std::time::Duration;
+
+use bramah_cell::{Cell, WallClock};
+use bramah_wire::v1;
+
+use super::members;
+use crate::backups::BackupReports;
+use crate::metrics::RequestCounts;
+use crate::process;
+use crate::warnings::Warnings;
+
+/// The parts of the status that the cell does not know.
+pub(crate) struct StatusSources {
+    /// What an operator should know.
+    pub(crate) warnings: Warnings,
+    pub(crate) clock: WallClock,
+    /// Distinguishes this process from one with a copy of its data folder; 0: there are no copies.
+    pub(crate) process: u64,
+    pub(crate) backups: BackupReports,
+}
+
+/// The status without a digest.
+pub(super) async fn status(
+    cell: &Cell,
+    sources: &StatusSources,
+    requests: &RequestCounts,
+) -> v1::StatusReply {
+    let warnings = sources.warnings.now().await;
+    let status = cell.status();
+    v1::StatusReply {
+        cell: status.cell,
+        cell_id: status.cell_id,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        cell_version: status.version,
+        newest_version: status.newest_version,
+        replica: status.replica,
+        role: status.leadership.role.to_owned(),
+        leader: Some(members::leader(cell)),
+        last_log_index: status.last_log_index,
+        committed_index: status.committed_index,
+        applied_index: status.applied_index,
+        snapshot_index: status.snapshot_index,
+        purged_index: status.purged_index,
+        revision: status.revision,
+        nodes: status.nodes,
+        sessions: status.sessions,
+        log_bytes: status.log_bytes,
+        snapshot_bytes: status.snapshot_bytes,
+        disk_free_bytes: status.disk_free_bytes,
+        memory_bytes: process::resident_bytes(),
+        uptime_ms: status.uptime.as_millis() as u64,
+        members: members::members(cell),
+        trouble: status.trouble,
+        elections: status.leadership.elections,
+        digest: None,
+        digest_index: 0,
+        cpu_us: process::cpu_time().as_micros() as u64,
+        sync_us: Some(status.sync_time.as_micros() as u64),
+        process: sources.process,
+        warnings,
+        scheduled_backups: sources.backups.latest(),
+        clock_ms: Some(sources.clock.now_ms()),
+        election_times: Some(election_times(cell)),
+        traffic: Some(requests.traffic()),
+    }
+}
+
+fn election_times(cell: &Cell) -> v1::ElectionTimes {
+    let (tuning, microseconds) = (cell.tuning(), |time: Duration| time.as_micros() as u64);
+    v1::ElectionTimes {
+        heartbeat_us: microseconds(tuning.heartbeat),
+        election_min_us: microseconds(tuning.election_min),
+        election_max_us: microseconds(tuning.election_max),
+    }
+}

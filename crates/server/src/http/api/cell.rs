@@ -1,0 +1,135 @@
+//! The cell as a whole: its status, its members and backups.
+
+use bramah_wire::v1;
+use bramah_wire::v1::change_members_request::Change;
+use bytes::Bytes;
+use futures_util::stream;
+use schemars::JsonSchema;
+use schemars::SchemaGenerator;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::backups::Pieces;
+use crate::front::members::members;
+use crate::http::call::Call;
+use crate::http::problem::Result;
+use crate::http::response::{BYTES, Response, streamed};
+use crate::http::route::{Empty, Json, Output, Route};
+use crate::overview::{CellStatus, Member, Sample};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET /v1/status", status)
+            .named("status", "Read how the cell is; this needs no leader")
+            .public(),
+        Route::new("GET /v1/history", history)
+            .named("history", "Read leaders, throughput and latency of the last 15 minutes")
+            .public(),
+        Route::new("GET /v1/members", list_members)
+            .named("list_members", "List the members that this replica knows"),
+        Route::new("POST /v1/members", change_members)
+            .named("change_members", "Change the members; a retry is safe"),
+        Route::new("GET /v1/backup", backup)
+            .named("backup", "Download a backup, for `bramah snapshot restore`"),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct HistoryOptions {
+    /// Only samples after this `time_ms`.
+    #[serde(default)]
+    after_ms: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct History {
+    /// The oldest first, since the start of the replica that answers.
+    samples: Vec<Sample>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Members {
+    members: Vec<Member>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum MemberChange {
+    /// Adds a learner.
+    Add(MemberAddresses),
+    /// Gives learners a vote, once they have caught up.
+    Promote(Vec<u64>),
+    /// Makes voters learners.
+    Demote(Vec<u64>),
+    /// Removes members permanently.
+    Remove(Vec<u64>),
+    /// Gives the vote of a member to another replica, and removes the member.
+    Replace { old: u64, new: MemberAddresses },
+    /// Changes the addresses of a member.
+    SetAddress(MemberAddresses),
+    /// Makes exactly these members voters.
+    Voters(Vec<u64>),
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MemberAddresses {
+    replica: u64,
+    peer_address: String,
+    client_address: String,
+}
+
+impl From<MemberAddresses> for v1::MemberAddresses {
+    fn from(MemberAddresses { replica, peer_address, client_address }: MemberAddresses) -> Self {
+        Self { replica, peer_address, client_address }
+    }
+}
+
+async fn status(call: Call, _: Empty, (): ()) -> Result<Json<CellStatus>> {
+    Ok(Json(call.context.overview.status().await))
+}
+
+async fn history(call: Call, options: HistoryOptions, (): ()) -> Result<Json<History>> {
+    Ok(Json(History { samples: call.context.overview.samples_after(options.after_ms) }))
+}
+
+async fn list_members(call: Call, _: Empty, (): ()) -> Result<Json<Members>> {
+    Ok(Json(Members { members: members(call.cell()).into_iter().map(Member::from).collect() }))
+}
+
+async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChange>) -> Result<Json<Members>> {
+    let change = match change {
+        MemberChange::Add(new) => Change::Add(new.into()),
+        MemberChange::Promote(replicas) => Change::Promote(v1::ReplicaNumbers { replicas }),
+        MemberChange::Demote(replicas) => Change::Demote(v1::ReplicaNumbers { replicas }),
+        MemberChange::Remove(replicas) => Change::Remove(v1::ReplicaNumbers { replicas }),
+        MemberChange::Voters(replicas) => Change::Voters(v1::ReplicaNumbers { replicas }),
+        MemberChange::Replace { old, new } => {
+            Change::Replace(v1::ReplaceMember { old, new: Some(new.into()) })
+        }
+        MemberChange::SetAddress(moved) => Change::SetAddress(moved.into()),
+    };
+    let request =
+        v1::ChangeMembersRequest { deadline_ms: call.timeout.as_millis() as u32, change: Some(change) };
+    call.front().change_members(call.sender(), request).await?;
+    list_members(call, query, ()).await
+}
+
+async fn backup(call: Call, _: Empty, (): ()) -> Result<Pieces> {
+    Ok(call.front().backup(call.principal(), call.deadline()).await?)
+}
+
+impl Output for Pieces {
+    fn into_response(self) -> Response {
+        streamed(
+            BYTES,
+            stream::unfold(self, |mut pieces| async move { Some((pieces.next().await?, pieces)) }),
+        )
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        Bytes::describe(schemas)
+    }
+}

@@ -1,0 +1,102 @@
+//! Counters.
+
+use bramah_wire::v1;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::yes;
+use crate::http::call::Call;
+use crate::http::headers::EXACTLY_ONCE;
+use crate::http::problem::{Problem, Result};
+use crate::http::route::{Empty, Json, Route};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET /v1/counters/{path}", read).named("read_counter", "Read a counter"),
+        Route::new("POST /v1/counters/{path}", increment)
+            .named("increment", "Add to a counter")
+            .with(EXACTLY_ONCE),
+        Route::new("PUT /v1/counters/{path}", reset)
+            .named("reset_counter", "Set a counter")
+            .with(EXACTLY_ONCE),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct IncrementOptions {
+    /// What to add; it may be negative. Default: 1.
+    by: Option<i64>,
+    /// Refuse a result below this.
+    floor: Option<i64>,
+    /// Refuse a result above this.
+    ceiling: Option<i64>,
+    /// Create a missing counter, and the directories above it.
+    #[serde(default = "yes")]
+    create: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ResetOptions {
+    /// The new value.
+    value: i64,
+    /// The value that the counter must have now.
+    expect: Option<i64>,
+    /// Create a missing counter, and the directories above it.
+    #[serde(default = "yes")]
+    create: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct CounterValue {
+    value: i64,
+    /// The same as text, because many JSON readers round numbers from 2^53 on.
+    value_text: String,
+}
+
+impl From<i64> for CounterValue {
+    fn from(value: i64) -> Self {
+        Self { value, value_text: value.to_string() }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Counter {
+    #[serde(flatten)]
+    value: CounterValue,
+    /// The revision that last changed it.
+    revision: u64,
+}
+
+impl TryFrom<Outcome> for Counter {
+    type Error = Problem;
+
+    fn try_from(outcome: Outcome) -> Result<Self> {
+        let Outcome::Counter(v1::CounterValue { value, revision }) = outcome else {
+            return Err(Problem::answer_of_another_request());
+        };
+        Ok(Self { value: value.into(), revision })
+    }
+}
+
+async fn read(call: Call, _: Empty, (): ()) -> Result<Json<Counter>> {
+    call.read(Operation::GetCounter(v1::GetCounter { path: call.path.clone() })).await?.try_into().map(Json)
+}
+
+async fn increment(call: Call, options: IncrementOptions, (): ()) -> Result<Json<Counter>> {
+    let IncrementOptions { by, floor, ceiling, create } = options;
+    let increment = v1::Increment { path: call.path.clone(), delta: by.unwrap_or(1), create, floor, ceiling };
+    call.write(Operation::Increment(increment)).await?.try_into().map(Json)
+}
+
+async fn reset(
+    call: Call,
+    ResetOptions { value, expect, create }: ResetOptions,
+    (): (),
+) -> Result<Json<Counter>> {
+    let reset = v1::ResetCounter { path: call.path.clone(), value, expect, create };
+    call.write(Operation::ResetCounter(reset)).await?.try_into().map(Json)
+}

@@ -1,0 +1,138 @@
+//! Elections, in the same files as those of the client library and of `bramah elect`.
+
+use bramah_cell::{Interest, Kinds};
+use bramah_machine::{MAX_CONTENTS_BYTES, Path, Principal, Refusal, SessionId, State};
+use bramah_wire::election;
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::guard::Guard;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use bramah_wire::v1::txn_operation::Operation as Part;
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::locks::{AcquireOptions, acquire, release, wait_time};
+use crate::front::calls::Deduplication;
+use crate::http::call::Call;
+use crate::http::headers::SESSION;
+use crate::http::problem::{Problem, Result};
+use crate::http::route::{Json, Route};
+use crate::metrics::RequestKind;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("POST /v1/elections/{path}", campaign)
+            .named("campaign", "Become the leader, and publish the body as its value")
+            .with(&[SESSION.required()]),
+        Route::new("DELETE /v1/elections/{path}", release)
+            .named("resign", "Resign, or stop campaigning")
+            .with(&[SESSION.required()]),
+        Route::new("GET /v1/elections/{path}", observe)
+            .named("observe", "Read who leads, or wait for a change"),
+    ]
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct CampaignOptions {
+    /// How long to wait for the leadership.
+    #[schemars(range(max = 60_000))]
+    wait_ms: u32,
+    /// Stay a candidate when the time is over, so that the next request continues to wait.
+    keep_place: bool,
+    /// If the session expires while it leads, nobody leads for this long; at most 60000.
+    lock_delay_ms: u32,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Leadership {
+    /// Greater than all terms before.
+    term: u64,
+    /// Proves the leadership to others.
+    sequencer: String,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct ObserveOptions {
+    /// The term that the caller knows; 0 for no leader.
+    term: u64,
+    /// How long to wait while that is still true.
+    #[schemars(range(max = 60_000))]
+    wait_ms: u32,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Election {
+    leader: Option<Elected>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Elected {
+    term: u64,
+    /// Null if it is not text. The file of the election has the bytes after its first line.
+    value: Option<String>,
+    session: u64,
+}
+
+async fn campaign(call: Call, options: CampaignOptions, value: Bytes) -> Result<Json<Leadership>> {
+    let max_bytes = MAX_CONTENTS_BYTES - election::encode(u64::MAX, &[]).len();
+    if value.len() > max_bytes {
+        return Err(Problem::new(
+            Code::TooLarge,
+            format!("the value of a leader can have at most {max_bytes} bytes"),
+        ));
+    }
+    let CampaignOptions { wait_ms, keep_place, lock_delay_ms } = options;
+    let sequencer =
+        acquire(&call, &AcquireOptions { wait_ms, keep_place, lock_delay_ms, ..AcquireOptions::default() })
+            .await?;
+    let leadership = Leadership { term: sequencer.generation, sequencer: sequencer.to_string() };
+    let contents = election::encode(leadership.term, &value);
+    let set = v1::SetContents { path: call.path.clone(), contents, ..v1::SetContents::default() };
+    let publish = v1::Txn {
+        guards: vec![v1::Guard { guard: Some(Guard::Held(sequencer)) }],
+        then: vec![v1::TxnOperation { operation: Some(Part::SetContents(set)) }],
+        otherwise: Vec::new(),
+    };
+    // The session holds the lock even if this fails.
+    match call.execute(Operation::Txn(publish), Deduplication::NONE).await.map_err(Problem::uncertain)? {
+        Outcome::Txn(done) if done.held => Ok(Json(leadership)),
+        _ => Err(Problem::new(
+            Code::LockNotHeld,
+            "the session has lost the leadership again; repeat the request",
+        )),
+    }
+}
+
+async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Election>> {
+    let (path, until) = (call.node()?, Instant::now() + wait_time(options.wait_ms)?);
+    let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
+    let (mut changes, _) =
+        call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None })?;
+    loop {
+        call.counted(RequestKind::Read, call.front().read_barrier(call.deadline())).await?;
+        let leader = leader(&call.cell().view(), call.principal(), &path)?;
+        if leader.as_ref().map_or(0, |leader| leader.term) != options.term || Instant::now() >= until {
+            return Ok(Json(Election { leader }));
+        }
+        call.wait_for(&mut changes, until).await?;
+    }
+}
+
+fn leader(state: &State, principal: &Principal, path: &Path) -> Result<Option<Elected>> {
+    let file = match state.permissions(principal).read(path).and_then(|node| node.contents()) {
+        Err(Refusal::NotFound { .. }) => return Ok(None),
+        file => file?,
+    };
+    let published = election::parse(&file.contents).filter(|(term, _)| *term == file.stat.lock_generation);
+    let holder = state.lock(path).and_then(|lock| lock.holders().next());
+    Ok(published.zip(holder).map(|((term, value), (SessionId(session), ..))| Elected {
+        term,
+        value: String::from_utf8(value.into()).ok(),
+        session,
+    }))
+}

@@ -1,0 +1,98 @@
+//! Files, whose contents travel as they are.
+
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::yes;
+use crate::front::calls::Deduplication;
+use crate::http::call::Call;
+use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, IF_NONE_MATCH, required_generation};
+use crate::http::problem::{Problem, Result};
+use crate::http::route::{Empty, Json, Route, Tagged};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET /v1/files/{path}", read).named("read_file", "Read a file"),
+        Route::new("PUT /v1/files/{path}", write)
+            .named("write_file", "Create or overwrite a file")
+            .with(&[IF_MATCH, IF_NONE_MATCH])
+            .with(EXACTLY_ONCE),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CreateOptions {
+    /// Create missing directories above the node.
+    #[serde(default = "yes")]
+    pub(super) parents: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Written {
+    generation: u64,
+    /// The revision of the cell with this change.
+    revision: u64,
+    created: bool,
+}
+
+impl TryFrom<Outcome> for Written {
+    type Error = Problem;
+
+    fn try_from(outcome: Outcome) -> Result<Self> {
+        let Outcome::Written(v1::Written { generation, revision, created }) = outcome else {
+            return Err(Problem::answer_of_another_request());
+        };
+        Ok(Self { generation, revision, created })
+    }
+}
+
+async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Bytes>> {
+    let file = read_file(&call, &call.path).await?;
+    Ok(Tagged(generation(&file), file.contents))
+}
+
+async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
+    match call.read(Operation::GetContents(v1::GetContents { path: path.to_owned() })).await? {
+        Outcome::Contents(file) => Ok(file),
+        _ => Err(Problem::answer_of_another_request()),
+    }
+}
+
+fn generation(file: &v1::FileContents) -> u64 {
+    file.stat.as_ref().map_or(0, |stat| stat.content_generation)
+}
+
+async fn write(call: Call, options: CreateOptions, contents: Bytes) -> Result<Tagged<Json<Written>>> {
+    let if_generation = required_generation(call.headers())?;
+    let set = v1::SetContents { path: call.path.clone(), contents, if_generation, parents: options.parents };
+    let written = Written::try_from(call.write(Operation::SetContents(set)).await?)?;
+    Ok(Tagged(written.generation, Json(written)))
+}
+
+/// Replaces the contents of a file, depending on what it is now. A missing one counts as empty.
+pub(super) async fn update(
+    call: &Call,
+    path: &str,
+    change: impl Fn(&v1::FileContents) -> Result<Bytes>,
+) -> Result<()> {
+    let deadline = call.deadline();
+    loop {
+        let file = match read_file(call, path).await {
+            Err(problem) if problem.code() == Code::NotFound => v1::FileContents::default(),
+            file => file?,
+        };
+        let (contents, if_generation) = (change(&file)?, Some(generation(&file)));
+        let set = v1::SetContents { path: path.to_owned(), contents, if_generation, parents: true };
+        match call.execute(Operation::SetContents(set), Deduplication::NONE).await {
+            Err(problem) if problem.code() == Code::GenerationMismatch && Instant::now() < deadline => {}
+            written => return written.map(drop),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Opens and closes the handles of a session for a client that knows neither handles nor the numbers of commands.
+//!
+//! A request looks at the state, takes the next step, and looks again, until the state is as the client wants it. So a retry
+//! continues where the first try ended, at any replica.
+//!
+//! The replica numbers each step above the highest number of the session, and confirms all lower numbers with it. The
+//! state therefore refuses a step that another one has overtaken, and its request simply looks again.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bramah_machine::{Handle, HandleId, Path, Session, State};
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::operation::Operation;
+use tokio::time::Instant;
+
+use crate::front::calls::Deduplication;
+use crate::http::call::Call;
+use crate::http::headers::SessionKey;
+use crate::http::problem::{Problem, Result};
+
+/// Steps that a replica sends at the same time get different numbers out of this many.
+const CONCURRENT_STEPS: u64 = 1 << 16;
+
+/// The numbers of different replicas differ in their remainder by this. If two are equal even so, one step has no effect.
+const REPLICAS: u64 = 64;
+
+/// What a handle is for. Only one for an ephemeral file has the right to read, which tells them apart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Lock,
+    EphemeralFile,
+}
+
+/// The handles of the caller's session on one node.
+pub(super) struct Handles<'a> {
+    call: &'a Call,
+    pub(super) session: SessionKey,
+    pub(super) path: Path,
+    purpose: Purpose,
+    deadline: Instant,
+    /// The state and the lease at the last look.
+    pub(super) state: State,
+    pub(super) lease: Duration,
+    /// A step may have been done.
+    has_stepped: bool,
+}
+
+impl<'a> Handles<'a> {
+    /// The request may take `wait` longer than its timeout.
+    pub(super) async fn of(call: &'a Call, path: Path, purpose: Purpose, wait: Duration) -> Result<Self> {
+        let session = call.session().await?;
+        if session.is_numbered() {
+            return Err(Problem::invalid(
+                "a numbered session is only for writes; open one without `numbered` for this",
+            ));
+        }
+        let (deadline, state) = (call.deadline() + wait, call.cell().view());
+        Ok(Self { call, session, path, purpose, deadline, state, lease: Duration::ZERO, has_stepped: false })
+    }
+
+    /// Renews the lease and reads the newest state. Returns the handles, the oldest first. There is more than one only
+    /// after concurrent requests, which then all use the oldest.
+    pub(super) async fn look(&mut self) -> Result<Vec<(HandleId, Handle)>> {
+        if Instant::now() > self.deadline {
+            return Err(self.failed(Problem::new(
+                Code::DeadlineExceeded,
+                "the request was not finished in time; send it again",
+            )));
+        }
+        let lease_ms = self.call.renew(self.session).await.map_err(|problem| self.failed(problem))?;
+        (self.state, self.lease) = (self.call.cell().view(), Duration::from_millis(lease_ms.into()));
+        let is_meant = |handle: &Handle| {
+            handle.path == self.path && handle.mode.read == (self.purpose == Purpose::EphemeralFile)
+        };
+        let handles = self.state.handles_of(self.session.id).filter(|(_, handle)| is_meant(handle));
+        Ok(handles.map(|(id, handle)| (id, handle.clone())).collect())
+    }
+
+    /// Whether the node on which the handle was opened was deleted.
+    pub(super) fn is_deleted(&self, handle: &Handle) -> bool {
+        self.state.node(&self.path).is_none_or(|node| node.instance != handle.instance)
+    }
+
+    pub(super) async fn open(&mut self, create: Option<v1::Creation>, lock_delay_ms: u32) -> Result<()> {
+        let mode =
+            Some(v1::Mode { read: self.purpose == Purpose::EphemeralFile, write: true, change_acl: false });
+        let path = self.path.as_str().to_owned();
+        self.step(Operation::OpenNode(v1::OpenNode { path, mode, create, lock_delay_ms, within: 0 })).await
+    }
+
+    pub(super) async fn close(&mut self, handles: &[HandleId]) -> Result<()> {
+        while handles.iter().any(|id| self.state.handle(self.session.id, *id).is_some()) {
+            self.step(closing(handles)).await?;
+            self.look().await?;
+        }
+        Ok(())
+    }
+
+    /// Closes a handle, unless the session has taken any step since the last look: with that step, another request may
+    /// have acquired the lock through it. The very next number is free only if there was none.
+    pub(super) async fn close_if_unchanged(&mut self, handle: HandleId) -> Result<()> {
+        self.send(closing(&[handle]), self.highest(&self.state).saturating_add(1)).await
+    }
+
+    /// Sends a command. Only the next look shows whether it was done.
+    pub(super) async fn step(&mut self, operation: Operation) -> Result<()> {
+        let cell = self.call.cell();
+        let offset = 1 + self.call.context.numbered_commands.fetch_add(1, Relaxed) % CONCURRENT_STEPS;
+        let round = cell.read(|state| self.highest(state)) / REPLICAS + offset;
+        self.send(operation, round.saturating_mul(REPLICAS).saturating_add(cell.replica() % REPLICAS)).await
+    }
+
+    fn highest(&self, state: &State) -> u64 {
+        state.session(self.session.id).map_or(0, Session::highest)
+    }
+
+    async fn send(&mut self, operation: Operation, number: u64) -> Result<()> {
+        let numbered = Deduplication::Number { session: self.session.id, number, confirmed: number - 1 };
+        if let Err(problem) = self.call.execute(operation, numbered).await
+            && !matches!(problem.code(), Code::StaleDuplicate | Code::UnknownHandle | Code::NodeDeleted)
+        {
+            return Err(self.failed(problem));
+        }
+        self.has_stepped = true;
+        Ok(())
+    }
+
+    /// A request that is interrupted leaves its earlier steps behind.
+    fn failed(&self, problem: Problem) -> Problem {
+        let is_interrupted = matches!(
+            problem.code(),
+            Code::Unavailable | Code::DeadlineExceeded | Code::Overloaded | Code::NoSpace | Code::Internal
+        );
+        if is_interrupted && self.has_stepped { problem.uncertain() } else { problem }
+    }
+}
+
+/// Creates a file, and the directories above it.
+pub(super) fn new_file(ephemeral: bool) -> v1::Creation {
+    v1::Creation { kind: v1::Kind::File.into(), ephemeral, parents: true, ..v1::Creation::default() }
+}
+
+fn closing(handles: &[HandleId]) -> Operation {
+    Operation::CloseHandles(v1::CloseHandles { handles: handles.iter().map(|handle| handle.0).collect() })
+}

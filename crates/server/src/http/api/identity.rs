@@ -1,0 +1,88 @@
+//! Who a caller is: signing in and out with a browser, and revoking tokens.
+
+use bramah_wire::v1::failure::Code;
+use http::header::SET_COOKIE;
+use schemars::JsonSchema;
+use schemars::SchemaGenerator;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::files::update;
+use crate::front::authenticator::bearer_token;
+use crate::http::call::Call;
+use crate::http::problem::{Problem, Result};
+use crate::http::response::{Response, with_header};
+use crate::http::route::{Empty, Json, Output, Route};
+use crate::revocation::{self, REVOKED_TOKENS, TokenInfo};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET /v1/identity", identity).named("identity", "Read who the caller is"),
+        Route::new("POST /v1/sign-in", sign_in)
+            .named("sign_in", "Store the token of the header `Authorization` in a cookie"),
+        Route::new("POST /v1/sign-out", sign_out).named("sign_out", "Remove that cookie").public(),
+        Route::new("POST /v1/tokens/revoke", revoke)
+            .named("revoke_token", "Make all replicas refuse a token"),
+    ]
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Identity {
+    /// Null for an anonymous caller.
+    principal: Option<String>,
+    /// What proves it: `token` or `certificate`.
+    by: Option<&'static str>,
+    /// Whether the cell has a key for tokens.
+    accepts_tokens: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Revocation {
+    /// The token, or its id.
+    token: String,
+}
+
+/// An answer with the header `Set-Cookie`.
+struct WithCookie<T>(String, T);
+
+impl<T: Output> Output for WithCookie<T> {
+    fn into_response(self) -> Response {
+        with_header(self.1.into_response(), SET_COOKIE, &self.0)
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        T::describe(schemas)
+    }
+}
+
+async fn identity(call: Call, _: Empty, (): ()) -> Result<Json<Identity>> {
+    let principal = Some(call.principal().name().to_owned()).filter(|name| !name.is_empty());
+    let by = principal.is_some().then(|| if call.identity.has_token() { "token" } else { "certificate" });
+    Ok(Json(Identity { principal, by, accepts_tokens: call.front().authenticator.accepts_tokens() }))
+}
+
+async fn sign_in(call: Call, query: Empty, (): ()) -> Result<WithCookie<Json<Identity>>> {
+    let missing =
+        || Problem::new(Code::Unauthenticated, "send the token in the header `Authorization: Bearer TOKEN`");
+    let token = bearer_token(call.headers())?.ok_or_else(missing)?;
+    let cookie = call.context.browsers.cookie(call.headers(), Some(token));
+    Ok(WithCookie(cookie, identity(call, query, ()).await?))
+}
+
+async fn sign_out(call: Call, _: Empty, (): ()) -> Result<WithCookie<Json<Empty>>> {
+    Ok(WithCookie(call.context.browsers.cookie(call.headers(), None), Json(Empty {})))
+}
+
+async fn revoke(call: Call, _: Empty, Json(Revocation { token }): Json<Revocation>) -> Result<Json<Empty>> {
+    let TokenInfo { id, principal, expires } = match token.trim().parse() {
+        Ok(id) => TokenInfo { id, principal: String::new(), expires: None },
+        Err(_) => TokenInfo::of(&token).map_err(Problem::invalid)?,
+    };
+    let now = call.front().sources.clock.now_ms() / 1_000;
+    update(&call, REVOKED_TOKENS, |file| {
+        Ok(revocation::revoke(&file.contents, id, expires, &principal, now).into())
+    })
+    .await?;
+    Ok(Json(Empty {}))
+}

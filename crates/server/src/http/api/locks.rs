@@ -1,0 +1,272 @@
+//! Locks, by long polling.
+
+use std::time::Duration;
+
+use bramah_machine::{Handle, HandleId, NodeKind, Place};
+use bramah_wire::limits::MAX_DEADLINE;
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::handles::{Handles, Purpose, new_file};
+use super::transactions::parse_sequencer;
+use crate::front::translate;
+use crate::http::call::Call;
+use crate::http::headers::SESSION;
+use crate::http::problem::{Problem, Result};
+use crate::http::route::{Empty, Json, Route};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("POST /v1/locks/{path}", lock)
+            .named("acquire", "Acquire the lock of a node, which is created if it is missing")
+            .with(&[SESSION.required()]),
+        Route::new("DELETE /v1/locks/{path}", release)
+            .named("release", "Release a lock, or stop waiting for it")
+            .with(&[SESSION.required()]),
+        Route::new("GET /v1/locks/{path}", list)
+            .named("list_locks", "List the locks of a node and of those below it"),
+        Route::new("POST /v1/sequencers/check", check)
+            .named("check_sequencer", "Check that a lock is still held"),
+    ]
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct AcquireOptions {
+    /// How long to wait for the lock.
+    #[schemars(range(max = 60_000))]
+    pub(super) wait_ms: u32,
+    /// Stay in the queue when the time is over, so that the next request continues to wait.
+    pub(super) keep_place: bool,
+    /// If the session expires while it holds the lock, nobody gets the lock for this long; at most 60000.
+    pub(super) lock_delay_ms: u32,
+    /// Share the lock with others that share it.
+    pub(super) shared: bool,
+    /// If the file is created now, delete it once nobody holds or waits for its lock.
+    pub(super) ephemeral: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Acquired {
+    /// Proves to others that the session holds the lock.
+    sequencer: String,
+    /// Grows each time that the free lock is acquired.
+    generation: u64,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReleaseOptions {
+    /// Release only this generation or term, so that a request that arrives late cannot release a later one.
+    generation: Option<u64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Released {
+    /// Whether the session held the lock until this request.
+    released: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SequencerCheck {
+    sequencer: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ListOptions {
+    /// The last path on the previous page.
+    #[serde(default)]
+    after: String,
+    /// Maximum number of locks: 100 by default, and never more than 1000.
+    limit: Option<u32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct LockPage {
+    locks: Vec<Lock>,
+    /// There is a further page.
+    more: bool,
+}
+
+/// A lock with its first 100 holders and waiters.
+#[derive(Serialize, JsonSchema)]
+struct Lock {
+    path: String,
+    shared: bool,
+    generation: u64,
+    holders: Vec<LockParty>,
+    waiters: Vec<LockParty>,
+    holder_count: u64,
+    waiter_count: u64,
+    /// The remaining lock-delay.
+    delay_left_ms: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct LockParty {
+    session: u64,
+    client: String,
+    principal: String,
+    /// How long it has held the lock or waited.
+    for_ms: u64,
+    shared: bool,
+}
+
+/// The time for which a long poll waits.
+pub(super) fn wait_time(wait_ms: u32) -> Result<Duration> {
+    let wait = Some(Duration::from_millis(wait_ms.into())).filter(|wait| *wait <= MAX_DEADLINE);
+    wait.ok_or_else(|| Problem::invalid("`wait_ms` can be at most 60000; to wait longer, repeat the request"))
+}
+
+async fn lock(call: Call, options: AcquireOptions, (): ()) -> Result<Json<Acquired>> {
+    let sequencer = acquire(&call, &options).await?;
+    Ok(Json(Acquired { sequencer: sequencer.to_string(), generation: sequencer.generation }))
+}
+
+pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1::Sequencer> {
+    let wait = wait_time(options.wait_ms)?;
+    let (until, queues) = (Instant::now() + wait, options.keep_place || !wait.is_zero());
+    let mut handles = Handles::of(call, call.node()?, Purpose::Lock, wait).await?;
+    // This comes before the first look, so that no grant is missed.
+    let mut grants = call.cell().follow(handles.session.id);
+    let id = open(&mut handles, options).await?;
+    let mut gave_up = false;
+    loop {
+        let handle = usable(&handles, id)?;
+        match handle.place {
+            Place::Holding { .. } => return held(&handles, &handle, options),
+            Place::Apart if gave_up => {
+                // A handle that stays open does no harm, and the next request uses it.
+                let _ = handles.close_if_unchanged(id).await;
+                return Err(Problem::new(
+                    Code::LockHeld,
+                    format!(
+                        "the lock of {} is not free; `wait_ms` says how long to wait for it",
+                        handle.path
+                    ),
+                ));
+            }
+            Place::Apart => {
+                let acquire = v1::Acquire { handle: id.0, shared: options.shared, wait: queues };
+                match handles.step(Operation::Acquire(acquire)).await {
+                    Err(problem) if problem.code() == Code::LockHeld => gave_up = true,
+                    stepped => stepped?,
+                }
+            }
+            Place::Waiting { .. } if Instant::now() < until => {
+                let next_renewal = Instant::now() + handles.lease / 3;
+                call.wait_for(&mut grants, until.min(next_renewal)).await.map_err(Problem::uncertain)?;
+            }
+            Place::Waiting { .. } if options.keep_place => {
+                return Err(Problem::new(
+                    Code::LockHeld,
+                    format!("the session still waits for the lock of {}; repeat the request", handle.path),
+                ));
+            }
+            Place::Waiting { .. } => {
+                gave_up = true;
+                handles.step(Operation::CancelAcquire(v1::CancelAcquire { handle: id.0 })).await?;
+            }
+        }
+        handles.look().await?;
+    }
+}
+
+/// The handle of the session for this lock, which an earlier request may have opened.
+async fn open(handles: &mut Handles<'_>, options: &AcquireOptions) -> Result<HandleId> {
+    loop {
+        let Some((id, handle)) = handles.look().await?.into_iter().next() else {
+            // Directories and counters have locks, too.
+            let is_file = handles.state.stat(&handles.path).map_or(true, |stat| stat.kind == NodeKind::File);
+            handles.open(is_file.then(|| new_file(options.ephemeral)), options.lock_delay_ms).await?;
+            continue;
+        };
+        let is_outdated = handles.is_deleted(&handle) || handle.lock_delay_ms != options.lock_delay_ms;
+        if handle.place != Place::Apart || !is_outdated {
+            return Ok(id);
+        }
+        handles.close_if_unchanged(id).await?;
+    }
+}
+
+fn usable(handles: &Handles<'_>, id: HandleId) -> Result<Handle> {
+    let path = &handles.path;
+    match handles.state.handle(handles.session.id, id) {
+        Some(handle) if !handles.is_deleted(handle) => Ok(handle.clone()),
+        Some(_) => Err(Problem::new(
+            Code::NodeDeleted,
+            format!("{path} was deleted; release its lock, and acquire it again"),
+        )),
+        None => Err(Problem::new(
+            Code::LockNotHeld,
+            format!(
+                "the session no longer waits for the lock of {path}: another request gave it up, or its ACL changed"
+            ),
+        )),
+    }
+}
+
+fn held(handles: &Handles<'_>, handle: &Handle, options: &AcquireOptions) -> Result<v1::Sequencer> {
+    let sequencer = handles.state.sequencer_of(handle).filter(|sequencer| sequencer.shared == options.shared);
+    sequencer.map(translate::sequencer).ok_or_else(|| {
+        Problem::new(
+            Code::LockInUse,
+            format!("the session holds the lock of {} in the other mode; release it first", handle.path),
+        )
+    })
+}
+
+pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Result<Json<Released>> {
+    let mut handles = Handles::of(&call, call.node()?, Purpose::Lock, Duration::ZERO).await?;
+    let found = handles.look().await?;
+    let held = found.iter().find_map(|(_, handle)| handles.state.sequencer_of(handle));
+    if options.generation.is_some() && options.generation != held.as_ref().map(|held| held.generation) {
+        return Ok(Json(Released { released: false }));
+    }
+    let released = held.is_some_and(|held| handles.state.check_sequencer(&held).is_ok());
+    // Only these: a handle that is opened meanwhile belongs to a later request.
+    let ids: Vec<HandleId> = found.into_iter().map(|(id, _)| id).collect();
+    handles.close(&ids).await?;
+    Ok(Json(Released { released }))
+}
+
+async fn check(call: Call, _: Empty, Json(check): Json<SequencerCheck>) -> Result<Json<Empty>> {
+    let sequencer = Some(parse_sequencer(&check.sequencer)?);
+    call.read(Operation::CheckSequencer(v1::CheckSequencer { sequencer })).await?;
+    Ok(Json(Empty {}))
+}
+
+async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<Json<LockPage>> {
+    let list =
+        v1::ListLocks { below: call.path.clone(), after, limit: limit.unwrap_or(0), waited_for: false };
+    let Outcome::Locks(page) = call.read(Operation::ListLocks(list)).await? else {
+        return Err(Problem::answer_of_another_request());
+    };
+    Ok(Json(LockPage { locks: page.locks.into_iter().map(listed).collect(), more: page.more }))
+}
+
+fn listed(lock: v1::LockInfo) -> Lock {
+    let v1::LockInfo {
+        path,
+        shared,
+        generation,
+        holders,
+        waiters,
+        holder_count,
+        waiter_count,
+        delay_left_ms,
+    } = lock;
+    let [holders, waiters] = [holders, waiters].map(|parties| parties.into_iter().map(party).collect());
+    Lock { path, shared, generation, holders, waiters, holder_count, waiter_count, delay_left_ms }
+}
+
+fn party(v1::LockParty { session, client, principal, for_ms, shared, .. }: v1::LockParty) -> LockParty {
+    LockParty { session, client, principal, for_ms, shared }
+}

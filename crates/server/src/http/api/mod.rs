@@ -1,0 +1,46 @@
+//! The routes of the API, with a module for each topic. The comments on the types of queries and bodies appear in the
+//! OpenAPI document.
+
+mod files;
+mod counters;
+mod access;
+mod nodes;
+mod transactions;
+mod sessions;
+mod handles;
+mod locks;
+mod elections;
+mod services;
+mod watch;
+mod cell;
+mod identity;
+#[cfg(test)]
+mod fuzz;
+
+use std::sync::LazyLock;
+
+use super::route::Route;
+
+/// All routes. They are searched in this order, so the most frequent come first.
+pub(super) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    let topics = [
+        files::routes(),
+        counters::routes(),
+        nodes::routes(),
+        access::routes(),
+        transactions::routes(),
+        sessions::routes(),
+        locks::routes(),
+        elections::routes(),
+        services::routes(),
+        watch::routes(),
+        cell::routes(),
+        identity::routes(),
+    ];
+    topics.into_iter().flatten().collect()
+});
+
+/// The default of a switch that is on.
+fn yes() -> bool {
+    true
+}

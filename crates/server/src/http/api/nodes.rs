@@ -1,0 +1,224 @@
+//! Directories, and what all kinds of nodes have in common: metadata and deletion.
+
+use bramah_machine::{Path, Principal, Right, State};
+use bramah_wire::v1;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::access::AclNames;
+use super::counters::CounterValue;
+use super::files::{CreateOptions, Written};
+use crate::http::call::Call;
+use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, required_generation};
+use crate::http::problem::{Problem, Result};
+use crate::http::route::{Empty, Json, Route, Tagged};
+
+/// Maximum number of entries on a page. Encoding more would delay other clients.
+const MAX_PAGE: u32 = 1_000;
+
+pub(super) fn routes() -> Vec<Route> {
+    let deletion = |request, name| {
+        Route::new(request, delete)
+            .named(name, "Delete a node of any kind")
+            .with(&[IF_MATCH])
+            .with(EXACTLY_ONCE)
+    };
+    vec![
+        Route::new("GET /v1/nodes/{path}", stat).named("stat", "Read the metadata of a node"),
+        Route::new("GET /v1/directories/{path}", list).named("list_directory", "List a directory"),
+        Route::new("PUT /v1/directories/{path}", create)
+            .named("create_directory", "Create a directory")
+            .with(EXACTLY_ONCE),
+        deletion("DELETE /v1/nodes/{path}", "delete_node"),
+        deletion("DELETE /v1/files/{path}", "delete_file"),
+        deletion("DELETE /v1/counters/{path}", "delete_counter"),
+        deletion("DELETE /v1/directories/{path}", "delete_directory"),
+    ]
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NodeKind {
+    Directory,
+    File,
+    Counter,
+}
+
+impl From<v1::Kind> for NodeKind {
+    fn from(kind: v1::Kind) -> Self {
+        match kind {
+            v1::Kind::Directory => Self::Directory,
+            v1::Kind::Counter => Self::Counter,
+            v1::Kind::File | v1::Kind::Unspecified => Self::File,
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Stat {
+    kind: NodeKind,
+    /// Greater than that of any earlier node of the same name.
+    instance: u64,
+    content_generation: u64,
+    lock_generation: u64,
+    acl_generation: u64,
+    /// XXH3-64 of the contents, in hexadecimal.
+    checksum: String,
+    length: u64,
+    children: u64,
+    created_revision: u64,
+    modified_revision: u64,
+    /// The node is deleted once no session has it open.
+    ephemeral: bool,
+    acl: AclNames,
+}
+
+impl From<v1::Stat> for Stat {
+    fn from(stat: v1::Stat) -> Self {
+        Self {
+            kind: stat.kind().into(),
+            instance: stat.instance,
+            content_generation: stat.content_generation,
+            lock_generation: stat.lock_generation,
+            acl_generation: stat.acl_generation,
+            checksum: format!("{:016x}", stat.checksum),
+            length: stat.length,
+            children: stat.children,
+            created_revision: stat.created_revision,
+            modified_revision: stat.modified_revision,
+            ephemeral: stat.ephemeral,
+            acl: stat.acl.unwrap_or_default().into(),
+        }
+    }
+}
+
+/// The metadata of a node, and the rights of the caller.
+#[derive(Serialize, JsonSchema)]
+struct Node {
+    #[serde(flatten)]
+    stat: Stat,
+    may_write: bool,
+    may_change_acl: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ListOptions {
+    /// The last name on the previous page.
+    #[serde(default)]
+    after: String,
+    /// Maximum number of entries. A page never has more than 1000.
+    limit: Option<u32>,
+    /// The revision of the previous page, so that all pages show the same state. Its replica keeps it for 30 s.
+    revision: Option<u64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct DirectoryPage {
+    entries: Vec<DirectoryEntry>,
+    /// There is a further page.
+    more: bool,
+    revision: u64,
+}
+
+/// A node in a directory. `locked` and the value of a counter may be newer than the revision of the page.
+#[derive(Serialize, JsonSchema)]
+struct DirectoryEntry {
+    name: String,
+    kind: NodeKind,
+    /// Null if the caller may not read the node.
+    stat: Option<Stat>,
+    locked: bool,
+    #[serde(flatten)]
+    counter: Option<CounterValue>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct DeleteOptions {
+    /// Also delete everything below the node.
+    #[serde(default)]
+    recursive: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Deleted {
+    revision: u64,
+}
+
+impl TryFrom<Outcome> for Deleted {
+    type Error = Problem;
+
+    fn try_from(outcome: Outcome) -> Result<Self> {
+        let Outcome::Deleted(v1::Deleted { revision }) = outcome else {
+            return Err(Problem::answer_of_another_request());
+        };
+        Ok(Self { revision })
+    }
+}
+
+async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<Node>>> {
+    let stat = call.stat(&call.path).await?;
+    let (state, path) = (call.cell().view(), call.node()?);
+    let may = |right| state.node(&path).is_some_and(|node| state.may(call.principal(), &node.acl, right));
+    let node =
+        Node { stat: stat.into(), may_write: may(Right::Write), may_change_acl: may(Right::ChangeAcl) };
+    Ok(Tagged(node.stat.content_generation, Json(node)))
+}
+
+async fn list(
+    call: Call,
+    ListOptions { after, limit, revision }: ListOptions,
+    (): (),
+) -> Result<Json<DirectoryPage>> {
+    let (limit, at_revision) = (limit.unwrap_or(MAX_PAGE).min(MAX_PAGE), revision.unwrap_or(0));
+    let read = v1::ReadDirectory { path: call.path.clone(), after, limit, at_revision };
+    let Outcome::Directory(page) = call.read(Operation::ReadDirectory(read)).await? else {
+        return Err(Problem::answer_of_another_request());
+    };
+    let (state, directory) = (call.cell().view(), call.node()?);
+    let entries =
+        page.entries.into_iter().map(|found| entry(&state, call.principal(), &directory, found)).collect();
+    Ok(Json(DirectoryPage { entries, more: page.more, revision: page.revision }))
+}
+
+fn entry(
+    state: &State,
+    principal: &Principal,
+    directory: &Path,
+    found: v1::DirectoryEntry,
+) -> DirectoryEntry {
+    let stat = found.stat.unwrap_or_default();
+    let path = Path::parse(&format!("{}/{}", directory.as_str().trim_end_matches('/'), found.name));
+    let node = path.ok().and_then(|path| state.permissions(principal).read(&path).ok());
+    let lock = node.as_ref().and_then(|node| state.lock(node.path()));
+    DirectoryEntry {
+        name: found.name,
+        kind: stat.kind().into(),
+        // No node has instance 0.
+        stat: (stat.instance != 0).then(|| stat.into()),
+        locked: lock.is_some_and(|lock| lock.holders().next().is_some()),
+        counter: node.and_then(|node| node.counter().ok()).map(|(value, _)| value.into()),
+    }
+}
+
+async fn create(call: Call, options: CreateOptions, (): ()) -> Result<Json<Written>> {
+    let create = v1::CreateDirectory { path: call.path.clone(), parents: options.parents };
+    call.write(Operation::CreateDirectory(create)).await?.try_into().map(Json)
+}
+
+async fn delete(call: Call, options: DeleteOptions, (): ()) -> Result<Json<Deleted>> {
+    let path = call.path.clone();
+    let operation = match (options.recursive, required_generation(call.headers())?) {
+        (false, if_generation) => Operation::Delete(v1::Delete { path, if_generation }),
+        (true, None) => Operation::DeleteTree(v1::DeleteTree { path }),
+        (true, Some(_)) => {
+            return Err(Problem::invalid(
+                "`If-Match` cannot be used with `recursive`: a tree has no generation",
+            ));
+        }
+    };
+    call.write(operation).await?.try_into().map(Json)
+}

@@ -1,0 +1,150 @@
+//! Sessions. No replica keeps anything for one outside the replicated state, so each request may go to another.
+
+use std::sync::Arc;
+
+use bramah_wire::v1;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::audit::{Change, Sender};
+use crate::front::opening::{self, Credentials};
+use crate::front::translate;
+use crate::http::call::Call;
+use crate::http::headers::{CONFIRMED, SESSION, SessionKey, number};
+use crate::http::problem::{Problem, Result};
+use crate::http::route::{Empty, Json, Route};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("POST /v1/sessions", open).named("open_session", "Open a session"),
+        Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, the oldest first"),
+        Route::new("POST /v1/session/keep-alive", keep_alive)
+            .named("keep_alive", "Renew the lease of a session")
+            .with(&[SESSION.required(), CONFIRMED]),
+        Route::new("DELETE /v1/session", end)
+            .named("end_session", "End a session, and release its locks")
+            .with(&[SESSION.required()]),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct OpenOptions {
+    /// How long the session lives without a keep-alive: 1000 to 60000. Default: 12000.
+    lease_ms: Option<u32>,
+    /// A name for people to read.
+    #[serde(default)]
+    client: String,
+    /// The session is for writes with `Bramah-Call`, instead of locks, elections and services.
+    #[serde(default)]
+    numbered: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct OpenedSession {
+    /// The value for the header `Bramah-Session`. Keep it secret.
+    session: String,
+    /// The number by which lists show the session.
+    id: u64,
+    /// The session lives at least this long after the request was sent.
+    lease_ms: u32,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Lease {
+    /// The session lives at least this long after the request was sent.
+    lease_ms: u32,
+    /// The sequencers of the locks that it holds. One that is missing here is lost.
+    locks: Vec<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ListOptions {
+    /// The last id on the previous page.
+    #[serde(default)]
+    after: u64,
+    /// Maximum number of sessions: 100 by default, and never more than 1000.
+    limit: Option<u32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SessionPage {
+    sessions: Vec<Session>,
+    /// There is a further page.
+    more: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Session {
+    id: u64,
+    client: String,
+    principal: String,
+    lease_ms: u32,
+    handles: u64,
+    /// How many locks it holds.
+    holding: u64,
+    /// How many locks it waits for.
+    waiting: u64,
+    open_for_ms: u64,
+}
+
+async fn open(
+    call: Call,
+    OpenOptions { lease_ms, client, numbered }: OpenOptions,
+    (): (),
+) -> Result<Json<OpenedSession>> {
+    let secret = SessionKey::new_secret(numbered);
+    let open = v1::OpenSession { lease_ms: lease_ms.unwrap_or(0), client, ..v1::OpenSession::default() };
+    let credentials = Credentials { principal: call.principal(), secret };
+    let session =
+        SessionKey { id: opening::start(call.cell(), &open, &credentials, call.deadline()).await?, secret };
+    report(&call, session, "open_session");
+    let lease_ms = call.renew(session).await.map_err(Problem::uncertain)?;
+    Ok(Json(OpenedSession { session: session.to_string(), id: session.id.0, lease_ms }))
+}
+
+async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Json<Lease>> {
+    let session = call.session().await?;
+    if let Some(confirmed) = CONFIRMED.read(call.headers(), number)?
+        && session.is_numbered()
+    {
+        call.cell().note_confirmed(session.id, confirmed);
+    }
+    let lease_ms = call.renew(session).await?;
+    let state = call.cell().view();
+    let held = state.handles_of(session.id).filter_map(|(_, handle)| state.sequencer_of(handle));
+    let valid = held.filter(|sequencer| state.check_sequencer(sequencer).is_ok());
+    Ok(Json(Lease {
+        lease_ms,
+        locks: valid.map(|sequencer| translate::sequencer(sequencer).to_string()).collect(),
+    }))
+}
+
+async fn end(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
+    let session = call.session().await?;
+    opening::end(call.cell(), session.id, call.deadline()).await?;
+    report(&call, session, "end_session");
+    Ok(Json(Empty {}))
+}
+
+fn report(call: &Call, session: SessionKey, operation: &'static str) {
+    let sender = Sender { session: Some(session.id.0), ..call.sender() };
+    call.front().observer.done(&Arc::new(sender), Change { operation, ..Change::default() });
+}
+
+async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<Json<SessionPage>> {
+    let list = v1::ListSessions { after, limit: limit.unwrap_or(0) };
+    let Outcome::Sessions(page) = call.read(Operation::ListSessions(list)).await? else {
+        return Err(Problem::answer_of_another_request());
+    };
+    Ok(Json(SessionPage { sessions: page.sessions.into_iter().map(session).collect(), more: page.more }))
+}
+
+fn session(info: v1::SessionInfo) -> Session {
+    let v1::SessionInfo { session, client, principal, lease_ms, handles, holding, waiting, open_for_ms } =
+        info;
+    Session { id: session, client, principal, lease_ms, handles, holding, waiting, open_for_ms }
+}

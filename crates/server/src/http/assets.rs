@@ -1,0 +1,3 @@
+//! The files of the dashboard.
+
+pub(super) static ASSETS: &[(&str, &str)] = &[("index.html", include_str!("../../dashboard/index.html"))];

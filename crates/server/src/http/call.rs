@@ -1,0 +1,217 @@
+//! One request to the API, and what its handler can do in the name of the caller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::{Begun, Cell, Follower, Interest};
+use bramah_machine::{Path, Permissions, Principal, SessionId};
+use bramah_wire::transport::Caller;
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+use http::HeaderMap;
+use http::request::Parts;
+use sha2::{Digest, Sha256};
+use tokio::time::{Instant, timeout_at};
+
+use super::context::Context;
+use super::headers::{CALL, CONFIRMED, IDEMPOTENCY_KEY, SESSION, SessionKey, number};
+use super::pacing::Admission;
+use super::problem::{Problem, Result};
+use crate::audit::Sender;
+use crate::front::authenticator::Identity;
+use crate::front::calls::{Deduplication, Front, SingleCall};
+use crate::front::opening::{self, Credentials};
+use crate::front::translate;
+use crate::metrics::{RequestKind, RequestOutcome};
+
+/// A request that has passed all checks.
+pub(super) struct Call {
+    pub(super) context: Arc<Context>,
+    pub(super) head: Arc<Parts>,
+    pub(super) identity: Identity,
+    /// The name of the route.
+    pub(super) route: &'static str,
+    /// The decoded part of the path that the placeholders of the route stand for, with a slash before it.
+    pub(super) path: String,
+    /// How long the cell may try for each step.
+    pub(super) timeout: Duration,
+    pub(super) _admission: Arc<Admission>,
+}
+
+impl Call {
+    pub(super) fn front(&self) -> &Front {
+        &self.context.front
+    }
+
+    pub(super) fn cell(&self) -> &Cell {
+        &self.front().cell
+    }
+
+    pub(super) fn headers(&self) -> &HeaderMap {
+        &self.head.headers
+    }
+
+    pub(super) fn principal(&self) -> &Principal {
+        &self.identity.principal
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        Instant::now() + self.timeout
+    }
+
+    /// The node that the request is about.
+    pub(super) fn node(&self) -> Result<Path> {
+        Path::parse_in_cell(&self.path, self.cell().name()).map_err(Problem::invalid)
+    }
+
+    pub(super) fn sender(&self) -> Sender {
+        let address = self.head.extensions.get::<Caller>().map(|caller| caller.remote);
+        Sender { principal: self.principal().clone(), address, session: None, over_http: true }
+    }
+
+    pub(super) async fn read(&self, operation: Operation) -> Result<Outcome> {
+        self.execute(operation, Deduplication::NONE).await
+    }
+
+    pub(super) async fn stat(&self, path: &str) -> Result<v1::Stat> {
+        match self.read(Operation::GetStat(v1::GetStat { path: path.to_owned() })).await? {
+            Outcome::Stat(stat) => Ok(stat),
+            _ => Err(Problem::answer_of_another_request()),
+        }
+    }
+
+    /// Executes a command: only once, if the headers say how to recognise a retry.
+    pub(super) async fn write(&self, operation: Operation) -> Result<Outcome> {
+        self.execute(operation, self.deduplication().await?).await
+    }
+
+    pub(super) async fn execute(
+        &self,
+        operation: Operation,
+        deduplication: Deduplication,
+    ) -> Result<Outcome> {
+        let traceparent =
+            self.headers().get("traceparent").and_then(|text| text.to_str().ok()).unwrap_or_default();
+        let operation = Some(v1::Operation { operation: Some(operation) });
+        let call = SingleCall { operation, deduplication, deadline: self.deadline(), traceparent };
+        match self.front().execute(self.sender(), call).await.outcome {
+            Some(Outcome::Failure(failure)) => Err(failure.into()),
+            outcome => {
+                outcome.ok_or_else(|| Problem::new(Code::Internal, "the cell gave no outcome").uncertain())
+            }
+        }
+    }
+
+    /// Reads many nodes linearizably, on a thread for blocking work.
+    pub(super) async fn read_many<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Permissions<'_>, u64) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (deadline, principal) = (self.deadline(), self.principal().clone());
+        self.counted(RequestKind::List, self.front().read_barrier(deadline)).await?;
+        let Ok(Ok(permit)) = timeout_at(deadline, Arc::clone(&self.context.long_reads).acquire_owned()).await
+        else {
+            return Err(Problem::new(
+                Code::Overloaded,
+                "too many long reads are under way at this replica; try again",
+            ));
+        };
+        let reading = self.cell().read_long(move |state| {
+            let _permit = permit;
+            read(&state.permissions(&principal), state.revision())
+        });
+        reading.await.map_err(|error| translate::propose_failure(&error))?
+    }
+
+    /// Begins a watch without a session. This checks no permissions.
+    pub(super) fn follow(&self, interest: Interest) -> Result<(Follower, Begun)> {
+        // No session has this id.
+        let follower = self.cell().follow(SessionId(0));
+        let begun =
+            follower.watch(interest).map_err(|error| Problem::new(Code::TooMany, error.to_string()))?;
+        Ok((follower, begun))
+    }
+
+    /// Waits for an event, but no longer than `until`.
+    pub(super) async fn wait_for(&self, follower: &mut Follower, until: Instant) -> Result<()> {
+        tokio::select! {
+            _ = timeout_at(until, follower.next(usize::MAX)) => Ok(()),
+            problem = self.interruption() => Err(problem),
+        }
+    }
+
+    /// Completes when a request that waits has to end.
+    pub(super) async fn interruption(&self) -> Problem {
+        tokio::select! {
+            () = self.front().stopped() => Problem::new(Code::Unavailable, "this replica is stopping; ask another one"),
+            () = self.front().authenticator.clone().until_revoked(Some(self.identity.clone())) => {
+                Problem::new(Code::Unauthenticated, "the token was revoked")
+            }
+        }
+    }
+
+    /// Counts something in the metrics that does not go through [`Call::execute`].
+    pub(super) async fn counted<T>(
+        &self,
+        kind: RequestKind,
+        work: impl Future<Output = std::result::Result<T, v1::Failure>>,
+    ) -> Result<T> {
+        let arrival = self.front().observer.arrival();
+        let result = work.await;
+        arrival.count_now(kind, RequestOutcome::of_result(&result));
+        Ok(result?)
+    }
+
+    /// The session in the header, once it is proved to be the caller's.
+    pub(super) async fn session(&self) -> Result<SessionKey> {
+        let session = SESSION.read(self.headers(), SessionKey::parse)?.ok_or_else(|| SESSION.wrong())?;
+        let credentials = Credentials { principal: self.principal(), secret: session.secret };
+        opening::verify(self.cell(), session.id, &credentials, self.deadline()).await?;
+        Ok(session)
+    }
+
+    /// Renews the lease, and returns its length in milliseconds. This is also a read barrier.
+    pub(super) async fn renew(&self, session: SessionKey) -> Result<u32> {
+        let credentials = Credentials { principal: self.principal(), secret: session.secret };
+        let renewing = opening::resume(self.cell(), session.id, &credentials, self.deadline());
+        self.counted(RequestKind::KeepAlive, renewing).await.map(|(_, granted_ms)| granted_ms)
+    }
+
+    async fn deduplication(&self) -> Result<Deduplication> {
+        let key =
+            IDEMPOTENCY_KEY.read(self.headers(), |key| (1..=255).contains(&key.len()).then_some(key))?;
+        let confirmed = CONFIRMED.read(self.headers(), number)?;
+        let session = SESSION.read(self.headers(), SessionKey::parse)?;
+        match (key, CALL.read(self.headers(), |text| number(text).filter(|number| *number > 0))?) {
+            (Some(_), Some(_)) => {
+                Err(Problem::invalid("send either `Idempotency-Key` or `Bramah-Call`, and not both"))
+            }
+            (Some(key), None) => {
+                // A key that is used again by mistake must not hide a write to another node.
+                let scoped = Sha256::digest([self.route, key, self.node()?.as_str()].join("\n"));
+                Ok(Deduplication::Key(scoped.to_vec().into()))
+            }
+            (None, Some(number)) => Box::pin(self.numbered(number, confirmed.unwrap_or(number - 1))).await,
+            (None, None) if session.is_some() => Err(Problem::invalid(
+                "`Bramah-Session` alone does nothing for this write; add `Bramah-Call` or `Idempotency-Key` to make a retry safe",
+            )),
+            (None, None) => Ok(Deduplication::NONE),
+        }
+    }
+
+    async fn numbered(&self, number: u64, confirmed: u64) -> Result<Deduplication> {
+        if confirmed >= number {
+            return Err(CONFIRMED.wrong());
+        }
+        match self.session().await? {
+            session if session.is_numbered() => {
+                Ok(Deduplication::Number { session: session.id, number, confirmed })
+            }
+            _ => {
+                Err(Problem::invalid("`Bramah-Call` needs a session from `POST /v1/sessions?numbered=true`"))
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! What all HTTP requests of a replica share.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use tokio::sync::Semaphore;
+
+use super::body::Bodies;
+use super::browser::BrowserPolicy;
+use super::metrics::Metrics;
+use super::pacing::Pacing;
+use crate::front::calls::Front;
+use crate::metrics::Traffic;
+use crate::overview::Overview;
+
+/// Maximum number of reads of many nodes at the same time.
+const MAX_LONG_READS: usize = 4;
+
+/// The settings of a replica that concern HTTP.
+pub(crate) struct HttpOptions {
+    /// Maximum number of connections, with those for gRPC.
+    pub(crate) max_connections: usize,
+    /// Whether the port speaks TLS.
+    pub(crate) tls: bool,
+    /// See [`ServerOptions::http_client_rate`](crate::ServerOptions::http_client_rate).
+    pub(crate) client_rate: Option<u32>,
+}
+
+/// What the handlers need.
+pub(crate) struct Context {
+    pub(super) front: Arc<Front>,
+    pub(super) overview: Arc<Overview>,
+    pub(super) metrics: Metrics,
+    pub(super) browsers: BrowserPolicy,
+    pub(super) pacing: Pacing,
+    pub(super) bodies: Bodies,
+    pub(super) long_reads: Arc<Semaphore>,
+    /// How many commands this replica has numbered for sessions.
+    pub(super) numbered_commands: AtomicU64,
+}
+
+impl Context {
+    pub(crate) fn new(
+        front: Arc<Front>,
+        overview: Arc<Overview>,
+        traffic: Arc<Traffic>,
+        options: HttpOptions,
+    ) -> Context {
+        Context {
+            overview,
+            metrics: Metrics::new(traffic, options.max_connections),
+            browsers: BrowserPolicy::new(front.cell.clone(), options.tls),
+            pacing: Pacing::new(options.client_rate),
+            bodies: Bodies::new(),
+            long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
+            numbered_commands: AtomicU64::new(0),
+            front,
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The request headers of the API.
+
+use std::fmt;
+
+use bramah_machine::{SECRET_BYTES, SessionId};
+use http::HeaderMap;
+
+use super::problem::{Problem, Result};
+
+/// A header, with its description for OpenAPI and for errors.
+#[derive(Clone, Copy)]
+pub(super) struct Header {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    /// A regular expression for its values.
+    pub(super) pattern: &'static str,
+    /// The same for people.
+    form: &'static str,
+    pub(super) required: bool,
+}
+
+pub(super) const TIMEOUT: Header = Header {
+    name: "Bramah-Timeout",
+    about: "How long the cell may try, in milliseconds. The default is 10000, and the maximum 60000.",
+    pattern: "^[0-9]{1,19}$",
+    form: "a number of milliseconds",
+    required: false,
+};
+
+pub(super) const IDEMPOTENCY_KEY: Header = Header {
+    name: "Idempotency-Key",
+    about: "For ten minutes, a request with the same key, method and path gets the first answer again.",
+    pattern: "^[\\t -~]{1,255}$",
+    form: "1 to 255 ASCII characters, such as a UUID",
+    required: false,
+};
+
+pub(super) const SESSION: Header = Header {
+    name: "Bramah-Session",
+    about: "The field `session` from `POST /v1/sessions`.",
+    pattern: "^[0-9]{1,19}-[0-9a-fA-F]{32}$",
+    form: "the field `session` from `POST /v1/sessions`",
+    required: false,
+};
+
+pub(super) const CALL: Header = Header {
+    name: "Bramah-Call",
+    about: "The number of this write in a numbered session, from 1. A retry has the same number.",
+    pattern: "^[0-9]{1,19}$",
+    form: "a number from 1",
+    required: false,
+};
+
+pub(super) const CONFIRMED: Header = Header {
+    name: "Bramah-Confirmed",
+    about: "The client has the answers to all writes up to this number. Default: to all before this one.",
+    pattern: "^[0-9]{1,19}$",
+    form: "a number below that in `Bramah-Call`",
+    required: false,
+};
+
+pub(super) const IF_MATCH: Header = Header {
+    name: "If-Match",
+    about: "The generation that the node must have, as in `ETag`.",
+    pattern: r#"^"?[0-9]{1,19}"?$"#,
+    form: "one generation, as in the header `ETag`",
+    required: false,
+};
+
+pub(super) const IF_NONE_MATCH: Header = Header {
+    name: "If-None-Match",
+    about: "With `*`, the node must not exist.",
+    pattern: "^[*]$",
+    form: "`*`",
+    required: false,
+};
+
+pub(super) const LAST_EVENT_ID: Header = Header {
+    name: "Last-Event-ID",
+    about: "Continues after this event, at any replica.",
+    pattern: "^([0-9]{1,19}(-[0-9]{1,19})?)?$",
+    form: "the id of an event",
+    required: false,
+};
+
+/// The headers that make the retry of a write safe.
+pub(super) const EXACTLY_ONCE: &[Header] = &[IDEMPOTENCY_KEY, SESSION, CALL, CONFIRMED];
+
+impl Header {
+    pub(super) const fn required(self) -> Self {
+        Self { required: true, ..self }
+    }
+
+    /// The value, if the request has this header.
+    pub(super) fn read<'a, T>(
+        &self,
+        headers: &'a HeaderMap,
+        parse: impl FnOnce(&'a str) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let mut values = headers.get_all(self.name).iter();
+        let Some(value) = values.next() else { return Ok(None) };
+        if values.next().is_some() {
+            return Err(Problem::invalid(format!("the request has the header `{}` twice", self.name)));
+        }
+        value.to_str().ok().and_then(parse).map(Some).ok_or_else(|| self.wrong())
+    }
+
+    pub(super) fn wrong(&self) -> Problem {
+        Problem::invalid(format!("the header `{}` must contain {}", self.name, self.form))
+    }
+}
+
+/// Up to 19 digits, without a sign.
+pub(super) fn number(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|_| text.len() <= 19 && !text.starts_with('+'))
+}
+
+/// The generation that a write requires; 0: the node must not exist.
+pub(super) fn required_generation(headers: &HeaderMap) -> Result<Option<u64>> {
+    // Shells remove the quotes.
+    let matching = IF_MATCH.read(headers, |text| {
+        let text = text.strip_prefix('"').unwrap_or(text);
+        number(text.strip_suffix('"').unwrap_or(text))
+    })?;
+    match (matching, IF_NONE_MATCH.read(headers, |text| (text == "*").then_some(0))?) {
+        (Some(_), Some(_)) => {
+            Err(Problem::invalid("send either `If-Match` or `If-None-Match`, and not both"))
+        }
+        (matching, absent) => Ok(matching.or(absent)),
+    }
+}
+
+/// The value of `Bramah-Session`. Any replica can check it against the state.
+#[derive(Clone, Copy)]
+pub(super) struct SessionKey {
+    pub(super) id: SessionId,
+    pub(super) secret: [u8; SECRET_BYTES],
+}
+
+impl SessionKey {
+    /// The last bit says who numbers the commands of the session, so that a client cannot change it.
+    pub(super) fn new_secret(numbered: bool) -> [u8; SECRET_BYTES] {
+        (rand::random::<u128>() << 1 | u128::from(numbered)).to_be_bytes()
+    }
+
+    /// Whether the client numbers the commands. Otherwise replicas do.
+    pub(super) fn is_numbered(&self) -> bool {
+        u128::from_be_bytes(self.secret) & 1 == 1
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (id, secret) = text.split_once('-').filter(|(_, secret)| secret.len() == 2 * SECRET_BYTES)?;
+        Some(Self {
+            id: SessionId(number(id)?),
+            secret: u128::from_str_radix(secret, 16).ok()?.to_be_bytes(),
+        })
+    }
+}
+
+impl fmt::Display for SessionKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}-{:032x}", self.id.0, u128::from_be_bytes(self.secret))
+    }
+}

@@ -1,0 +1,91 @@
+//! `/openapi.json`: describes the routes of the API in OpenAPI 3.1.
+
+use std::sync::LazyLock;
+
+use schemars::SchemaGenerator;
+use schemars::generate::SchemaSettings;
+use serde_json::{Value, json};
+
+use super::api::ROUTES;
+use super::headers::{Header, TIMEOUT};
+use super::problem::{self, ProblemDetails};
+use super::response::json_line;
+use super::route::Route;
+
+pub(super) static DOCUMENT: LazyLock<String> = LazyLock::new(|| json_line(&document()));
+
+fn document() -> Value {
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
+    let mut schemas = settings.into_generator();
+    let mut paths = json!({});
+    for route in ROUTES.iter() {
+        paths[route.template][route.method.as_str().to_ascii_lowercase()] = operation(route, &mut schemas);
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Bramah",
+            "version": env!("CARGO_PKG_VERSION"),
+            "description": "Files, counters, locks and services of a cell. Every replica accepts every request.",
+        },
+        "security": [{}, { "token": [] }],
+        "paths": paths,
+        "components": {
+            "schemas": schemas.take_definitions(true),
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
+        },
+    })
+}
+
+fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+    let mut parameters: Vec<Value> = route.placeholders().map(in_path).collect();
+    parameters.extend(in_query((route.query_schema)(schemas).as_value()));
+    parameters.extend(route.headers.iter().chain([&TIMEOUT]).map(in_header));
+    let mut success = (route.describe_output)(schemas);
+    success["description"] = "The request succeeded.".into();
+    let problem = json!({ problem::MEDIA_TYPE: { "schema": schemas.subschema_for::<ProblemDetails>() } });
+    let mut operation = json!({
+        "operationId": route.name,
+        "summary": route.summary,
+        "tags": [route.template.split('/').nth(2)],
+        "parameters": parameters,
+        "responses": { "200": success, "default": { "description": "The request failed.", "content": problem } },
+    });
+    if let Some(body) = (route.describe_input)(schemas) {
+        operation["requestBody"] = body;
+    }
+    operation
+}
+
+fn in_path(name: &str) -> Value {
+    let (description, schema) = match name {
+        "path" => (
+            "The path of a node without its first slash. Do not escape its other slashes.",
+            json!({ "type": "string" }),
+        ),
+        _ => ("A DNS label.", json!({ "type": "string", "pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$" })),
+    };
+    json!({ "name": name, "in": "path", "required": true, "description": description, "schema": schema })
+}
+
+/// A parameter for each field of a struct.
+fn in_query(query: &Value) -> impl Iterator<Item = Value> {
+    query["properties"].as_object().into_iter().flatten().map(|(name, field)| {
+        let required = query["required"].as_array().is_some_and(|names| names.iter().any(|one| one == name));
+        let mut schema = field.as_object().cloned().unwrap_or_default();
+        // An optional parameter is left out, and never null.
+        if let Some(without_null) = field["type"].get(0) {
+            schema["type"] = without_null.clone();
+        }
+        schema.retain(|_, value| !value.is_null());
+        let description = schema.remove("description").unwrap_or_else(|| "".into());
+        json!({ "name": name, "in": "query", "required": required, "description": description, "schema": schema })
+    })
+}
+
+fn in_header(header: &Header) -> Value {
+    let Header { name, about, pattern, required, .. } = header;
+    let schema = json!({ "type": "string", "pattern": pattern });
+    json!({ "name": name, "in": "header", "required": required, "description": about, "schema": schema })
+}

@@ -1,0 +1,149 @@
+//! Errors as problem details (RFC 9457). No other code translates error codes to HTTP statuses.
+
+use bramah_machine::Refusal;
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use http::StatusCode;
+use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::response::{Response, json_line, respond, with_header};
+use crate::front::translate;
+
+pub(super) const MEDIA_TYPE: &str = "application/problem+json";
+
+pub(super) type Result<T> = std::result::Result<T, Problem>;
+
+/// Why a request failed.
+#[derive(Debug)]
+pub(super) struct Problem {
+    status: StatusCode,
+    failure: v1::Failure,
+}
+
+/// Why a request was not done, or may not have been done (RFC 9457).
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ProblemDetails {
+    status: u16,
+    title: &'static str,
+    /// What happened, and what to do next.
+    detail: String,
+    /// For programs, such as `not_found`. The command line and gRPC have the same codes.
+    code: String,
+    /// False: certainly nothing was done.
+    may_have_been_done: bool,
+    /// With `generation_mismatch`; 0 if the node does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current_generation: Option<u64>,
+    /// With `value_mismatch` and `out_of_range`: the value of the counter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current_value: Option<i64>,
+    /// When to try again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_ms: Option<u32>,
+    /// The index of the refused operation of a transaction, from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    part: Option<u32>,
+}
+
+impl Problem {
+    pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
+        translate::failure(code, detail.into()).into()
+    }
+
+    pub(super) fn invalid(detail: impl ToString) -> Self {
+        Self::new(Code::InvalidArgument, detail.to_string())
+    }
+
+    /// The cell gave an answer that does not fit the request. It does so for what it takes for a retry.
+    pub(super) fn answer_of_another_request() -> Self {
+        Self::invalid(
+            "another request has used this `Bramah-Call` or `Idempotency-Key`; give each request its own",
+        )
+    }
+
+    /// For errors of HTTP itself, which has a more exact status for them.
+    pub(super) fn with_status(self, status: StatusCode) -> Self {
+        Self { status, ..self }
+    }
+
+    /// Notes that an earlier step of the request may have had an effect.
+    pub(super) fn uncertain(mut self) -> Self {
+        self.failure.may_have_been_done = true;
+        self
+    }
+
+    pub(super) fn code(&self) -> Code {
+        self.failure.code()
+    }
+
+    pub(super) fn details(self) -> ProblemDetails {
+        let Self { status, failure } = self;
+        ProblemDetails {
+            status: status.as_u16(),
+            title: status.canonical_reason().unwrap_or_default(),
+            code: failure.code().as_str_name().to_ascii_lowercase(),
+            detail: failure.message,
+            may_have_been_done: failure.may_have_been_done,
+            current_generation: failure.current_generation,
+            current_value: failure.current_value,
+            retry_after_ms: (failure.retry_after_ms > 0).then_some(failure.retry_after_ms),
+            part: failure.part,
+        }
+    }
+
+    pub(super) fn into_response(self) -> Response {
+        let (status, retry_after_s) = (self.status, self.failure.retry_after_ms.div_ceil(1_000).max(1));
+        let response = respond(status, MEDIA_TYPE, json_line(&self.details()));
+        match status {
+            StatusCode::UNAUTHORIZED => with_header(response, WWW_AUTHENTICATE, "Bearer"),
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                with_header(response, RETRY_AFTER, &retry_after_s.to_string())
+            }
+            _ => response,
+        }
+    }
+}
+
+impl From<v1::Failure> for Problem {
+    fn from(failure: v1::Failure) -> Self {
+        Self { status: status_of(failure.code()), failure }
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        translate::refused(&refusal).into()
+    }
+}
+
+fn status_of(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied | Code::HandleLacksRight => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists
+        | Code::WrongKind
+        | Code::NotEmpty
+        | Code::ValueMismatch
+        | Code::OutOfRange
+        | Code::StaleDuplicate
+        | Code::UnknownHandle
+        | Code::NodeDeleted
+        | Code::LockHeld
+        | Code::LockInUse
+        | Code::LockNotHeld
+        | Code::SequencerInvalid
+        | Code::QuotaExceeded => StatusCode::CONFLICT,
+        Code::SessionExpired | Code::RevisionGone => StatusCode::GONE,
+        Code::GenerationMismatch => StatusCode::PRECONDITION_FAILED,
+        Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        Code::Overloaded | Code::TooMany => StatusCode::TOO_MANY_REQUESTS,
+        Code::Internal | Code::Unspecified => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
+    }
+}

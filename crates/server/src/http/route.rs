@@ -1,0 +1,242 @@
+//! A route of the API. The types of its handler decide both how a request is parsed and what the OpenAPI document
+//! says, so the two cannot differ.
+
+use bramah_machine::MAX_CONTENTS_BYTES;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::header::{CONTENT_SECURITY_POLICY, ETAG};
+use http::{Method, StatusCode};
+use percent_encoding::percent_decode_str;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::call::Call;
+use super::headers::Header;
+use super::problem::{Problem, Result};
+use super::response::{BYTES, JSON, Response, json_line, respond, with_header};
+
+type Handler = Box<dyn Fn(Call, Bytes) -> Result<BoxFuture<'static, Result<Response>>> + Send + Sync>;
+
+pub(super) struct Route {
+    pub(super) method: Method,
+    /// Placeholders come last. `{path}` stands for any number of components, and each other one for one.
+    pub(super) template: &'static str,
+    /// The part of the template before the placeholders.
+    prefix: &'static str,
+    pub(super) name: &'static str,
+    pub(super) summary: &'static str,
+    pub(super) headers: Vec<Header>,
+    /// It also answers callers whose token is no longer valid.
+    pub(super) is_public: bool,
+    pub(super) max_body_bytes: usize,
+    pub(super) handler: Handler,
+    pub(super) query_schema: fn(&mut SchemaGenerator) -> Schema,
+    pub(super) describe_input: fn(&mut SchemaGenerator) -> Option<Value>,
+    pub(super) describe_output: fn(&mut SchemaGenerator) -> Value,
+}
+
+impl Route {
+    /// `request` is a method, a space and a template.
+    pub(super) fn new<Q, I, O, F>(request: &'static str, handler: fn(Call, Q, I) -> F) -> Route
+    where
+        Q: DeserializeOwned + JsonSchema + 'static,
+        I: Input + 'static,
+        O: Output,
+        F: Future<Output = Result<O>> + Send + 'static,
+    {
+        let (method, template) = request.split_once(' ').expect("a method and a template");
+        Route {
+            method: method.parse().expect("a method"),
+            template,
+            prefix: template.split_once("/{").map_or(template, |(prefix, _)| prefix),
+            name: "",
+            summary: "",
+            headers: Vec::new(),
+            is_public: false,
+            max_body_bytes: I::MAX_BYTES,
+            handler: Box::new(move |call, body| {
+                let query = parse_query(call.head.uri.query().unwrap_or_default())?;
+                Ok(handler(call, query, I::parse(body)?).map(|output| output.map(O::into_response)).boxed())
+            }),
+            query_schema: Q::json_schema,
+            describe_input: I::describe,
+            describe_output: O::describe,
+        }
+    }
+
+    /// The name is the `operationId`. It is also a part of idempotency keys, so it must never change.
+    pub(super) fn named(self, name: &'static str, summary: &'static str) -> Route {
+        Route { name, summary, ..self }
+    }
+
+    pub(super) fn with(mut self, headers: &[Header]) -> Route {
+        self.headers.extend(headers);
+        self
+    }
+
+    pub(super) fn public(self) -> Route {
+        Route { is_public: true, ..self }
+    }
+
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = &'static str> {
+        self.template[self.prefix.len()..].split('/').skip(1).map(|part| part.trim_matches(['{', '}']))
+    }
+
+    /// If the route is for this path: what its placeholders stand for.
+    pub(super) fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let rest = path.strip_prefix(self.prefix).filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
+        // The path of a node is checked later. A slash at its end is a mistake, such as a variable that was empty.
+        if self.template.ends_with("{path}") {
+            return Some(rest);
+        }
+        (rest.matches('/').count() == self.placeholders().count()).then_some(rest)
+    }
+}
+
+/// Decodes what [`Route::matches`] has returned.
+pub(super) fn decode_path(rest: &str) -> Result<String> {
+    let path = percent_decoded(rest, "path")?;
+    if path.matches('/').count() != rest.matches('/').count() {
+        return Err(Problem::invalid(
+            "a name cannot contain a slash; write the slashes between names as `/`, and not as `%2F`",
+        ));
+    }
+    Ok(if path.is_empty() { "/".to_owned() } else { path })
+}
+
+fn percent_decoded(text: &str, what: &str) -> Result<String> {
+    let is_escape = |after: &str| after.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(Problem::invalid(format!(
+            "the {what} has a `%` without two hexadecimal digits; write it as `%25`"
+        )));
+    }
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded
+        .map(Into::into)
+        .map_err(|_| Problem::invalid(format!("the {what} is not valid UTF-8; write `ü` as `%C3%BC`")))
+}
+
+pub(super) fn parse_query<Q: DeserializeOwned>(query: &str) -> Result<Q> {
+    // The parser would replace what it cannot decode.
+    percent_decoded(query, "query")?;
+    let pairs = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
+    serde_path_to_error::deserialize(pairs)
+        .map_err(|error| Problem::invalid(format!("in the query: {error}")))
+}
+
+/// A query without parameters, or an answer without fields.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Empty {}
+
+/// A body in JSON.
+pub(super) struct Json<T>(pub(super) T);
+
+/// An answer with a generation as its `ETag`.
+pub(super) struct Tagged<T>(pub(super) u64, pub(super) T);
+
+/// The body of a request. Its media type is not checked, because `curl -d` sends a wrong one.
+pub(super) trait Input: Sized {
+    const MAX_BYTES: usize;
+    fn parse(body: Bytes) -> Result<Self>;
+    /// The request body object of OpenAPI.
+    fn describe(schemas: &mut SchemaGenerator) -> Option<Value>;
+}
+
+/// The answer to a request that succeeded.
+pub(super) trait Output {
+    fn into_response(self) -> Response;
+    /// The response object of OpenAPI, without a description.
+    fn describe(schemas: &mut SchemaGenerator) -> Value;
+}
+
+impl Input for () {
+    const MAX_BYTES: usize = 0;
+
+    fn parse(_: Bytes) -> Result<Self> {
+        Ok(())
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Option<Value> {
+        None
+    }
+}
+
+impl Input for Bytes {
+    const MAX_BYTES: usize = MAX_CONTENTS_BYTES;
+
+    fn parse(body: Bytes) -> Result<Self> {
+        Ok(body)
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
+        Some(<Bytes as Output>::describe(schemas))
+    }
+}
+
+impl<T: DeserializeOwned + JsonSchema> Input for Json<T> {
+    /// The largest transaction, if each byte is escaped.
+    const MAX_BYTES: usize = 2 << 20;
+
+    fn parse(body: Bytes) -> Result<Self> {
+        let mut parser = serde_json::Deserializer::from_str(json_object(&body)?);
+        let wrong = |error: &dyn std::error::Error| Problem::invalid(format!("in the JSON body: {error}"));
+        let value = serde_path_to_error::deserialize(&mut parser).map_err(|error| wrong(&error))?;
+        parser.end().map(|()| Json(value)).map_err(|error| wrong(&error))
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
+        Some(json!({ "required": true, "content": { JSON: { "schema": schemas.subschema_for::<T>() } } }))
+    }
+}
+
+fn json_object(body: &[u8]) -> Result<&str> {
+    let text = str::from_utf8(body).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| {
+        Problem::invalid("the body is not in UTF-8; save it as UTF-8, and not as UTF-16 or ANSI")
+    })?;
+    // Editors on Windows begin a file with a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
+    match text.trim_start().starts_with('{') {
+        true => Ok(text),
+        false => Err(Problem::invalid("the body must be a JSON object; /openapi.json describes its fields")),
+    }
+}
+
+impl<T: Serialize + JsonSchema> Output for Json<T> {
+    fn into_response(self) -> Response {
+        respond(StatusCode::OK, JSON, json_line(&self.0))
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        json!({ "content": { JSON: { "schema": schemas.subschema_for::<T>() } } })
+    }
+}
+
+impl Output for Bytes {
+    /// Users wrote these bytes, so a browser must never run them.
+    fn into_response(self) -> Response {
+        with_header(respond(StatusCode::OK, BYTES, self), CONTENT_SECURITY_POLICY, "sandbox")
+    }
+
+    fn describe(_: &mut SchemaGenerator) -> Value {
+        json!({ "content": { BYTES: { "schema": { "type": "string", "format": "binary" } } } })
+    }
+}
+
+impl<T: Output> Output for Tagged<T> {
+    fn into_response(self) -> Response {
+        with_header(self.1.into_response(), ETAG, &format!("\"{}\"", self.0))
+    }
+
+    fn describe(schemas: &mut SchemaGenerator) -> Value {
+        let mut response = T::describe(schemas);
+        let tag = json!({ "description": "The generation, for `If-Match`.", "required": true, "schema": { "type": "string" } });
+        response["headers"] = json!({ "ETag": tag });
+        response
+    }
+}

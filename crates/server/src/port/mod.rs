@@ -1,0 +1,8 @@
+//! The port for clients: accepts connections, and serves gRPC and HTTP on them.
+
+mod places;
+mod connection;
+mod services;
+mod serve;
+
+pub(crate) use serve::{ServeOptions, serve};

@@ -1,0 +1,9 @@
+//! The HTTP API, as a client without any library sees it.
+
+mod client;
+mod data;
+mod locks;
+mod watches;
+mod callers;
+mod bad_input;
+mod cell;

@@ -1,0 +1,17 @@
+//! The contents of the file of an election: a line with the term, and then the value of the leader.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+/// The contents with which the leader of `term` publishes `value`.
+pub fn encode(term: u64, value: &[u8]) -> Bytes {
+    let mut contents = BytesMut::from(format!("term {term}\n").as_bytes());
+    contents.put_slice(value);
+    contents.freeze()
+}
+
+/// The term and the value; `None` if no leader wrote these contents.
+pub fn parse(contents: &Bytes) -> Option<(u64, Bytes)> {
+    let end = contents.iter().position(|byte| *byte == b'\n')?;
+    let term = std::str::from_utf8(&contents[..end]).ok()?.strip_prefix("term ")?.parse().ok()?;
+    Some((term, contents.slice(end + 1..)))
+}
