@@ -151,6 +151,17 @@ mod tests {
         }
     }
 
+    /// A check searches the parsed lines, and never the contents.
+    #[test]
+    fn a_file_is_parsed_only_when_it_changes() {
+        let mut cell = Cell::with(&["/acl"]);
+        cell.run(set("/acl/team", "ann")).unwrap();
+        Arc::make_mut(cell.state.tree.acls.0.get_mut("team").unwrap()).lines.clear();
+        assert!(!allows(&cell.state, "team", "ann"));
+        cell.run(set("/acl/team", "ann")).unwrap();
+        assert!(allows(&cell.state, "team", "ann"));
+    }
+
     /// What counts is the file as it is now, also if it comes out of a snapshot, and after a transaction that was refused.
     #[test]
     fn a_changed_file_counts_at_once() {

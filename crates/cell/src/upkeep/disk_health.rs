@@ -206,3 +206,20 @@ async fn ask(replica: &Replica, id: ReplicaId, member: &Member) -> Result<Health
     let reply = client.health(HealthRequest { cell_id: network.cell_id, to: id }).await?;
     Ok(reply.into_inner())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_names_a_slow_disk_at_intervals() {
+        let mut warned = None;
+        for (sync, warns) in
+            [(SLOW_SYNC / 2, false), (SLOW_SYNC, true), (SLOW_SYNC, false), (SLOW_SYNC, true)]
+        {
+            tokio::time::advance(WARN_EVERY / 2).await;
+            warn_if_slow(sync, &mut warned);
+            assert_eq!(warned == Some(Instant::now()), warns);
+        }
+    }
+}

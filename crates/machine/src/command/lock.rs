@@ -552,6 +552,31 @@ mod tests {
         assert_eq!(cell.state.work_left, crate::state::WORK_PER_ENTRY - sharers.len());
     }
 
+    /// Each lock causes three events, and counts towards the work that one entry may do.
+    #[test]
+    fn a_session_with_many_contended_locks_ends_with_linear_work() {
+        const LOCKS: usize = 2_000;
+        let mut cell = Cell::new();
+        let sessions = [(); 3].map(|()| cell.open_session());
+        let apply = |cell: &mut Cell, session, command| {
+            let number = cell.state.session(session).unwrap().highest() + 1;
+            let request = crate::Request { identity: numbered(session, number, number - 1), command };
+            cell.state.apply(request, cell.moment, &mut cell.events)
+        };
+        for name in (0..LOCKS).map(|number| format!("/{number}")) {
+            apply(&mut cell, sessions[0], set(&name, "")).unwrap();
+            for session in sessions {
+                let handle = opened(apply(&mut cell, session, open_node(&name, None)));
+                apply(&mut cell, session, Command::Acquire(Acquire { handle, shared: false, wait: true }))
+                    .unwrap();
+            }
+        }
+        cell.events.clear();
+        cell.run(Command::EndSession(crate::EndSession { session: sessions[0] })).unwrap();
+        assert_eq!(cell.events.len(), 3 * LOCKS);
+        assert!((LOCKS..=3 * LOCKS).contains(&(crate::state::WORK_PER_ENTRY - cell.state.work_left)));
+    }
+
     /// Ten thousand wait for one lock, and each gets it once.
     #[test]
     fn many_wait_for_one_lock() {
