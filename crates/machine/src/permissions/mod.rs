@@ -103,7 +103,8 @@ impl Permissions<'_> {
         !self.state.uses_acls() || self.principal.is_superuser()
     }
 
-    fn may(&self, acl: &AclNames, right: Right) -> bool {
+    /// Whether the principal has a right on a node with these ACL names.
+    pub fn may(&self, acl: &AclNames, right: Right) -> bool {
         (self.newest && self.principal.is_superuser()) || self.state.may(self.principal, acl, right)
     }
 

@@ -52,7 +52,8 @@ pub(super) async fn permit(cell: &Cell, principal: &Principal, deadline: Instant
 pub(super) async fn change(cell: &Cell, request: v1::ChangeMembersRequest) -> Result<(), v1::Failure> {
     let deadline = translate::deadline(request.deadline_ms);
     let change = translated(request.change)?;
-    cell.change_members(change, deadline).await.map_err(|error| failed(&error))?;
+    // Boxed, because this future is nested too deeply for the compiler.
+    Box::pin(cell.change_members(change, deadline)).await.map_err(|error| failed(&error))?;
     // The answer should show the change. A replica that was itself removed never sees it.
     let _ = cell.read_barrier(deadline.min(Instant::now() + SEEN_LIMIT)).await;
     Ok(())

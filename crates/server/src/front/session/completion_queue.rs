@@ -78,10 +78,13 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::front::long_reads::LongReads;
+    use crate::front::authenticator::Authenticator;
+    use crate::front::calls::Front;
     use crate::front::observer::Observer;
-    use crate::front::pinned::PinnedStates;
     use crate::front::session::{KeepAlives, Session, StreamContext, begin};
+    use crate::front::status::StatusSources;
+    use crate::revocation::RevokedTokens;
+    use crate::token_keys::TokenKeys;
 
     /// A cell of one replica, which leads.
     async fn alone(folder: &std::path::Path) -> Cell {
@@ -102,6 +105,20 @@ mod tests {
         let mut leadership = cell.leadership();
         leadership.wait_for(|now| now.leader.is_some()).await.expect("the cell runs");
         cell
+    }
+
+    fn front(cell: Cell) -> Arc<Front> {
+        let clock = WallClock::system();
+        let authenticator = Authenticator::new(
+            Arc::new(TokenKeys::of(None)),
+            RevokedTokens::new(|| None),
+            false,
+            clock.clone(),
+        );
+        let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
+        let sources =
+            StatusSources { warnings: Default::default(), clock, process: 0, backups: Default::default() };
+        Arc::new(Front::new(cell, authenticator, observer, sources, watch::channel(false).1))
     }
 
     /// A session that has written a file, and the receiver of what its stream sends.
@@ -133,13 +150,9 @@ mod tests {
             let (cell, completions) = (alone(folder.path()).await, CompletionQueue(completions));
             let context = StreamContext {
                 keep_alives: KeepAlives::new(cell.clone(), completions.clone()),
-                cell,
-                pinned: PinnedStates::default(),
-                long_reads: LongReads::default(),
+                front: front(cell),
                 completions,
-                observer: Observer::new(None, SpanRecorder::default(), WallClock::system()),
                 address: None,
-                stop: watch::channel(false).1,
             };
             let (session, mut told) = after_a_call(&context, as_asked).await;
             if as_asked {
@@ -148,7 +161,7 @@ mod tests {
                 let end = Command::EndSession(EndSession { session: session.id });
                 let request = Request { identity: Identity::Anonymous, command: end };
                 let deadline = Instant::now() + Duration::from_secs(30);
-                let ended = context.cell.propose(&request, deadline).await.expect("it is proposed");
+                let ended = context.front.cell.propose(&request, deadline).await.expect("it is proposed");
                 ended.expect("it is ended");
                 session.process(v1::SessionRequest { keep_alive: true, ..v1::SessionRequest::default() });
             }
@@ -169,7 +182,7 @@ mod tests {
                 }
             }
             assert_eq!(said, ["outcomes", "the end"]);
-            context.cell.stop().await;
+            context.front.cell.stop().await;
         }
     }
 }

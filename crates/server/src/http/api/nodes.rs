@@ -162,7 +162,9 @@ impl TryFrom<Outcome> for Deleted {
 async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<Node>>> {
     let stat = call.stat(&call.path).await?;
     let (state, path) = (call.cell().view(), call.node()?);
-    let may = |right| state.node(&path).is_some_and(|node| state.may(call.principal(), &node.acl, right));
+    let may = |right| {
+        state.node(&path).is_some_and(|node| state.permissions(call.principal()).may(&node.acl, right))
+    };
     let node =
         Node { stat: stat.into(), may_write: may(Right::Write), may_change_acl: may(Right::ChangeAcl) };
     Ok(Tagged(node.stat.content_generation, Json(node)))
