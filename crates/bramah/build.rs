@@ -1,8 +1,6 @@
-//! Generates the etcd client of the benchmark from `proto/`, without `protoc`.
+//! Tells the program whether it is optimised, so that the demo can say why it is slow.
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(["proto/etcd.proto", "proto/etcd_lock.proto"], ["proto"])?;
-    tonic_prost_build::configure().build_server(false).bytes(".").compile_fds(descriptors)?;
-    Ok(())
+fn main() {
+    println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rustc-env=OPT_LEVEL={}", std::env::var("OPT_LEVEL").unwrap_or_default());
 }

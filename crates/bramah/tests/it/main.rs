@@ -5,6 +5,7 @@ mod check;
 mod commands;
 mod demo;
 mod docs;
+mod generated;
 mod jobs;
 mod locks;
 mod logs;
