@@ -7,6 +7,7 @@ mod workspace;
 mod processes;
 mod licences;
 mod features;
+mod bench;
 mod monitoring;
 mod tidy;
 mod storm;
@@ -14,7 +15,6 @@ mod test_output;
 mod test;
 mod upgrade;
 mod package;
-mod bench;
 
 use std::process::ExitCode;
 
@@ -28,9 +28,10 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --quick  without clippy, the licences, the feature combinations and the storm
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
+                         --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
   licences             check licences, banned crates and sources of all dependencies against deny.toml
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
-                         --suite NAME files (the default) or locks
+                         --suite NAME files (the default), locks or http
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated
                          --seconds S  duration of each measurement (10; with --quick 5)
@@ -48,6 +49,11 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (5; with --quick 4)
                          --turns N    number of turns of each server (3); the results are medians
                          --json       print one JSON object on one line at the end
+  bench --suite costs  measure the memory and CPU time of idle replicas, and the cost of TLS, in under two minutes
+                         --seconds S  duration of each load (4)
+                         --turns N    number of turns with and without TLS (3); the results are medians
+                         --json       print one JSON object on one line at the end
+  bench … --program PATH  measure an existing program, instead of building one
   package deb          build the Debian package with the program, its unit, settings, manual and completions
                          --program PATH  an existing program to put into it, instead of building one
   package notices      print the licences of all crates that the program contains

@@ -2,14 +2,18 @@
 //!
 //! `promtool` loads the rules as Prometheus does, and evaluates them over the examples in `alerts-test.yml`.
 
-use std::path::Path;
+mod prometheus;
+mod live;
+
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
-use crate::{no_more, workspace};
+use crate::workspace;
 
 /// What to do if `promtool` is missing.
 pub(crate) const NOT_INSTALLED: &str =
@@ -24,13 +28,24 @@ const CHECKS: [[&str; 3]; 3] = [
 /// Each check takes about a second.
 const LIMIT: Duration = Duration::from_secs(120);
 
-pub(crate) fn run(arguments: lexopt::Parser) -> Result<ExitCode> {
-    no_more(arguments)?;
+pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
+    let mut program = None;
+    while let Some(argument) = arguments.next()? {
+        match argument {
+            Long("program") => program = Some(PathBuf::from(arguments.value()?)),
+            other => return Err(other.unexpected().into()),
+        }
+    }
     processes::end_all_on_signal()?;
-    let Some(problems) = problems(&workspace::root()?)? else {
+    let root = workspace::root()?;
+    let Some(mut problems) = problems(&root)? else {
+        ensure!(program.is_none(), NOT_INSTALLED);
         println!("monitoring: left out: {NOT_INSTALLED}");
         return Ok(ExitCode::SUCCESS);
     };
+    if let Some(program) = program {
+        problems.extend(live::problems(&root, &program)?);
+    }
     for problem in &problems {
         println!("{problem}");
     }

@@ -1,5 +1,6 @@
-//! Bramah, from the release build of this workspace: builds it, starts replicas, and asks for their status.
+//! Bramah: builds it, starts replicas, and asks for their status.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,17 +9,33 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use super::cell::{Layout, ReplicaStatus, System};
-use crate::processes::Process;
+use crate::processes::{self, Process};
 use crate::workspace;
 
 /// Timeout of a build from scratch.
 const BUILD_WITHIN: Duration = Duration::from_secs(60 * 60);
 
-pub(super) struct Bramah {
-    pub(super) program: PathBuf,
+/// The name of each cell that is started here.
+const CELL: &str = "bench";
+
+pub(crate) struct Bramah {
+    pub(crate) program: PathBuf,
+    /// The folder with the certificates; `None`: plain text.
+    certificates: Option<PathBuf>,
 }
 
 impl Bramah {
+    /// Uses `program` if there is one.
+    pub(super) fn given_or_built(program: Option<&Path>, root: &Path, target: &Path) -> Result<Self> {
+        program.map_or_else(|| Self::build(root, target), Self::at)
+    }
+
+    pub(crate) fn at(program: &Path) -> Result<Self> {
+        let program =
+            program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?;
+        Ok(Bramah { program, certificates: None })
+    }
+
     pub(super) fn build(root: &Path, target: &Path) -> Result<Self> {
         eprintln!("xtask: building bramah");
         let build = ["build", "--release", "--package", "bramah", "--bin", "bramah"];
@@ -26,17 +43,24 @@ impl Bramah {
         if !cargo.wait(BUILD_WITHIN)? {
             bail!("bramah does not build (see above)");
         }
-        let program = target.join("release").join("bramah");
-        if !program.is_file() {
-            bail!("cargo built bramah, but {} does not exist", program.display());
+        Self::at(&target.join("release").join("bramah"))
+    }
+
+    /// The same program with TLS for clients and between replicas. Creates the certificates in `folder`.
+    pub(super) fn with_tls(&self, folder: &Path) -> Result<Self> {
+        for arguments in [&["authority"][..], &["member", "--cell", CELL, "127.0.0.1"]] {
+            let mut command = Command::new(&self.program);
+            command.arg("cert").args(arguments).arg("--folder").arg(folder);
+            processes::output(command, &folder.join("cert.log"), Duration::from_secs(60))?;
         }
-        Ok(Bramah { program })
+        Ok(Bramah { program: self.program.clone(), certificates: Some(folder.to_owned()) })
     }
 
     /// The status of the replica at `address`, as `bramah status` prints it.
     pub(super) fn ask(&self, address: &str) -> Result<Value> {
         let output = Command::new(&self.program)
             .args(["status", "--output", "json", "--timeout", "2s", "--addresses", address])
+            .args(self.client_flags())
             .output()
             .context("cannot start bramah")?;
         if !output.status.success() {
@@ -60,7 +84,7 @@ impl System for Bramah {
             .collect();
         let mut command = Command::new(&self.program);
         command
-            .args(["server", "--cell", "bench", "--bootstrap"])
+            .args(["server", "--cell", CELL, "--bootstrap"])
             .args(["--replica", &(replica + 1).to_string()])
             .arg("--data")
             .arg(layout.data(replica))
@@ -69,7 +93,18 @@ impl System for Bramah {
             .args(["--log-level", "warn"])
             // The replicas end even if this process is killed with SIGKILL.
             .args(["--exit-with-parent", &std::process::id().to_string()]);
+        if let Some(folder) = &self.certificates {
+            command.arg("--tls-cert").arg(folder.join("127.0.0.1.pem"));
+            command.arg("--tls-ca").arg(folder.join("ca.pem"));
+        }
         command
+    }
+
+    fn client_flags(&self) -> Vec<OsString> {
+        self.certificates
+            .iter()
+            .flat_map(|folder| ["--ca-file".into(), folder.join("ca.pem").into()])
+            .collect()
     }
 
     fn status(&self, address: &str) -> Result<ReplicaStatus> {

@@ -1,5 +1,6 @@
 //! Runs three replicas of one system as processes on loopback, with their data on one disk.
 
+use std::ffi::OsString;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -9,20 +10,26 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use super::usage::Usage;
 use crate::processes::{Output, Process};
 
-pub(super) const REPLICAS: usize = 3;
+pub(crate) const REPLICAS: usize = 3;
 
 /// How long a cell may take to be ready, with an empty folder or after a restart.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// How to start a kind of server, and ask for its status.
-pub(super) trait System {
+pub(crate) trait System {
     fn name(&self) -> &'static str;
 
     /// The command that runs a replica in the foreground. It is the same for the first start and for
     /// restarts.
     fn server(&self, layout: &Layout, replica: usize) -> Command;
+
+    /// What `bramah` commands need to connect, apart from addresses.
+    fn client_flags(&self) -> Vec<OsString> {
+        Vec::new()
+    }
 
     /// The status of the replica at this address, within a few seconds.
     fn status(&self, address: &str) -> Result<ReplicaStatus>;
@@ -30,7 +37,7 @@ pub(super) trait System {
 
 /// The addresses and folders of the replicas of a cell.
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     pub(super) folder: PathBuf,
     pub(super) members: Vec<Member>,
 }
@@ -54,7 +61,7 @@ impl Layout {
 
 /// The status that a replica reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ReplicaStatus {
+pub(crate) struct ReplicaStatus {
     pub(super) leads: bool,
     /// The leader that it knows, as this system names it; `None` if it knows none.
     pub(super) leader: Option<String>,
@@ -62,7 +69,7 @@ pub(super) struct ReplicaStatus {
 }
 
 /// A running cell. Dropping it ends its processes and removes its data.
-pub(super) struct Cell<'a> {
+pub(crate) struct Cell<'a> {
     system: &'a dyn System,
     layout: Layout,
     processes: Vec<Option<Process>>,
@@ -70,7 +77,7 @@ pub(super) struct Cell<'a> {
 
 impl<'a> Cell<'a> {
     /// Starts a new cell in `folder`, which must not exist, and waits until it is ready.
-    pub(super) fn start(system: &'a dyn System, folder: &Path) -> Result<Self> {
+    pub(crate) fn start(system: &'a dyn System, folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder.parent().unwrap_or(folder))?;
         fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let layout = Layout { folder: folder.to_path_buf(), members: free_members()? };
@@ -91,8 +98,17 @@ impl<'a> Cell<'a> {
         self.system.name()
     }
 
+    pub(super) fn client_flags(&self) -> Vec<OsString> {
+        self.system.client_flags()
+    }
+
+    /// What each running replica has used so far.
+    pub(super) fn usage(&self) -> Result<Vec<Usage>> {
+        self.processes.iter().flatten().map(|process| Usage::of(process.pid())).collect()
+    }
+
     /// The client addresses, separated by commas.
-    pub(super) fn addresses(&self) -> String {
+    pub(crate) fn addresses(&self) -> String {
         let clients: Vec<&str> = self.layout.members.iter().map(|member| member.clients.as_str()).collect();
         clients.join(",")
     }
@@ -118,14 +134,14 @@ impl<'a> Cell<'a> {
     }
 
     /// The replica that leads.
-    pub(super) fn leader(&self) -> Result<usize> {
+    pub(crate) fn leader(&self) -> Result<usize> {
         let statuses = self.statuses();
         let leader = statuses.iter().position(|status| status.as_ref().is_some_and(|status| status.leads));
         leader.with_context(|| format!("{} has no leader: {statuses:?}", self.name()))
     }
 
     /// Kills a replica with SIGKILL, and returns when it has ended.
-    pub(super) fn kill(&mut self, replica: usize) {
+    pub(crate) fn kill(&mut self, replica: usize) {
         if let Some(process) = self.processes[replica].take() {
             process.kill();
         }

@@ -36,7 +36,7 @@ const CHANGE_EVERY: Duration = Duration::from_millis(50);
 /// Additional time for a load before it counts as stuck.
 const GRACE: Duration = Duration::from_secs(30);
 
-pub(super) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
+pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
     let (mut json, mut seconds, mut turns) = (false, 5, 3);
     while let Some(argument) = arguments.next()? {
         match argument {
@@ -52,7 +52,8 @@ pub(super) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
     debian::install(&PACKAGES)?;
-    let bench = Bench { bramah: Bramah::build(&root, &target)?, scratch: Scratch::new(&target)? };
+    let bench =
+        Bench { bramah: Bramah::given_or_built(program, &root, &target)?, scratch: Scratch::new(&target)? };
     let (theirs, ours) = (bench.nsd()?, bench.replica()?);
     let (mut nsd, mut bramah) = (Vec::new(), Vec::new());
     for turn in 1..=turns {

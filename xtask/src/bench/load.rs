@@ -13,6 +13,10 @@ use crate::processes;
 /// Additional time for a run, because 10,000 files are written before the first one.
 const PREPARE_WITHIN: Duration = Duration::from_secs(120);
 
+/// How many files are written and read, and their size.
+pub(super) const KEYS: &str = "10000";
+pub(super) const VALUE_BYTES: &str = "256";
+
 /// An operation, the number of callers, and the name of the result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Load {
@@ -32,6 +36,8 @@ pub(super) enum Suite {
     Files,
     /// Locks and watches.
     Locks,
+    /// Files over HTTP/1.1.
+    Http,
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
@@ -47,18 +53,23 @@ pub(super) const UNWATCHED: &str = "unwatched";
 /// The latency is that of the writes.
 pub(super) const WATCHED: &str = "watch_1000";
 
+pub(super) const WRITE_256: Load = load("write_256", "write", 256, true);
+pub(super) const READ_256: Load = load("read_256", "read", 256, true);
+
 /// In this order, because the writes create the files that are read.
 pub(super) const LOADS: &[Load] = &[
     load("write_1", "write", 1, true),
     load("write_64", "write", 64, false),
-    load("write_256", "write", 256, true),
+    WRITE_256,
     load("write_1000", "write", 1_000, false),
-    load("read_256", "read", 256, true),
+    READ_256,
     load("counter_64", "increment", 64, true),
     lock_load("lock_own_64", "lock-own", 64),
     lock_load("lock_one_64", "lock-one", 64),
     lock_load(UNWATCHED, "write", 1),
     lock_load(WATCHED, "watch", 1_000),
+    Load { key: "http_write", suite: Suite::Http, ..WRITE_256 },
+    Load { key: "http_read", suite: Suite::Http, ..READ_256 },
 ];
 
 /// The results of a run.
@@ -96,7 +107,8 @@ fn run(generator: &Path, cell: &Cell<'_>, load: Load, times: Times) -> Result<Va
         .args(["--addresses", &cell.addresses(), "--server-pids", &cell.pids()])
         .args(["--clients", &load.clients.to_string(), "--route", "spread"])
         .args(["--seconds", &times.seconds.to_string(), "--warmup", &times.warmup.to_string()])
-        .args(["--keys", "10000", "--value-bytes", "256", "--counters", "1"]);
+        .args(["--keys", KEYS, "--value-bytes", VALUE_BYTES, "--counters", "1"])
+        .args(cell.client_flags());
     let limit = Duration::from_secs(times.seconds + times.warmup) + PREPARE_WITHIN;
     let text = processes::output(command, &cell.file("generator.log"), limit)
         .with_context(|| format!("the load generator failed on {} with {}", cell.name(), load.key))?;

@@ -1,15 +1,18 @@
 //! `cargo xtask bench --peer etcd` (or nginx, or nsd): compares two systems on this machine, in turn, under
 //! the same load.
 
-mod cell;
+mod usage;
+pub(crate) mod cell;
 mod load;
 mod report;
 mod debian;
-mod bramah;
+pub(crate) mod bramah;
 mod etcd;
 mod proxy;
 mod dns;
 mod failover;
+mod http;
+mod costs;
 pub(crate) mod soak;
 
 use std::ffi::OsString;
@@ -47,21 +50,26 @@ struct Plan {
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     // Each peer has other measurements, and therefore other arguments.
-    let all: Vec<OsString> = arguments.raw_args()?.collect();
-    let names = |peer: &str| all.windows(2).any(|words| words[0] == "--peer" && words[1] == peer);
+    let mut all: Vec<OsString> = arguments.raw_args()?.collect();
+    let program = take_program(&mut all)?;
+    let program = program.as_deref();
+    let has = |flag: &str, value: &str| all.windows(2).any(|words| words[0] == flag && words[1] == value);
     let arguments = lexopt::Parser::from_args(all.clone());
-    if names(proxy::PEER) {
-        return proxy::run(arguments);
+    if has("--peer", proxy::PEER) {
+        return proxy::run(arguments, program);
     }
-    if names(dns::PEER) {
-        return dns::run(arguments);
+    if has("--peer", dns::PEER) {
+        return dns::run(arguments, program);
+    }
+    if has("--suite", costs::SUITE) {
+        return costs::run(arguments, program);
     }
     let plan = Plan::read(arguments)?;
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
     let etcd = Etcd::install(&target)?;
-    let bramah = Bramah::build(&root, &target)?;
+    let bramah = Bramah::given_or_built(program, &root, &target)?;
 
     let scratch = Scratch::new(&target)?;
     let mut results = Results::default();
@@ -80,6 +88,14 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         println!("{object}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Removes `--program PATH`, which all measurements accept, and returns the path.
+fn take_program(arguments: &mut Vec<OsString>) -> Result<Option<PathBuf>> {
+    let Some(place) = arguments.iter().position(|word| word == "--program") else { return Ok(None) };
+    let program = PathBuf::from(arguments.get(place + 1).context("--program needs a path")?);
+    arguments.drain(place..place + 2);
+    Ok(Some(program))
 }
 
 impl Plan {
@@ -137,7 +153,10 @@ impl Plan {
             let cell = Cell::start(system, &scratch.folder.join(format!("{name}-{turn}")))?;
             for load in &self.loads {
                 thread::sleep(PAUSE);
-                let measured = load::measure(generator, &cell, *load, self.times)?;
+                let measured = match load.suite {
+                    Suite::Http => http::measure(generator, &cell, *load, self.times)?,
+                    Suite::Files | Suite::Locks => load::measure(generator, &cell, *load, self.times)?,
+                };
                 let rate = measured.operations_per_second;
                 eprintln!("xtask: {title}: {} {rate:.0} a second{}", load.key, failures(measured.errors));
                 results.add(name, load.key, measured);
@@ -159,7 +178,8 @@ fn read_suite(name: &str) -> Result<Suite> {
     match name {
         "files" => Ok(Suite::Files),
         "locks" => Ok(Suite::Locks),
-        _ => bail!("{name:?} is not a suite; use files or locks"),
+        "http" => Ok(Suite::Http),
+        _ => bail!("{name:?} is not a suite; use files, locks or http"),
     }
 }
 
@@ -168,12 +188,12 @@ fn failures(errors: f64) -> String {
 }
 
 /// A folder for the data of the cells, on the disk of the target folder. It is removed at the end.
-struct Scratch {
-    folder: PathBuf,
+pub(crate) struct Scratch {
+    pub(crate) folder: PathBuf,
 }
 
 impl Scratch {
-    fn new(target: &Path) -> Result<Self> {
+    pub(crate) fn new(target: &Path) -> Result<Self> {
         let all = target.join("bench");
         remove_left_behind(&all);
         let folder = all.join(std::process::id().to_string());
@@ -226,6 +246,8 @@ mod tests {
         let locks = plan(&["--peer", "etcd", "--suite", "locks", "--quick"]).unwrap();
         assert_eq!(keys(&locks), ["lock_own_64", "lock_one_64", "unwatched", "watch_1000"]);
         assert!(!locks.failover);
+        let http = plan(&["--peer", "etcd", "--suite", "http"]).unwrap();
+        assert_eq!((keys(&http), http.failover), (vec!["http_write", "http_read"], false));
         let one = plan(&["--peer", "etcd", "--only", "failover"]).unwrap();
         assert!(one.loads.is_empty() && one.failover);
     }
@@ -242,6 +264,15 @@ mod tests {
         let left = [&over, &running, &other].map(|folder| folder.exists());
         fs::remove_dir_all(&all).unwrap();
         assert_eq!(left, [false, true, true]);
+    }
+
+    #[test]
+    fn the_program_is_taken_from_the_arguments() {
+        let mut arguments = ["--quick", "--program", "a/b", "--json"].map(OsString::from).to_vec();
+        assert_eq!(take_program(&mut arguments).unwrap(), Some("a/b".into()));
+        assert_eq!(arguments, ["--quick", "--json"]);
+        assert_eq!(take_program(&mut arguments).unwrap(), None);
+        assert!(take_program(&mut vec!["--program".into()]).is_err());
     }
 
     #[test]

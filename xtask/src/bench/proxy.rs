@@ -85,13 +85,13 @@ struct Running {
     address: String,
 }
 
-pub(super) fn run(arguments: lexopt::Parser) -> Result<ExitCode> {
+pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
     let plan = Plan::read(arguments)?;
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
     let version = nginx::install()?;
-    let bramah = Bramah::build(&root, &target)?;
+    let bramah = Bramah::given_or_built(program, &root, &target)?;
     let scratch = Scratch::new(&target)?;
     let other_cores = other_cores()?;
     let instances = nginx::instances(&scratch.folder, &other_cores)?;

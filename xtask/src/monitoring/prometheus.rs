@@ -1,0 +1,69 @@
+//! Runs a Prometheus on loopback, and calls its HTTP API.
+
+use std::fs;
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::processes::{Output, Process};
+
+/// The job that scrapes the replicas.
+pub(super) const JOB: &str = "bramah";
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+
+/// Dropping it ends the process.
+pub(super) struct Prometheus {
+    _process: Process,
+    address: SocketAddr,
+}
+
+impl Prometheus {
+    /// It scrapes the targets and evaluates the rules every second, and keeps its files in `folder`.
+    pub(super) fn start(folder: &Path, rules: &Path, targets: &[&str]) -> Result<Self> {
+        // JSON is valid YAML.
+        let configuration = json!({
+            "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
+            "rule_files": [rules],
+            "scrape_configs": [{ "job_name": JOB, "static_configs": [{ "targets": targets }] }],
+        });
+        fs::write(folder.join("prometheus.yml"), configuration.to_string())?;
+        let address = TcpListener::bind("127.0.0.1:0").context("no free port")?.local_addr()?;
+        let mut command = Command::new("prometheus");
+        command.current_dir(folder).args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
+        command.arg(format!("--web.listen-address={address}"));
+        Ok(Self { _process: Process::start(command, &folder.join("prometheus.log"), Output::Log)?, address })
+    }
+
+    /// Whether a query gives at least one number now.
+    pub(super) fn has_data(&self, query: &str) -> Result<bool> {
+        let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let data = self.get(&format!("query?query={encoded}")).with_context(|| query.to_owned())?;
+        Ok(data["result"].as_array().into_iter().flatten().any(|series| series["value"][1] != "NaN"))
+    }
+
+    /// All rules, each with its `name`, `query`, `health` and `state`.
+    pub(super) fn rules(&self) -> Result<Vec<Value>> {
+        let data = self.get("rules")?;
+        let groups = data["groups"].as_array().into_iter().flatten();
+        Ok(groups.filter_map(|group| group["rules"].as_array()).flatten().cloned().collect())
+    }
+
+    fn get(&self, path: &str) -> Result<Value> {
+        let mut stream =
+            TcpStream::connect_timeout(&self.address, ANSWER_LIMIT).context("Prometheus does not listen")?;
+        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
+        // With HTTP/1.0, the body has no chunks and ends with the connection.
+        write!(stream, "GET /api/v1/{path} HTTP/1.0\r\n\r\n")?;
+        let text = io::read_to_string(stream)?;
+        let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+        let mut answer: Value = serde_json::from_str(body).unwrap_or_default();
+        ensure!(answer["status"] == "success", "Prometheus answered {body}");
+        Ok(answer["data"].take())
+    }
+}
