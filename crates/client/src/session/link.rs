@@ -146,6 +146,8 @@ pub(crate) fn describe(status: &Status) -> String {
     let text = with_causes(status);
     match status.code() {
         _ if text.contains(TLS_ONLY) => TLS_ONLY.to_owned(),
+        // The text of the status itself is a dump of the structures of tonic.
+        _ if is_refusal(status, &text) => std::error::Error::source(status).map_or(text, with_causes),
         Code::Unimplemented => {
             format!(
                 "the program at this address is not a replica of Bramah, or this is its port for other replicas ({text})"

@@ -123,6 +123,7 @@ async fn clients_that_no_replica_accepts_are_told_why() {
     let builder = cell.builder().tls_ca(cell.files.ca()).tls_cert(&user, &user);
     let error = builder.connect().await.expect_err("a certificate of another authority");
     assert!(error.to_string().contains("it trusts other authorities"), "{error}");
+    assert!(!error.to_string().contains("tonic::"), "{error}");
 }
 
 /// Guarantee A-4: what else is on the port for clients speaks TLS, too.

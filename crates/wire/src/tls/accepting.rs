@@ -25,6 +25,7 @@ use super::encrypted_stream::EncryptedStream;
 use super::file_error::TlsError;
 use super::files::roots;
 use super::members::MemberVerifier;
+use super::own_certificate::{check_as_caller, check_dates};
 use super::plain_text::{Begun, linger};
 use super::refusal_log::RefusalLog;
 use super::renewal::Renewed;
@@ -70,12 +71,20 @@ impl Acceptor {
                 None => None,
             };
             let protocols: &[&[u8]] = if http1 { &[b"h2", b"http/1.1"] } else { &[b"h2"] };
-            let mut config = server_config(&certificate, verifier, protocols)?;
+            let mut config = server_config(&certificate, verifier.clone(), protocols)?;
+            // Only a warning: an authority that is removed from the file must lose its trust in any case.
+            if let (Some(members), Some(_)) = (verifier, &callers)
+                && let Err(error) = check_as_caller(&certificate, &*members)
+            {
+                tracing::warn!(%error, "other replicas with the same settings refuse this one");
+            }
             // A resumed session would skip the check of a certificate that has expired since.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
             Ok(config)
         })?;
+        let certificate = settings.certificate.clone();
+        let config = config.only_if(move || check_dates(&certificate));
         Ok(Self { config: Arc::new(config), plain_text, refusals: Arc::default() })
     }
 
@@ -120,7 +129,10 @@ impl Acceptor {
     }
 }
 
-fn verifier(authorities: &Path, callers: Option<&str>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+pub(super) fn verifier(
+    authorities: &Path,
+    callers: Option<&str>,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let provider = Arc::new(ring::default_provider());
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(authorities)?), provider);
     let builder = if callers.is_some() { builder } else { builder.allow_unauthenticated() };

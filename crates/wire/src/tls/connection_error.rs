@@ -71,7 +71,7 @@ fn of_rustls(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
-fn certificate_problem(problem: &CertificateError) -> String {
+pub(super) fn certificate_problem(problem: &CertificateError) -> String {
     match problem {
         CertificateError::Expired => "has expired: renew it".into(),
         CertificateError::ExpiredContext { time, not_after } => {

@@ -69,4 +69,12 @@ pub enum TlsError {
         "this system has no list of certificate authorities: give the file of the one that signed the certificates"
     )]
     NoSystemRoots,
+    /// Others would refuse the certificate.
+    #[error("the certificate in {} {problem}", path.display())]
+    Invalid {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        problem: String,
+    },
 }

@@ -13,6 +13,7 @@ mod renewal;
 mod members;
 mod configuration;
 mod connection_error;
+mod own_certificate;
 mod refusal_log;
 mod encrypted_stream;
 mod plain_text;

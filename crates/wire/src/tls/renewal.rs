@@ -79,6 +79,12 @@ impl<T: Send + Sync + 'static> Renewed<T> {
         Ok(Self { files, make: Box::new(make), current, seen: Mutex::new(seen) })
     }
 
+    /// From now on, changed files are used only if they also pass `check`.
+    pub(super) fn only_if(self, check: impl Fn() -> Result<(), TlsError> + Send + Sync + 'static) -> Self {
+        let make = self.make;
+        Self { make: Box::new(move || check().and_then(|()| make())), ..self }
+    }
+
     /// The value from the latest files that could be used.
     pub fn get(&self) -> Arc<T> {
         self.current.load_full()

@@ -280,6 +280,36 @@ async fn renewed_certificates_are_used_without_ending_connections() {
     exchange(&mut old, &mut old_caller.stream).await;
 }
 
+/// Guarantee A-4: an old file that is copied by mistake does not take a replica off the network.
+#[tokio::test]
+async fn an_expired_certificate_does_not_replace_a_valid_one() {
+    let (authority, memory) = (Authority::new("one"), Memory::new());
+    let files = authority.sign(WEST);
+    let mut accepted = listen(&memory, &authority.accept(files.clone(), Some(WEST))).await;
+    let caller =
+        TlsTransport::new(memory, Some(&authority.connect(Some(files), WEST)), None).expect("good files");
+
+    authority.sign_until(WEST, SystemTime::now() - LIMIT);
+    tokio::time::sleep(CHECK_AGAIN * 2).await;
+    let mut stream =
+        timeout(LIMIT, caller.connect("west:1")).await.expect("in time").expect("the previous one");
+    exchange(&mut stream, &mut next(&mut accepted).await.stream).await;
+}
+
+#[test]
+fn a_replica_notices_that_others_would_refuse_it() {
+    let (authority, other) = (Authority::new("one"), Authority::new("two"));
+    let members = accepting::verifier(&authority.file("ca.pem"), Some(WEST)).expect("an authority");
+    let check = |files| own_certificate::check_as_caller(&files, &*members);
+    check(authority.sign(WEST)).expect("it is a member");
+    for (files, why) in
+        [(authority.sign("east"), "but not for member.west"), (other.sign(WEST), "another authority")]
+    {
+        let error = check(files).expect_err(why).to_string();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
 /// Guarantee A-4: callers that send nothing delay nobody, however many they are, and are disconnected.
 #[tokio::test(start_paused = true)]
 async fn silent_callers_delay_nobody() {
