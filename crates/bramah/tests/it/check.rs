@@ -74,6 +74,17 @@ fn a_cell_is_checked_while_it_runs() {
 }
 
 #[test]
+fn the_folder_for_backups_is_checked() {
+    let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
+    let (data, backups) = (folder.path().join("data"), folder.path().join("backups"));
+    let flags = ["--backup-to", backups.to_str().expect("text")];
+    assert_found(&check(&layout, 1, &data, &flags).1, "backups", &["FAIL"], "it must exist");
+    std::fs::create_dir(&backups).expect("it is new");
+    assert_found(&check(&layout, 1, &data, &flags).1, "backups", &["WARN"], "the same file system");
+    assert_eq!(std::fs::read_dir(&backups).expect("it exists").count(), 0, "nothing was created");
+}
+
+#[test]
 fn wrong_settings_are_refused_as_by_the_server() {
     let output = crate::support::run(&["check", "--replica", "1"]);
     crate::support::assert_fails(&output, 2, &["`cell` is missing", "`data` is missing"]);

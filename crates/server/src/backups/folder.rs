@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use bramah_cell::backup::BackupFile;
+use rustix::fs::{Access, access};
 
 use super::name::Names;
 use super::pieces::Pieces;
@@ -13,15 +14,23 @@ use super::pieces::Pieces;
 pub(super) struct Folder(pub(super) PathBuf);
 
 impl Folder {
+    pub(super) fn check(&self) -> io::Result<()> {
+        std::fs::read_dir(&self.0).map_err(|error| self.explain("read", &error))?;
+        access(&self.0, Access::WRITE_OK | Access::EXEC_OK)
+            .map_err(|error| self.explain("write to", &error.into()))
+    }
+
+    fn explain(&self, verb: &str, error: &io::Error) -> io::Error {
+        let text = format!(
+            "can't {verb} the folder {}: {error}; it must exist and belong to the user that runs the replica",
+            self.0.display()
+        );
+        io::Error::new(error.kind(), text)
+    }
+
     /// The names in the folder. Removes unfinished backups that nobody will finish.
     pub(super) fn names(&self, names: &Names) -> io::Result<Vec<String>> {
-        let explain = |error: io::Error| {
-            let text = format!(
-                "can't read the folder {}: {error}; it must exist and belong to the user that runs the replica",
-                self.0.display()
-            );
-            io::Error::new(error.kind(), text)
-        };
+        let explain = |error| self.explain("read", &error);
         let mut found = Vec::new();
         for entry in std::fs::read_dir(&self.0).map_err(explain)? {
             found.extend(entry.map_err(explain)?.file_name().into_string());

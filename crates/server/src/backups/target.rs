@@ -35,6 +35,19 @@ impl BackupTarget {
         Ok(Self(Place::Store(Store::new(bucket)?)))
     }
 
+    /// Finds out, without changing anything, whether this process may write to the folder or list the bucket. With a
+    /// folder, this blocks.
+    ///
+    /// # Errors
+    /// If it may not; the text says why.
+    pub async fn check(&self) -> io::Result<()> {
+        match &self.0 {
+            Place::Folder(folder) => folder.check(),
+            #[cfg(feature = "s3")]
+            Place::Store(store) => store.names().await.map(drop),
+        }
+    }
+
     /// The backups of the cell, oldest first.
     pub(super) async fn backups(&self, names: &Names) -> io::Result<Vec<Stored>> {
         let found = match &self.0 {

@@ -18,17 +18,18 @@ const MAX_BYTES: u64 = 4 << 20;
 
 const DAY: u64 = 24 * 3_600;
 
-/// The files in the settings that contain certificates. This needs no list of such settings. Blocks.
+/// The files in the settings for TLS. Other paths are left alone, because their disks may hang.
 pub(super) fn files(values: &Values) -> Vec<PathBuf> {
-    let paths = SETTINGS.iter().filter(|setting| setting.kind == Kind::Path);
+    let paths = SETTINGS.iter().filter(|setting| setting.kind == Kind::Path && setting.key.contains("tls"));
     let given = paths.filter_map(|setting| values.get(setting.key)).map(|given| PathBuf::from(given.value));
-    let mut files: Vec<PathBuf> = given.filter(|path| contains_certificate(path)).collect();
+    let mut files: Vec<PathBuf> = given.collect();
     files.sort();
     files.dedup();
     files
 }
 
-fn contains_certificate(path: &Path) -> bool {
+/// Blocks.
+pub(super) fn contains_certificate(path: &Path) -> bool {
     let begin = b"-----BEGIN CERTIFICATE-----";
     // A pipe could block for ever.
     let is_file = std::fs::metadata(path).is_ok_and(|found| found.is_file());
@@ -73,6 +74,14 @@ mod tests {
 
     use super::super::finding::Verdict::{Fail, Pass, Warn};
     use super::*;
+
+    #[test]
+    fn only_the_files_for_tls_are_opened() {
+        let given = crate::settings::file::parse("data = 'd'\n[tls]\nca = 'ca.pem'", "test").expect("TOML");
+        let mut values = Values::default();
+        values.override_with(given).expect("paths");
+        assert_eq!(files(&values), [Path::new("ca.pem")]);
+    }
 
     #[test]
     fn a_certificate_is_renewed_before_its_end() {

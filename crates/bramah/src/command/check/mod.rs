@@ -2,6 +2,8 @@
 //! beside it while it runs. It changes nothing, and takes a few seconds at most.
 
 mod finding;
+mod blocking;
+mod backups;
 mod disk;
 mod process;
 mod clock;
@@ -17,7 +19,6 @@ use bramah_client::tls::member_name;
 use bramah_client::{ClientBuilder, ReplicaStatus};
 use bramah_server::probe::PeerProbe;
 use bramah_server::{TokenKey, Tuning};
-use tokio::sync::oneshot;
 
 use self::finding::{Finding, Verdict};
 use self::members::{Answer, Asking, Member};
@@ -29,18 +30,18 @@ use crate::settings::{MemberAddresses, SettingError, Settings, source};
 /// How long a replica may take for a single answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long the disk may take for all measurements.
-const DISK_LIMIT: Duration = Duration::from_secs(10);
-
 /// Checks everything at the same time, and prints what was found. Fails if a check does.
 pub async fn run(shared: &Shared, args: ServerArgs) -> Result<(), Failure> {
     let (settings, certificates) = read(args).map_err(|error| Failure::usage(error.to_string()))?;
-    let peers = PeerProbe::new(&settings.options, &settings.cell, settings.replica);
-    let unusable = peers.as_ref().err().map(|error| Finding::fail("tls", error.to_string(), ""));
-    let limit = shared.timeout.min(ANSWER_LIMIT);
-    let asking = Asking { clients: clients(&shared.tls, &settings), peers: peers.ok(), limit };
-    let mut findings = findings(&settings, &certificates, &asking).await;
-    findings.extend(unusable);
+    let copy = settings.clone();
+    let findings = match blocking::run(move || read_keys(&copy, certificates)).await {
+        Some(Keys { peers, of_settings, of_certificates }) => {
+            let limit = shared.timeout.min(ANSWER_LIMIT);
+            let asking = Asking { clients: clients(&shared.tls, &settings), peers, limit };
+            [of_settings, findings(&settings, &asking).await, of_certificates].concat()
+        }
+        None => vec![hangs("settings", "a file with a key or a certificate")],
+    };
     Printer { json: shared.is_json() }.answer(finding::text(&findings), finding::as_json(&findings))?;
     match findings.iter().any(|finding| finding.verdict == Verdict::Fail) {
         true => Err(Failure::said()),
@@ -71,7 +72,7 @@ fn clients(flags: &ClientTls, settings: &Settings) -> ClientBuilder {
     }
 }
 
-/// The settings as `bramah server` reads them, and the files with certificates that they name.
+/// The settings as `bramah server` reads them, and the files for TLS that they name.
 fn read(args: ServerArgs) -> Result<(Settings, Vec<PathBuf>), SettingError> {
     let environment = source::environment(std::env::vars_os())?;
     let values = source::collect(args.config.as_deref(), environment, args.flags)?;
@@ -79,19 +80,45 @@ fn read(args: ServerArgs) -> Result<(Settings, Vec<PathBuf>), SettingError> {
     Ok((Settings::from_values(values)?, certificates))
 }
 
-async fn findings(settings: &Settings, certificates: &[PathBuf], asking: &Asking) -> Vec<Finding> {
+/// What depends on the files with keys and certificates.
+struct Keys {
+    peers: Option<PeerProbe>,
+    of_settings: Vec<Finding>,
+    of_certificates: Vec<Finding>,
+}
+
+/// Blocks.
+fn read_keys(settings: &Settings, mut files: Vec<PathBuf>) -> Keys {
+    let peers = PeerProbe::new(&settings.options, &settings.cell, settings.replica);
+    files.retain(|file| certificates::contains_certificate(file));
+    let mut of_certificates: Vec<Finding> = certificates::findings(&files);
+    of_certificates.extend(peers.as_ref().err().map(|error| Finding::fail("tls", error.to_string(), "")));
+    Keys { peers: peers.ok(), of_settings: of_settings(settings), of_certificates }
+}
+
+fn hangs(check: &'static str, what: &str) -> Finding {
+    let found = format!("{what} did not answer within {:?}", blocking::LIMIT);
+    Finding::fail(check, found, "look for errors of the disk in the log of the kernel")
+}
+
+async fn findings(settings: &Settings, asking: &Asking) -> Vec<Finding> {
     let limit = asking.limit;
     let own = match ports::local_address(&settings.clients_listen, limit).await {
         Some(address) => Some(members::ask_status(&asking.clients, &address.to_string(), limit).await),
         None => None,
     };
-    let process = process::user_of(&settings.data);
-    let (disk, others, entrances, synchronised, ports) = tokio::join!(
-        measure_disk(settings),
+    let (copy, data) = (settings.clone(), settings.data.clone());
+    let ports = async {
+        let process = blocking::run(move || process::user_of(&data)).await.flatten();
+        (process, ports::findings(settings, process, own.as_ref(), limit).await)
+    };
+    let (disk, backups, others, entrances, synchronised, (process, ports)) = tokio::join!(
+        blocking::run(move || disk::measure(&copy)),
+        backups::finding(settings),
         members::ask_all(settings, known_members(settings, own.as_ref()), asking),
         members::ask_entrances(settings, asking),
         clock::is_synchronised(),
-        ports::findings(settings, process, own.as_ref(), limit),
+        ports,
     );
     let own = own.as_ref().and_then(|own| own.as_ref().ok()).filter(|own| is_own(settings, &own.status));
     let answers: Vec<&Answer> = others.iter().filter_map(answer).chain(own).collect();
@@ -99,15 +126,11 @@ async fn findings(settings: &Settings, certificates: &[PathBuf], asking: &Asking
     let of_cell = statuses.iter().map(|status| status.snapshot_bytes).max().unwrap_or(0);
     let snapshot_bytes = disk.as_ref().map_or(0, |disk| disk.snapshot_bytes).max(of_cell);
 
-    let mut findings = of_settings(settings);
-    match &disk {
-        Some(disk) => findings.extend(disk.findings(settings, snapshot_bytes)),
-        None => findings.push(Finding::fail(
-            "disk sync",
-            format!("the disk of {} did not answer within {DISK_LIMIT:?}", settings.data.display()),
-            "look for errors of the disk in the log of the kernel",
-        )),
-    }
+    let mut findings = match &disk {
+        Some(disk) => disk.findings(settings, snapshot_bytes),
+        None => vec![hangs("disk sync", &format!("the disk of {}", settings.data.display()))],
+    };
+    findings.extend(backups);
     findings.extend(process::limits(process).findings(settings, process.is_some(), snapshot_bytes));
     findings.push(clock::finding(synchronised, furthest_clock(&answers)));
     findings.extend(ports);
@@ -117,7 +140,6 @@ async fn findings(settings: &Settings, certificates: &[PathBuf], asking: &Asking
     findings.push(cell::versions(settings, Tuning::default().newest_version, &statuses));
     findings.extend(cell::settings(settings, &statuses));
     findings.extend(cell::warnings(settings, &statuses));
-    findings.extend(certificates::findings(certificates));
     findings
 }
 
@@ -152,13 +174,6 @@ fn slowest(others: &[Member]) -> Option<(Duration, u64)> {
 
 fn furthest_clock(answers: &[&Answer]) -> Option<(Duration, u64)> {
     answers.iter().filter_map(|answer| Some((answer.clock_apart?, answer.status.replica))).max()
-}
-
-/// On a thread of its own: a disk that hangs must not keep the other findings from being printed.
-async fn measure_disk(settings: &Settings) -> Option<disk::DiskFacts> {
-    let (settings, (done, measured)) = (settings.clone(), oneshot::channel());
-    std::thread::spawn(move || drop(done.send(disk::measure(&settings))));
-    tokio::time::timeout(DISK_LIMIT, measured).await.ok()?.ok()
 }
 
 /// What the settings say by themselves, and the key for tokens.
