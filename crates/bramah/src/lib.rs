@@ -22,13 +22,9 @@ pub fn main() -> ExitCode {
         Err(error) => return refuse_arguments(&error),
     };
     let as_json = cli.shared.is_json();
-    match command::run(cli) {
-        Ok(()) => Exit::Done.into(),
-        Err(failure) => {
-            failure.write(as_json);
-            failure.exit.into()
-        }
-    }
+    let failure = command::run(cli).err();
+    log::finish(failure.as_ref(), as_json);
+    failure.map_or(Exit::Done, |failure| failure.exit).into()
 }
 
 /// Help and version are results; everything else means wrong usage.

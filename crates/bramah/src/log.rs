@@ -1,7 +1,11 @@
 //! The log of a process, on standard error: text for people, or one JSON object on each line.
 
+mod queue;
+
 use std::fmt;
 use std::io::IsTerminal;
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 use tracing::{Event, Subscriber};
@@ -10,7 +14,17 @@ use tracing_subscriber::fmt::format::{self, Format, Json, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use self::queue::LineQueue;
 use crate::output::Failure;
+
+/// How much may wait for standard error: some 20,000 lines.
+const MAX_QUEUE_BYTES: usize = 4 << 20;
+
+/// How long the end of the process waits for standard error.
+const FLUSH_LIMIT: Duration = Duration::from_secs(2);
+
+/// Set once the log has started.
+static QUEUE: OnceLock<&LineQueue> = OnceLock::new();
 
 /// The format of the log.
 pub enum LogFormat {
@@ -27,12 +41,40 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Failure> {
             "`log_level`: {level:?} is not a filter ({error}); write info, or info,openraft=warn"
         ))
     })?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let queue = start_writer().map_err(|error| Failure::refused(format!("cannot start logging: {error}")))?;
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || queue);
     let started = match format {
         LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).try_init(),
         LogFormat::Json(origin) => builder.json().event_format(JsonWithOrigin::new(origin)).try_init(),
     };
     started.map_err(|error| Failure::refused(format!("cannot start logging: {error}")))
+}
+
+fn start_writer() -> std::io::Result<&'static LineQueue> {
+    let queue: &LineQueue = Box::leak(Box::new(LineQueue::new(MAX_QUEUE_BYTES)));
+    std::thread::Builder::new().name("stderr".to_owned()).spawn(move || {
+        loop {
+            queue.write_next(&mut std::io::stderr(), |lines| {
+                tracing::error!(lines, "dropped lines of the log, because standard error was too slow");
+            });
+        }
+    })?;
+    Ok(QUEUE.get_or_init(|| queue))
+}
+
+/// Writes the rest of the log, and then the failure that ends the process, if there is one. A process with a log ends
+/// in time even if nobody reads it.
+pub(crate) fn finish(failure: Option<&Failure>, as_json: bool) {
+    let Some(queue) = QUEUE.get() else {
+        if let Some(failure) = failure {
+            failure.write(as_json);
+        }
+        return;
+    };
+    if let Some(line) = failure.and_then(|failure| failure.line(as_json)) {
+        queue.push_last(line + "\n");
+    }
+    queue.wait_until_written(FLUSH_LIMIT);
 }
 
 /// The JSON of `tracing-subscriber`, with further fields at the end of each object.

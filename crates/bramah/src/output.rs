@@ -83,12 +83,15 @@ impl Failure {
 
     /// Writes it to standard error.
     pub fn write(&self, as_json: bool) {
-        if matches!(self.exit, Exit::OfCommand(_)) {
-            return;
-        }
-        let line = if as_json { self.to_json().to_string() } else { self.to_text() };
+        let Some(line) = self.line(as_json) else { return };
         // If standard error is closed, nobody can be told.
         let _ = writeln!(std::io::stderr(), "{line}");
+    }
+
+    /// What to write; `None` if only the exit code remains.
+    pub(crate) fn line(&self, as_json: bool) -> Option<String> {
+        let is_reported = matches!(self.exit, Exit::OfCommand(_));
+        (!is_reported).then(|| if as_json { self.to_json().to_string() } else { self.to_text() })
     }
 
     fn to_json(&self) -> Value {

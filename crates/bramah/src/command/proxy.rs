@@ -65,7 +65,8 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
             .with_next("allow more time with --drain")),
         },
         () = signals.next() => {
-            Failure::refused("a second signal came before all requests had ended").write(shared.is_json());
+            let failure = Failure::refused("a second signal came before all requests had ended");
+            log::finish(Some(&failure), shared.is_json());
             std::process::exit(crate::output::Exit::Refused.code().into())
         }
     }

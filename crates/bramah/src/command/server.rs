@@ -69,7 +69,7 @@ async fn stop(server: Server, mut signals: Signals, limit: Duration) -> Result<(
 
 /// Ends the process without waiting: everything acknowledged is on the disks of a majority.
 fn exit_now(why: &str) -> ! {
-    Failure::refused(why).write(false);
+    log::finish(Some(&Failure::refused(why)), false);
     std::process::exit(crate::output::Exit::Refused.code().into())
 }
 

@@ -1,11 +1,14 @@
 //! What the process of a replica writes about its work.
 
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{Layout, Replica, TestCell, foreground};
+use crate::support::{Layout, PATIENCE, Replica, TestCell, foreground, wait};
 
 fn objects(text: &str) -> Vec<Value> {
     let object = |line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -40,4 +43,21 @@ fn both_logs_are_json_that_names_the_replica() {
     assert_eq!((&told["fields"]["path"], &told["fields"]["code"]), (&Value::from("/a"), &Value::from("OK")));
     let record = audit.iter().find(|line| line["operation"] == "set_contents").expect("a record");
     assert_eq!(record["path"], "/a");
+}
+
+#[test]
+fn a_replica_works_and_stops_although_nobody_reads_its_log() {
+    let (_unread, mut full) = UnixStream::pair().expect("two sockets");
+    full.set_nonblocking(true).expect("it is a socket");
+    while full.write(b"\n").is_ok() {}
+    full.set_nonblocking(false).expect("it is a socket");
+
+    let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a folder"));
+    let mut server = layout.server(1, &folder.path().join("data"));
+    let mut replica = server.stderr(OwnedFd::from(full)).spawn().expect("the binary starts");
+    let cell = TestCell { layout, replicas: Vec::new(), folder };
+    cell.wait_for_leader();
+    assert!(cell.run(&["set", "/a", "b"]).status.success());
+    kill_process(Pid::from_child(&replica), Signal::TERM).expect("it is our child");
+    assert_eq!(wait(&mut replica, PATIENCE).code(), Some(0));
 }
