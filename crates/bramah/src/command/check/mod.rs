@@ -131,6 +131,8 @@ async fn findings(settings: &Settings, asking: &Asking) -> Vec<Finding> {
         None => vec![hangs("disk sync", &format!("the disk of {}", settings.data.display()))],
     };
     findings.extend(backups);
+    // A replica that is started from here does the same.
+    super::server::raise_open_files_limit();
     findings.extend(process::limits(process).findings(settings, process.is_some(), snapshot_bytes));
     findings.push(clock::finding(synchronised, furthest_clock(&answers)));
     findings.extend(ports);
