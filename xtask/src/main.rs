@@ -9,6 +9,8 @@ mod licences;
 mod features;
 mod bench;
 mod monitoring;
+mod dashboard;
+mod openapi;
 mod tidy;
 mod storm;
 mod test_output;
@@ -25,7 +27,7 @@ const USAGE: &str = "\
 Usage: cargo xtask COMMAND [OPTIONS]
 
   test [--quick]       run every check, and print a summary
-                         --quick  without clippy, the licences, the feature combinations and the storm
+                         --quick  only the format, tidy, the alerts and the tests in Rust
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: runs every check, one after the other, and prints a summary.
+//! `cargo xtask test`: runs every check, and prints a summary.
 
 use std::io::{BufRead, BufReader, Read, Write, pipe, stdout};
 use std::num::NonZero;
@@ -13,13 +13,16 @@ use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
 use crate::test_output::TestOutput;
-use crate::{features, licences, monitoring, storm, tidy, workspace};
+use crate::{dashboard, features, licences, monitoring, openapi, storm, tidy, workspace};
 
 /// How long cargo may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
 
-/// Timeout for formatting or clippy, including the check of all dependencies.
-const LONGEST_LINT: Duration = Duration::from_secs(30 * 60);
+/// Timeout for the build, formatting or clippy, including all dependencies.
+const LONGEST_BUILD: Duration = Duration::from_secs(60 * 60);
+
+/// The tests come first, but on a busy machine the other steps still get a sixth as much as a test.
+const BACKGROUND_NICENESS: i32 = 8;
 
 /// The result of a check.
 #[derive(Debug, Default)]
@@ -62,27 +65,61 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let mut steps = Vec::new();
     steps.push(step("format", || rustup_component(&root, "fmt", "rustfmt", &["--all", "--check"])));
     steps.push(step("tidy", || problems("tidy", tidy::problems(&root))));
-    steps.push(step("monitoring", || match monitoring::problems(&root).transpose() {
-        Some(found) => problems("monitoring", found),
-        None => Outcome::left_out("monitoring", monitoring::NOT_INSTALLED),
-    }));
-    if quick {
-        steps.push(step("licences", || Outcome::left_out("licences", "--quick")));
-        steps.push(step("clippy", || Outcome::left_out("clippy", "--quick")));
-        steps.push(step("features", || Outcome::left_out("features", "--quick")));
-    } else {
-        steps.push(step("licences", || problems("licences", licences::problems(&root))));
-        let lints = ["--workspace", "--all-targets", "--", "-D", "warnings"];
-        steps.push(step("clippy", || rustup_component(&root, "clippy", "clippy", &lints)));
-        steps.push(step("features", || problems("features", features::problems(&root))));
-    }
-    steps.push(step("tests", || tests(&root)));
-    if quick {
-        steps.push(step("storm", || Outcome::left_out("storm", "--quick")));
-    } else {
-        steps.push(step("storm", || the_storm(&root)));
+    steps.push(step("monitoring", || optional("monitoring", monitoring::problems(&root), monitoring::NOT_INSTALLED)));
+    let build = step("build", || build(&root));
+    let is_built = build.outcome.failures.is_empty();
+    steps.push(build);
+    if is_built {
+        let programs = workspace::target(&root)?.join("debug");
+        thread::scope(|scope| {
+            let computing = scope.spawn(|| computing_steps(&root, &programs.join("bramah-storm"), quick));
+            steps.extend(waiting_steps(&root, &programs.join("bramah"), quick));
+            steps.extend(computing.join().expect("no panic"));
+        });
     }
     Ok(summary(&steps))
+}
+
+/// The steps that use real replicas, and so spend much of their time waiting.
+fn waiting_steps(root: &Path, program: &Path, quick: bool) -> Vec<Step> {
+    vec![
+        step("tests", || tests(root)),
+        slow_step("browser", quick, || optional("browser", dashboard::browser_problems(root, program), dashboard::NOT_INSTALLED)),
+        slow_step("dashboard", quick, || optional("dashboard", dashboard::problems(root, program), dashboard::NOT_INSTALLED)),
+        slow_step("openapi", quick, || optional("openapi", openapi::problems(root, program), openapi::NOT_INSTALLED)),
+    ]
+}
+
+/// The steps that only compute. They use the processor time that the others leave.
+fn computing_steps(root: &Path, simulator: &Path, quick: bool) -> Vec<Step> {
+    // On Linux this applies to this thread, and to what it starts.
+    let _ = rustix::process::nice(BACKGROUND_NICENESS);
+    let lints = ["--workspace", "--all-targets", "--", "-D", "warnings"];
+    vec![
+        // First, because the others lock the target folder, which would keep the tests from starting.
+        slow_step("storm", quick, || the_storm(root, simulator)),
+        slow_step("licences", quick, || problems("licences", licences::problems(root))),
+        slow_step("clippy", quick, || rustup_component(root, "clippy", "clippy", &lints)),
+        slow_step("features", quick, || problems("features", features::problems(root))),
+    ]
+}
+
+fn slow_step(name: &'static str, quick: bool, check: impl FnOnce() -> Outcome) -> Step {
+    step(name, || if quick { Outcome::left_out(name, "--quick") } else { check() })
+}
+
+/// Builds the tests, and with them the program and the simulator. Few seeds take less time on that simulator than
+/// building a faster one.
+fn build(root: &Path) -> Outcome {
+    let mut cargo = workspace::cargo(root, &["test", "--workspace", "--no-run"]);
+    cargo.stdin(Stdio::null());
+    let built = Process::spawn(cargo).and_then(|process| process.wait(LONGEST_BUILD));
+    problems("build", built.map(|built| Vec::from_iter((!built).then(|| "see above".to_owned()))))
+}
+
+/// A check that needs a program which may be missing.
+fn optional(name: &str, found: Result<Option<Vec<String>>>, not_installed: &str) -> Outcome {
+    found.transpose().map_or_else(|| Outcome::left_out(name, not_installed), |found| problems(name, found))
 }
 
 fn step(name: &'static str, check: impl FnOnce() -> Outcome) -> Step {
@@ -107,7 +144,7 @@ fn rustup_component(root: &Path, command: &str, component: &str, arguments: &[&s
     }
     let mut cargo = workspace::cargo(root, &[command]);
     cargo.args(arguments).stdin(Stdio::null());
-    let ran = Process::spawn(cargo).and_then(|process| process.wait(LONGEST_LINT));
+    let ran = Process::spawn(cargo).and_then(|process| process.wait(LONGEST_BUILD));
     if let Err(error) = &ran {
         say(&format!("{command}: {error:#}"));
     }
@@ -124,8 +161,8 @@ fn problems(name: &str, found: Result<Vec<String>>) -> Outcome {
 }
 
 /// Simulated cells under faults; `cargo xtask storm` runs more of them.
-fn the_storm(root: &Path) -> Outcome {
-    match storm::fixed_share(root) {
+fn the_storm(root: &Path, simulator: &Path) -> Outcome {
+    match storm::fixed_share(root, simulator) {
         Ok((passed, failures)) => Outcome { passed, failures, ..Outcome::default() },
         Err(error) => {
             say(&format!("storm: {error:#}"));

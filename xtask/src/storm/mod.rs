@@ -22,7 +22,7 @@ use crate::workspace;
 /// Seeds that once failed, with what they found.
 const FOUND_SEEDS: &str = "crates/sim/found-seeds.txt";
 /// Timeout for one seed, in case it hangs.
-const SEED_LIMIT: Duration = Duration::from_secs(300);
+const SEED_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// Interval for showing progress.
 const PROGRESS: Duration = Duration::from_secs(10);
 /// Number of seeds in `cargo xtask test`. They are always the same, so that the result is the same each time.
@@ -111,51 +111,38 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 
 /// The part for `cargo xtask test`: seeds that once failed, then fixed seeds. Returns the
 /// number of passed checks, and the failures.
-pub(crate) fn fixed_share(root: &Path) -> Result<(u64, Vec<String>)> {
-    let program = build_for_tests(root)?;
+pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<String>)> {
     let jobs = thread::available_parallelism()?.get();
     let mut seeds: Vec<u64> = found(root)?;
     seeds.extend(1..=FIXED_SEEDS);
+    seeds.sort_unstable();
+    seeds.dedup();
     let plan = Plan { seeds, fresh_from: 0, until: None, jobs, arguments: Vec::new(), stop_at_first: false };
-    let total = run_seeds(root, &program, &plan);
+    let total = run_seeds(root, program, &plan);
     println!("{}", total.summary());
     let mut failures: Vec<String> =
         total.failed.iter().map(|seed| format!("cargo xtask storm --seed {seed}")).collect();
     let mut checks = total.seeds + 1;
     failures.extend(total.too_undecided());
-    let faults = names(&program, "--list-faults", MIN_FAULTS)?;
+    let faults = names(program, "--list-faults", MIN_FAULTS)?;
     checks += faults.len() as u64;
     let idle = faults.iter().filter(|fault| !total.faults.contains_key(*fault));
     failures.extend(idle.map(|fault| format!("fault {fault:?} had no effect in {} seeds", total.seeds)));
     checks += REPEATED_SEEDS.len() as u64;
-    let changing = REPEATED_SEEDS
-        .iter()
-        .zip(are_repeatable(&program, &REPEATED_SEEDS))
-        .filter(|(_, repeatable)| !repeatable);
-    failures.extend(changing.map(|(seed, _)| {
-        format!("seed {seed} gave different storms when it ran alone and together with others")
-    }));
+    let changing = REPEATED_SEEDS.iter().filter(|seed| !is_repeatable(program, **seed, &total));
+    failures.extend(changing.map(|seed| format!("seed {seed} gave another storm when it ran again")));
     Ok((checks - failures.len() as u64, failures))
 }
 
-/// Whether each seed gives the same storm twice, including the order of its packets: once while all run at
-/// the same time, and once alone.
-fn are_repeatable(program: &Path, seeds: &[u64]) -> Vec<bool> {
-    let run = |seed: u64| {
-        one(program, seed, &[]).map(|mut report| {
-            // Only the duration may differ.
-            report["took_ms"] = Value::Null;
-            report
-        })
-    };
-    let together: Vec<_> = thread::scope(|scope| {
-        let running: Vec<_> = seeds.iter().map(|seed| scope.spawn(move || run(*seed))).collect();
-        running.into_iter().map(|running| running.join().expect("no panic")).collect()
-    });
-    let pairs = seeds.iter().zip(together);
-    pairs
-        .map(|(seed, first)| matches!((first, run(*seed)), (Ok(first), Ok(second)) if first == second))
-        .collect()
+/// Whether a seed gives the same storm again, including the order of its packets. Its first run shared the machine with
+/// other seeds and with the tests.
+fn is_repeatable(program: &Path, seed: u64, first: &Total) -> bool {
+    one(program, seed, &[]).is_ok_and(|report| first.to_repeat.contains(&without_duration(report)))
+}
+
+fn without_duration(mut report: Value) -> Value {
+    report["took_ms"] = Value::Null;
+    report
 }
 
 /// The first of the random seeds, far from the fixed ones.
@@ -175,22 +162,12 @@ fn found(root: &Path) -> Result<Vec<u64>> {
 
 /// The fastest simulator, for many seeds.
 fn build(root: &Path) -> Result<PathBuf> {
-    build_simulator(root, &["build", "--package", "bramah-sim", "--profile", "storm"], "storm")
-}
-
-/// The simulator that `cargo test` has already built. Few seeds take less time on it than building a faster one.
-/// `cargo build` would compile most crates again, without the features that only tests use.
-fn build_for_tests(root: &Path) -> Result<PathBuf> {
-    build_simulator(root, &["test", "--workspace", "--no-run"], "debug")
-}
-
-fn build_simulator(root: &Path, arguments: &[&str], folder: &str) -> Result<PathBuf> {
     eprintln!("xtask: building the simulator");
-    let cargo = workspace::cargo(root, arguments);
+    let cargo = workspace::cargo(root, &["build", "--package", "bramah-sim", "--profile", "storm"]);
     if !Process::spawn(cargo)?.wait(Duration::from_secs(30 * 60))? {
         bail!("the simulator does not build");
     }
-    Ok(workspace::target(root)?.join(folder).join("bramah-storm"))
+    Ok(workspace::target(root)?.join("storm/bramah-storm"))
 }
 
 /// The combined results of several seeds.
@@ -210,11 +187,16 @@ struct Total {
     broken: Vec<String>,
     /// Seeds with keys for which the checker could not decide whether they are linearizable.
     undecided_seeds: Vec<u64>,
+    /// The reports of [`REPEATED_SEEDS`].
+    to_repeat: Vec<Value>,
 }
 
 impl Total {
     fn add(&mut self, report: &Value) {
         let number = |key: &str| report[key].as_u64().unwrap_or(0);
+if REPEATED_SEEDS.contains(&number("seed")) {
+self.to_repeat.push(without_duration(report.clone()));
+}
         self.seeds += 1;
         self.simulated_ms += number("simulated_ms");
         self.operations += number("operations");

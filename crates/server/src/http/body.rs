@@ -61,7 +61,10 @@ impl Bodies {
                 .map_err(|error| Problem::invalid(format!("the body is incomplete: {}", error.message())))?;
             let Some(data) = frame.data_ref() else { continue };
             match bytes.len() + data.len() {
-                length if length > max_bytes => return Err(too_large(max_bytes)),
+                length if length > max_bytes => {
+drain(body).await;
+return Err(too_large(max_bytes));
+}
                 0..=OWN_BYTES => {}
                 _ => reserved.merge(self.0.try_acquire_many(data.len() as u32).map_err(full)?),
             }
@@ -87,9 +90,12 @@ fn too_large(max_bytes: usize) -> Problem {
 /// everything, and would see a broken connection instead of the reason.
 pub(super) async fn discard(headers: &HeaderMap, mut body: Body) {
     // Such a client waits to be asked for the body, and reading would ask.
-    if headers.contains_key(EXPECT) {
-        return;
-    }
+    if !headers.contains_key(EXPECT) {
+drain(&mut body).await;
+}
+}
+
+async fn drain(body: &mut Body) {
     let reading = async {
         let mut bytes = 0;
         while bytes < DISCARDED_BYTES

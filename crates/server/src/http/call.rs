@@ -125,6 +125,13 @@ impl Call {
         reading.await.map_err(|error| translate::propose_failure(&error))?
     }
 
+    /// Refuses a request that would keep one of the last connections for long.
+    pub(super) fn permit_waiting(&self) -> Result<()> {
+        let why = "this replica has too many HTTP/1.1 connections for another one that waits; use HTTP/2 or another \
+                   replica, or raise `max_connections`";
+        if self.context.needs_connection(&self.head) { Err(Problem::new(Code::TooMany, why)) } else { Ok(()) }
+    }
+
     /// Begins a watch without a session. This checks no permissions.
     pub(super) fn follow(&self, interest: Interest) -> Result<(Follower, Begun)> {
         // No session has this id.
@@ -188,15 +195,14 @@ impl Call {
             (Some(_), Some(_)) => {
                 Err(Problem::invalid("send either `Idempotency-Key` or `Bramah-Call`, and not both"))
             }
+(_, None) if session.is_some() => Err(Problem::invalid("a write uses `Bramah-Session` only with `Bramah-Call`; to write under a lock, send a transaction with \
+                 the guard `held`, and without this header")),
             (Some(key), None) => {
                 // A key that is used again by mistake must not hide a write to another node.
                 let scoped = Sha256::digest([self.route, key, self.node()?.as_str()].join("\n"));
                 Ok(Deduplication::Key(scoped.to_vec().into()))
             }
             (None, Some(number)) => Box::pin(self.numbered(number, confirmed.unwrap_or(number - 1))).await,
-            (None, None) if session.is_some() => Err(Problem::invalid(
-                "`Bramah-Session` alone does nothing for this write; add `Bramah-Call` or `Idempotency-Key` to make a retry safe",
-            )),
             (None, None) => Ok(Deduplication::NONE),
         }
     }

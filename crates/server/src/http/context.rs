@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use http::Version;
+use http::request::Parts;
 use tokio::sync::Semaphore;
 
 use super::body::Bodies;
@@ -33,6 +35,10 @@ pub(crate) struct Context {
     pub(super) metrics: Metrics,
     pub(super) browsers: BrowserPolicy,
     pub(super) pacing: Pacing,
+    /// For keep-alives and releases, which must not wait behind the other requests of their client.
+    pub(super) urgent_pacing: Pacing,
+    /// Whether the places for HTTP/1.1 connections are running out.
+    is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
     pub(super) bodies: Bodies,
     pub(super) long_reads: Arc<Semaphore>,
     /// How many commands this replica has numbered for sessions.
@@ -44,6 +50,7 @@ impl Context {
         front: Arc<Front>,
         overview: Arc<Overview>,
         traffic: Arc<Traffic>,
+is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
         options: HttpOptions,
     ) -> Context {
         Context {
@@ -51,10 +58,16 @@ impl Context {
             metrics: Metrics::new(traffic, options.max_connections),
             browsers: BrowserPolicy::new(front.cell.clone(), options.tls),
             pacing: Pacing::new(options.client_rate),
+urgent_pacing: Pacing::new(options.client_rate), is_crowded,
             bodies: Bodies::new(),
             long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
             numbered_commands: AtomicU64::new(0),
             front,
         }
+    }
+
+    /// Whether other clients need the place of the connection of this request.
+    pub(super) fn needs_connection(&self, head: &Parts) -> bool {
+        head.version != Version::HTTP_2 && (self.is_crowded)()
     }
 }

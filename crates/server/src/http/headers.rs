@@ -62,7 +62,7 @@ pub(super) const CONFIRMED: Header = Header {
 pub(super) const IF_MATCH: Header = Header {
     name: "If-Match",
     about: "The generation that the node must have, as in `ETag`.",
-    pattern: r#"^"?[0-9]{1,19}"?$"#,
+    pattern: r#"^(W/)?"?[0-9]{1,19}"?$"#,
     form: "one generation, as in the header `ETag`",
     required: false,
 };
@@ -117,8 +117,9 @@ pub(super) fn number(text: &str) -> Option<u64> {
 
 /// The generation that a write requires; 0: the node must not exist.
 pub(super) fn required_generation(headers: &HeaderMap) -> Result<Option<u64>> {
-    // Shells remove the quotes.
+    // Shells remove the quotes, and proxies that compress mark the tag as weak.
     let matching = IF_MATCH.read(headers, |text| {
+        let text = text.strip_prefix("W/").unwrap_or(text);
         let text = text.strip_prefix('"').unwrap_or(text);
         number(text.strip_suffix('"').unwrap_or(text))
     })?;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bramah_machine::Principal;
 use bramah_wire::v1::failure::Code;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -106,7 +107,23 @@ impl Table {
     }
 }
 
+struct Unsent {
+    data: Bytes,
+    _admission: Arc<Admission>,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
 impl Admission {
+    /// The same bytes, which keep the request open as long as they exist.
+    pub(super) fn open_until_sent(self: &Arc<Self>, data: Bytes) -> Bytes {
+        Bytes::from_owner(Unsent { data, _admission: Arc::clone(self) })
+    }
+
     /// Has later requests of the client wait for the bytes of this one.
     pub(super) fn charge(&self, bytes: u64) {
         *self.paid_until.lock() += self.interval * (bytes / BYTES_PER_REQUEST) as u32;
@@ -146,7 +163,7 @@ mod tests {
     async fn large_bodies_and_open_requests_count() {
         let pacing = Pacing::new(Some(1_000));
         let open: Vec<_> =
-            (0..MAX_OPEN).map(|_| pacing.admit(client(1), None).expect("there is room")).collect();
+            (0..MAX_OPEN).map(|_| Arc::new(pacing.admit(client(1), None).expect("there is room")).open_until_sent("x".into())).collect();
         assert_eq!(delay(&pacing, 1, 1, None), None);
         drop(open);
         assert_eq!(delay(&pacing, 1, 1, None), Some(0));

@@ -74,6 +74,11 @@ impl Problem {
         self
     }
 
+    /// Whether the same request may succeed later.
+    pub(super) fn is_temporary(&self) -> bool {
+self.status.is_server_error() || self.code() == Code::Overloaded
+}
+
     pub(super) fn code(&self) -> Code {
         self.failure.code()
     }

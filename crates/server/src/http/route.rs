@@ -31,6 +31,8 @@ pub(super) struct Route {
     pub(super) headers: Vec<Header>,
     /// It also answers callers whose token is no longer valid.
     pub(super) is_public: bool,
+    /// A session or a lock depends on it, so it is paced apart from the other routes.
+    pub(super) is_urgent: bool,
     pub(super) max_body_bytes: usize,
     pub(super) handler: Handler,
     pub(super) query_schema: fn(&mut SchemaGenerator) -> Schema,
@@ -55,7 +57,7 @@ impl Route {
             name: "",
             summary: "",
             headers: Vec::new(),
-            is_public: false,
+            is_public: false, is_urgent: false,
             max_body_bytes: I::MAX_BYTES,
             handler: Box::new(move |call, body| {
                 let query = parse_query(call.head.uri.query().unwrap_or_default())?;
@@ -80,6 +82,10 @@ impl Route {
     pub(super) fn public(self) -> Route {
         Route { is_public: true, ..self }
     }
+
+    pub(super) fn urgent(self) -> Route {
+Route { is_urgent: true, ..self }
+}
 
     pub(super) fn placeholders(&self) -> impl Iterator<Item = &'static str> {
         self.template[self.prefix.len()..].split('/').skip(1).map(|part| part.trim_matches(['{', '}']))

@@ -11,10 +11,11 @@ use bramah_wire::transport::Caller;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::header::{ALLOW, CONTENT_TYPE};
+use http::header::{ALLOW, CONNECTION, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 use http_body::Body as _;
+use http_body_util::BodyExt;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{BoxError, Service};
@@ -98,6 +99,9 @@ async fn serve(context: &Arc<Context>, head: &Arc<Parts>, mut body: Body) -> Res
     if head.method == Method::HEAD && head.version == Version::HTTP_2 {
         *response.body_mut() = Body::empty();
     }
+    if context.needs_connection(head) {
+response = with_header(response, CONNECTION, "close");
+}
     context.browsers.share_with_members(&head.headers, response)
 }
 
@@ -121,8 +125,7 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
         Some(Target::Dashboard(asset)) => dashboard::serve(&context.browsers, asset),
         None => no_target(head.uri.path()),
     };
-    admit(context, head, everybody).await?.charge(response.body().size_hint().lower());
-    Ok(response)
+    Ok(charged(response, head, admit(context, head, everybody, false).await?))
 }
 
 async fn call(
@@ -135,7 +138,7 @@ async fn call(
     let identity = identify(context, head);
     let principal =
         identity.as_ref().map_or_else(|_| Principal::anonymous(), |identity| identity.principal.clone());
-    let admission = admit(context, head, principal).await?;
+    let admission = admit(context, head, principal, route.is_urgent).await?;
     let identity = match identity {
         Err(_) if route.is_public => Identity::without_token(Principal::anonymous()),
         identity => identity?,
@@ -157,8 +160,17 @@ async fn call(
     let body = context.bodies.read(&head.headers, body, route.max_body_bytes).await?;
     admission.charge(body.len() as u64);
     let response = (route.handler)(call, body)?.await?;
+    Ok(charged(response, head, admission))
+}
+
+/// Counts a response towards the share of its client. HTTP/2 buffers any number of responses that the client does not
+/// read, so there the request stays open until its bytes are sent.
+fn charged(response: Response, head: &Parts, admission: Arc<Admission>) -> Response {
     admission.charge(response.body().size_hint().lower());
-    Ok(response)
+    if head.version != Version::HTTP_2 {
+        return response;
+    }
+    response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(|data| admission.open_until_sent(data)))))
 }
 
 fn identify(context: &Context, head: &Parts) -> Result<Identity> {
@@ -167,9 +179,10 @@ fn identify(context: &Context, head: &Parts) -> Result<Identity> {
 }
 
 /// Waits until it is the turn of this request.
-async fn admit(context: &Context, head: &Parts, principal: Principal) -> Result<Arc<Admission>> {
+async fn admit(context: &Context, head: &Parts, principal: Principal, is_urgent: bool) -> Result<Arc<Admission>> {
     let address = head.extensions.get::<Caller>().map(|caller| caller.remote.ip());
-    let admission = context.pacing.admit((address, principal), context.front.observer.last_grpc_call())?;
+let pacing = if is_urgent { &context.urgent_pacing } else { &context.pacing };
+    let admission = pacing.admit((address, principal), context.front.observer.last_grpc_call())?;
     if !admission.delay.is_zero() {
         tokio::time::sleep(admission.delay).await;
     }
@@ -178,7 +191,7 @@ async fn admit(context: &Context, head: &Parts, principal: Principal) -> Result<
 
 /// A caller that sends one of these relies on it, so it must not be ignored.
 fn refuse_unsupported_conditions(route: &Route, headers: &HeaderMap) -> Result<()> {
-    for name in [IF_MATCH.name, IF_NONE_MATCH.name, CALL.name] {
+    for name in [IF_MATCH.name, IF_NONE_MATCH.name, CALL.name, "Content-Range"] {
         if route.headers.iter().all(|header| header.name != name) && headers.contains_key(name) {
             return Err(Problem::invalid(format!(
                 "`{} {}` does not support the header `{name}`",

@@ -15,6 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 /// The part of the connections that may speak HTTP/1.1: one in this many. The others stay free for gRPC.
 const HTTP1_PART: usize = 4;
 
+/// The part of those places that is only for short requests, such as probes and keep-alives: one in this many.
+const SPARE_PART: usize = 8;
+
 /// Places for HTTP/1.1 beyond the maximum. If probes failed because there are many clients, the replica would be
 /// started again, and the clients would go to the next one.
 const RESERVE: usize = 16;
@@ -30,6 +33,8 @@ const CLOSING: usize = 256;
 pub(super) struct Places {
     all: Arc<Semaphore>,
     http1: Arc<Semaphore>,
+    /// With fewer free places for HTTP/1.1 than this, they are crowded.
+    http1_spare: usize,
     reserve: Arc<Semaphore>,
     silent: Arc<Mutex<SilentConnections>>,
 }
@@ -58,12 +63,18 @@ impl Places {
     pub(super) fn of(max_connections: usize) -> Places {
         let places = |count| Arc::new(Semaphore::new(count));
         let http1 = places(max_connections.div_ceil(HTTP1_PART));
-        Places { all: places(max_connections), http1, reserve: places(RESERVE), silent: Arc::default() }
+        let http1_spare = http1.available_permits() / SPARE_PART;
+        Places { http1_spare, all: places(max_connections), http1, reserve: places(RESERVE), silent: Arc::default() }
     }
 
     /// How many connections to accept.
     pub(super) fn to_accept(max_connections: usize) -> usize {
         max_connections.saturating_add(RESERVE + MIN_SILENT + CLOSING)
+    }
+
+    /// Whether HTTP/1.1 connections should not stay open any longer than for one short request.
+    pub(super) fn are_crowded(&self) -> bool {
+        self.http1.available_permits() < self.http1_spare || self.reserve.available_permits() < RESERVE
     }
 
     /// Notes a new connection.

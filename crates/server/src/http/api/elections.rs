@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::locks::{AcquireOptions, acquire, release, wait_time};
+use super::locks::{AcquireOptions, ReleaseOptions, acquire, release, wait_time};
 use crate::front::calls::Deduplication;
 use crate::http::call::Call;
 use crate::http::headers::SESSION;
@@ -27,7 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST /v1/elections/{path}", campaign)
             .named("campaign", "Become the leader, and publish the body as its value")
             .with(&[SESSION.required()]),
-        Route::new("DELETE /v1/elections/{path}", release)
+        Route::new("DELETE /v1/elections/{path}", release).urgent()
             .named("resign", "Resign, or stop campaigning")
             .with(&[SESSION.required()]),
         Route::new("GET /v1/elections/{path}", observe)
@@ -49,7 +49,7 @@ struct CampaignOptions {
 
 #[derive(Serialize, JsonSchema)]
 struct Leadership {
-    /// Greater than all terms before.
+    /// Greater than all terms before, as long as the file exists.
     term: u64,
     /// Proves the leadership to others.
     sequencer: String,
@@ -98,18 +98,23 @@ async fn campaign(call: Call, options: CampaignOptions, value: Bytes) -> Result<
         then: vec![v1::TxnOperation { operation: Some(Part::SetContents(set)) }],
         otherwise: Vec::new(),
     };
-    // The session holds the lock even if this fails.
-    match call.execute(Operation::Txn(publish), Deduplication::NONE).await.map_err(Problem::uncertain)? {
-        Outcome::Txn(done) if done.held => Ok(Json(leadership)),
-        _ => Err(Problem::new(
-            Code::LockNotHeld,
-            "the session has lost the leadership again; repeat the request",
-        )),
+    match call.execute(Operation::Txn(publish), Deduplication::NONE).await {
+        Ok(Outcome::Txn(done)) if done.held => Ok(Json(leadership)),
+        Ok(_) => Err(Problem::new(Code::LockNotHeld, "the session has lost the leadership again; repeat the request")),
+        // The session holds the lock, and a retry publishes the value.
+        Err(problem) if problem.is_temporary() => Err(problem.uncertain()),
+        Err(problem) => {
+            // A candidate that can never publish must not block the others. A leader stays one with its earlier value.
+            if !matches!(leader(&call.cell().view(), &Principal::superuser(), &call.node()?), Ok(Some(_))) {
+                release(call, ReleaseOptions { sequencer: Some(leadership.sequencer) }, ()).await.map_err(Problem::uncertain)?;
+            }
+            Err(problem)
+        }
     }
 }
 
 async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Election>> {
-    let (path, until) = (call.node()?, Instant::now() + wait_time(options.wait_ms)?);
+    let (path, until) = (call.node()?, Instant::now() + wait_time(&call, options.wait_ms)?);
     let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let (mut changes, _) =
         call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None })?;

@@ -129,11 +129,7 @@ impl<'a> Handles<'a> {
 
     /// A request that is interrupted leaves its earlier steps behind.
     fn failed(&self, problem: Problem) -> Problem {
-        let is_interrupted = matches!(
-            problem.code(),
-            Code::Unavailable | Code::DeadlineExceeded | Code::Overloaded | Code::NoSpace | Code::Internal
-        );
-        if is_interrupted && self.has_stepped { problem.uncertain() } else { problem }
+        if problem.is_temporary() && self.has_stepped { problem.uncertain() } else { problem }
     }
 }
 

@@ -20,12 +20,15 @@ use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Json, Route};
 
+/// A long poll renews the lease and checks its place at least this often.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/locks/{path}", lock)
             .named("acquire", "Acquire the lock of a node, which is created if it is missing")
             .with(&[SESSION.required()]),
-        Route::new("DELETE /v1/locks/{path}", release)
+        Route::new("DELETE /v1/locks/{path}", release).urgent()
             .named("release", "Release a lock, or stop waiting for it")
             .with(&[SESSION.required()]),
         Route::new("GET /v1/locks/{path}", list)
@@ -55,15 +58,15 @@ pub(super) struct AcquireOptions {
 struct Acquired {
     /// Proves to others that the session holds the lock.
     sequencer: String,
-    /// Grows each time that the free lock is acquired.
+    /// Grows each time that the free lock is acquired, as long as its node exists.
     generation: u64,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReleaseOptions {
-    /// Release only this generation or term, so that a request that arrives late cannot release a later one.
-    generation: Option<u64>,
+    /// Release only the lock of this sequencer, so that a request that arrives late cannot release a later one.
+    pub(super) sequencer: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -120,7 +123,10 @@ struct LockParty {
 }
 
 /// The time for which a long poll waits.
-pub(super) fn wait_time(wait_ms: u32) -> Result<Duration> {
+pub(super) fn wait_time(call: &Call, wait_ms: u32) -> Result<Duration> {
+if wait_ms > 0 {
+call.permit_waiting()?;
+}
     let wait = Some(Duration::from_millis(wait_ms.into())).filter(|wait| *wait <= MAX_DEADLINE);
     wait.ok_or_else(|| Problem::invalid("`wait_ms` can be at most 60000; to wait longer, repeat the request"))
 }
@@ -131,7 +137,7 @@ async fn lock(call: Call, options: AcquireOptions, (): ()) -> Result<Json<Acquir
 }
 
 pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1::Sequencer> {
-    let wait = wait_time(options.wait_ms)?;
+    let wait = wait_time(call, options.wait_ms)?;
     let (until, queues) = (Instant::now() + wait, options.keep_place || !wait.is_zero());
     let mut handles = Handles::of(call, call.node()?, Purpose::Lock, wait).await?;
     // This comes before the first look, so that no grant is missed.
@@ -161,14 +167,15 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
                 }
             }
             Place::Waiting { .. } if Instant::now() < until => {
-                let next_renewal = Instant::now() + handles.lease / 3;
-                call.wait_for(&mut grants, until.min(next_renewal)).await.map_err(Problem::uncertain)?;
+                // No event says that another request of the session has left the queue.
+let next_look = Instant::now() + (handles.lease / 3).min(LOOK_EVERY);
+                call.wait_for(&mut grants, until.min(next_look)).await.map_err(Problem::uncertain)?;
             }
             Place::Waiting { .. } if options.keep_place => {
                 return Err(Problem::new(
                     Code::LockHeld,
                     format!("the session still waits for the lock of {}; repeat the request", handle.path),
-                ));
+                ).uncertain());
             }
             Place::Waiting { .. } => {
                 gave_up = true;
@@ -225,9 +232,10 @@ fn held(handles: &Handles<'_>, handle: &Handle, options: &AcquireOptions) -> Res
 
 pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Result<Json<Released>> {
     let mut handles = Handles::of(&call, call.node()?, Purpose::Lock, Duration::ZERO).await?;
+    let meant = options.sequencer.as_deref().map(parse_sequencer).transpose()?;
     let found = handles.look().await?;
     let held = found.iter().find_map(|(_, handle)| handles.state.sequencer_of(handle));
-    if options.generation.is_some() && options.generation != held.as_ref().map(|held| held.generation) {
+    if meant.is_some() && meant != held.clone().map(translate::sequencer) {
         return Ok(Json(Released { released: false }));
     }
     let released = held.is_some_and(|held| handles.state.check_sequencer(&held).is_ok());

@@ -15,9 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::files::update;
 use super::handles::{Handles, Purpose, new_file};
-use crate::front::calls::Deduplication;
 use crate::http::call::Call;
-use crate::http::headers::SESSION;
+use crate::http::headers::{IDEMPOTENCY_KEY, SESSION};
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Json, Route};
 
@@ -32,8 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .with(&[SESSION]),
         Route::new("DELETE /v1/services/{service}/{instance}", deregister)
-            .named("deregister", "Remove an instance")
-            .with(&[SESSION]),
+            .named("deregister", "Remove an instance").with(&[SESSION, IDEMPOTENCY_KEY]),
     ]
 }
 
@@ -210,6 +208,14 @@ async fn register_for_session(call: &Call, path: Path, contents: Bytes) -> Resul
     let mut handles = Handles::of(call, path, Purpose::EphemeralFile, Duration::ZERO).await?;
     loop {
         match handles.look().await?.first() {
+            // A process that was started again replaces the registration of its predecessor.
+            None if let Ok(stat) = handles.state.stat(&handles.path) && stat.ephemeral => {
+                let delete = v1::Delete { path: handles.path.as_str().to_owned(), if_generation: Some(stat.content_generation) };
+                match handles.step(Operation::Delete(delete)).await {
+                    Err(problem) if matches!(problem.code(), Code::NotFound | Code::GenerationMismatch) => {}
+                    deleted => deleted?,
+                }
+            }
             None => {
                 handles
                     .open(Some(v1::Creation { must: true, contents: contents.clone(), ..new_file(true) }), 0)
@@ -247,12 +253,18 @@ async fn deregister(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
     let path = instance_path(&call)?;
     if !call.headers().contains_key(SESSION.name) {
         let delete = v1::Delete { path: path.as_str().to_owned(), if_generation: None };
-        return call.execute(Operation::Delete(delete), Deduplication::NONE).await.map(|_| Json(Empty {}));
+        return call.write(Operation::Delete(delete)).await.map(|_| Json(Empty {}));
     }
     let mut handles = Handles::of(&call, path, Purpose::EphemeralFile, Duration::ZERO).await?;
     let Some(&(id, _)) = handles.look().await?.first() else {
         let why = "the session has not registered this instance; leave out `Bramah-Session` to remove that of another";
         return Err(Problem::new(Code::NotFound, why));
     };
+    // Closing alone would leave the file while another session has it open.
+    while handles.state.handle(handles.session.id, id).is_some_and(|handle| !handles.is_deleted(handle)) {
+        let delete = v1::OnHandle { handle: id.0, verb: Some(Verb::Delete(v1::Delete::default())) };
+        handles.step(Operation::OnHandle(delete)).await?;
+        handles.look().await?;
+    }
     handles.close(&[id]).await.map(|()| Json(Empty {}))
 }

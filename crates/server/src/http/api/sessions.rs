@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 use schemars::JsonSchema;
@@ -20,10 +21,10 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/sessions", open).named("open_session", "Open a session"),
         Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, the oldest first"),
-        Route::new("POST /v1/session/keep-alive", keep_alive)
+        Route::new("POST /v1/session/keep-alive", keep_alive).urgent()
             .named("keep_alive", "Renew the lease of a session")
             .with(&[SESSION.required(), CONFIRMED]),
-        Route::new("DELETE /v1/session", end)
+        Route::new("DELETE /v1/session", end).urgent()
             .named("end_session", "End a session, and release its locks")
             .with(&[SESSION.required()]),
     ]
@@ -124,10 +125,17 @@ async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Json<Lease>> {
 }
 
 async fn end(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
-    let session = call.session().await?;
-    opening::end(call.cell(), session.id, call.deadline()).await?;
-    report(&call, session, "end_session");
-    Ok(Json(Empty {}))
+    let ending = async {
+        let session = call.session().await?;
+        opening::end(call.cell(), session.id, call.deadline()).await?;
+        report(&call, session, "end_session");
+        Result::Ok(())
+    };
+    match ending.await {
+        Err(problem) if problem.code() != Code::SessionExpired => Err(problem),
+        // A retry finds that the session has ended.
+        _ => Ok(Json(Empty {})),
+    }
 }
 
 fn report(call: &Call, session: SessionKey, operation: &'static str) {

@@ -121,6 +121,7 @@ struct Watch {
 }
 
 async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
+    call.permit_waiting()?;
     let path = call.node()?;
     let parse = |id: &str| if id.is_empty() { Some(None) } else { Position::parse(id).map(Some) };
     let asked = LAST_EVENT_ID.read(call.headers(), parse)?.flatten().or(options.after.map(Position::after));

@@ -6,6 +6,7 @@ use tokio::net::TcpStream;
 
 use super::client::Api;
 use crate::raw::{alone, increment};
+use crate::recipes::in_time;
 
 #[tokio::test]
 async fn wrong_requests_name_the_mistake_and_change_nothing() {
@@ -42,6 +43,7 @@ async fn wrong_requests_name_the_mistake_and_change_nothing() {
         api.send(request, body).await.fails(status, part);
     }
     api.with("If-Match: 1").ask("POST /v1/counters/n").await.fails(400, "does not support");
+    api.with("Content-Range: bytes 1-1/2").send(file, b"x").await.fails(400, "Content-Range");
     api.with("If-Match:").ask(file).await.fails(400, "If-Match");
     api.with("Content-Encoding: gzip").send(file, b"x").await.fails(415, "Content-Encoding");
     assert_eq!(api.ask("GET /v1/nodes/").await.ok()["children"], 0);
@@ -74,8 +76,30 @@ async fn a_client_that_takes_more_than_its_share_is_refused_and_probes_are_not()
     let replica = crate::raw::alone_with_options(options).await;
     let api = Api::of(&replica).await;
     api.send("PUT /v1/files/a", &vec![0; 256 << 10]).await.ok();
-    replica.single("", increment("/n", 1)).await;
-    api.ask("GET /v1/files/a").await.ok();
-    api.ask("GET /v1/files/a").await.fails(429, "http.client_rate");
+    let session = api.session().await;
+    let reading = async {
+        loop {
+            replica.single("", increment("/n", 1)).await;
+            let answer = api.ask("GET /v1/files/a").await;
+            if answer.status != 200 {
+                return answer;
+            }
+        }
+    };
+    in_time(reading).await.fails(429, "http.client_rate");
     api.ask("GET /livez").await.ok();
+    session.ask("POST /v1/session/keep-alive").await.ok();
+}
+
+/// The replica has 25 places for HTTP/1.1.
+#[tokio::test]
+async fn watches_leave_places_for_short_requests() {
+    let replica = alone().await;
+    let api = Api::of(&replica).await;
+    let mut watches = Vec::new();
+    for _ in 0..22 {
+        watches.push(api.watch("/", "ready").await);
+    }
+    api.ask("GET /v1/watch/").await.fails(429, "max_connections");
+    api.ask("POST /v1/counters/n").await.ok();
 }

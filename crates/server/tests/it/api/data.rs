@@ -23,7 +23,7 @@ async fn files_are_raw_bytes_with_generations_as_tags() {
         2
     );
     assert_eq!(api.ask("GET /v1/directories/a").await.ok()["entries"][0]["name"], "grü n+");
-    api.with("If-Match: 1").ask(&put.replace("PUT", "DELETE")).await.fails(412, "generation_mismatch");
+    api.with("If-Match: W/\"1\"").ask(&put.replace("PUT", "DELETE")).await.fails(412, "generation_mismatch");
     api.ask("PUT /v1/files/b/c?parents=false").await.fails(404, "not_found");
     api.ask("DELETE /v1/nodes/a").await.fails(409, "not_empty");
     api.ask("DELETE /v1/nodes/a?recursive=true").await.ok();
@@ -67,7 +67,7 @@ async fn keys_and_numbers_identify_one_write() {
     let stale = session.with("Bramah-Call: 1").ask(increment).await.fails(409, "stale_duplicate");
     assert_eq!(stale["may_have_been_done"], true);
     session.with("Bramah-Call: 2").ask("PUT /v1/files/f").await.fails(400, "another request");
-    session.ask(increment).await.fails(400, "Bramah-Call");
+    session.with("Idempotency-Key: k").ask(increment).await.fails(400, "Bramah-Call");
     session.ask("POST /v1/locks/l").await.fails(400, "numbered");
     api.session().await.with("Bramah-Call: 1").ask(increment).await.fails(400, "numbered=true");
     let guessed = api.with(&format!("Bramah-Session: 1-{:032x}", 1)).with("Bramah-Call: 3");
@@ -122,6 +122,7 @@ async fn instances_are_permanent_or_end_with_their_session() {
     let (session, instance) = (api.session().await, br#"{"address":"127.0.0.1","port":80,"tags":["a"]}"#);
     api.send("PUT /v1/services/web/fixed", instance).await.ok();
     session.send("PUT /v1/services/web/fixed", instance).await.fails(409, "already_exists");
+    api.session().await.send("PUT /v1/services/web/own", instance).await.ok();
     session.send("PUT /v1/services/web/own", instance).await.ok();
     api.send("PUT /v1/services/web/own", instance).await.fails(409, "belongs to a session");
     session

@@ -28,15 +28,17 @@ async fn long_polls_get_the_lock_in_their_order() {
     second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waits");
     let polling = tokio::spawn(third.ask("POST /v1/locks/l?wait_ms=60000"));
     until_waiters(&api, 2).await;
+    let release = format!("DELETE /v1/locks/l?sequencer={}", held["sequencer"].as_str().expect("text")).replace('#', "%23");
     let check = json!({ "sequencer": held["sequencer"] }).to_string();
-    assert_eq!(first.ask("DELETE /v1/locks/l?generation=7").await.ok()["released"], false);
+    assert_eq!(first.ask("DELETE /v1/locks/l?sequencer=/l%23x999.1").await.ok()["released"], false);
     api.send("POST /v1/sequencers/check", check.as_bytes()).await.ok();
-    assert_eq!(first.ask("DELETE /v1/locks/l?generation=1").await.ok()["released"], true);
+    assert_eq!(first.ask(&release).await.ok()["released"], true);
     api.send("POST /v1/sequencers/check", check.as_bytes()).await.fails(409, "sequencer_invalid");
     assert_eq!(second.ask("POST /v1/locks/l").await.ok()["generation"], 2);
     second.ask("DELETE /v1/session").await.ok();
     assert_eq!(polling.await.expect("no panic").ok()["generation"], 3);
     second.ask("POST /v1/locks/l").await.fails(410, "session_expired");
+    second.ask("DELETE /v1/session").await.ok();
 }
 
 /// The waiter has the shorter lease, which its poll renews.
@@ -44,9 +46,9 @@ async fn long_polls_get_the_lock_in_their_order() {
 async fn a_waiter_outlives_a_holder_that_sends_no_keep_alives() {
     let replica = alone().await;
     let api = Api::of(&replica).await;
-    let holder = api.session_with("lease_ms=6000").await;
+    let holder = api.session_with("lease_ms=12000").await;
     holder.ask("POST /v1/locks/l").await.ok();
-    api.session_with("lease_ms=4000").await.ask("POST /v1/locks/l?wait_ms=60000").await.ok();
+    api.session_with("lease_ms=9000").await.ask("POST /v1/locks/l?wait_ms=60000").await.ok();
     holder.ask("POST /v1/session/keep-alive").await.fails(410, "session_expired");
 }
 
@@ -96,6 +98,9 @@ async fn elections_are_those_of_the_client_library() {
     let leadership = client.election("/l").campaign("rust").await.expect("it leads");
     assert_eq!(observing.await.expect("no panic").ok()["leader"]["value"], "rust");
     let candidate = api.session().await;
+    api.ask("PUT /v1/directories/d").await.ok();
+    candidate.ask("POST /v1/elections/d").await.fails(409, "wrong_kind");
+    assert_eq!(api.ask("GET /v1/locks/d").await.ok()["locks"], json!([]));
     let campaigning = tokio::spawn(candidate.send("POST /v1/elections/l?wait_ms=60000", b"curl"));
     until_waiters(&api, 1).await;
     leadership.resign().await.expect("it resigns");

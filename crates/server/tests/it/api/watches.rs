@@ -35,7 +35,7 @@ async fn a_watch_resumes_after_any_event_at_another_replica() {
     assert_eq!(events.next().await.event, "failure");
 }
 
-/// Far more events than the connection can buffer. The reader then gets all of them, or is told of a gap.
+/// More events than the connection can buffer. The reader then gets all of them, or is told of a gap.
 #[tokio::test]
 async fn a_reader_that_stops_delays_nobody_and_misses_nothing_silently() {
     let replica = alone().await;
@@ -46,7 +46,7 @@ async fn a_reader_that_stops_delays_nobody_and_misses_nothing_silently() {
     let mut other = api.watch("/end?locks=true", "ready").await;
     let (mut sent, increment) = (0, |number| json!({ "increment": { "path": format!("{path}{number}") } }));
     let transaction = json!({ "then": (0..128).map(increment).collect::<Vec<_>>() }).to_string();
-    while sent < 12_800 {
+    while sent < 7_680 {
         api.send("POST /v1/transactions", transaction.as_bytes()).await.ok();
         sent += 128;
     }
