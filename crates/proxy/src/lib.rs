@@ -42,6 +42,7 @@
 mod settings;
 mod clock;
 mod timer;
+mod executor;
 mod idle_timeout;
 mod metrics;
 mod failure_log;

@@ -7,9 +7,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Sleep, sleep};
 
 use super::connection_state::ConnectionState;
+use crate::idle_timeout::IdleTimeout;
 use crate::message::framing::Validator;
 use crate::stream::Stream;
 
@@ -19,47 +20,18 @@ use crate::stream::Stream;
 pub(crate) struct ClientStream {
     stream: Stream,
     state: Arc<ConnectionState>,
-    /// Bytes that were read already to find out which protocol the client speaks. They are read first.
+    /// Bytes that were read ahead, to find out the protocol or whether the client is gone. They are read first.
     prefix: Vec<u8>,
     /// Validated bytes that the reader had no room for, because encoding made them longer. They are read next.
     validated: Vec<u8>,
     validator: Option<Validator>,
-    waits_for_answer: Option<HalfClosed>,
+    /// Set when the client has closed its half. It may wait for its answer, or it may be gone; the two look the same.
+    half_closed: Option<IdleTimeout>,
     closing: Option<Closing>,
-}
-
-/// The client has closed its half of the connection. It may wait for its answer, or it may be gone; the two look the
-/// same. hyper takes the end for a client that is gone, so the end is held back from it for a while.
-#[derive(Debug)]
-struct HalfClosed {
-    ends: Instant,
-    next_check: Pin<Box<Sleep>>,
 }
 
 /// A client that has closed its half is taken to be gone when it has received nothing for this long.
 const HALF_CLOSED_LASTS: Duration = Duration::from_secs(2);
-/// How often to check whether the answer is complete.
-const CHECK_AGAIN: Duration = Duration::from_millis(20);
-
-impl HalfClosed {
-    fn begin() -> Self {
-        let now = Instant::now();
-        HalfClosed { ends: now + HALF_CLOSED_LASTS, next_check: Box::pin(sleep_until(now + CHECK_AGAIN)) }
-    }
-
-    /// The client has received something. If it were gone, its kernel would soon refuse that.
-    fn moved(&mut self) {
-        self.ends = Instant::now() + HALF_CLOSED_LASTS;
-    }
-
-    fn poll(&mut self, state: &ConnectionState, cx: &mut Context<'_>) -> Poll<()> {
-        while state.is_answering() && Instant::now() < self.ends {
-            ready!(self.next_check.as_mut().poll(cx));
-            self.next_check.as_mut().reset(Instant::now() + CHECK_AGAIN);
-        }
-        Poll::Ready(())
-    }
-}
 
 /// The proxy has closed its half, and discards what the client still sends. Without reading it, the kernel would reset
 /// the connection, and the client would lose the part of the answer that it has not read yet.
@@ -97,7 +69,7 @@ impl ClientStream {
             prefix: Vec::new(),
             validated: Vec::new(),
             validator: None,
-            waits_for_answer: None,
+            half_closed: None,
             closing: None,
         }
     }
@@ -138,13 +110,30 @@ impl ClientStream {
         }
     }
 
-    /// After the end of what the client sends: ready when no complete request waits for its answer any more.
-    fn poll_answered(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        match &self.validator {
-            Some(validator) if validator.is_between_requests() && !self.state.is_tunnel() => {
-                self.waits_for_answer.get_or_insert_with(HalfClosed::begin).poll(&self.state, cx)
+    /// Whether an HTTP/1 client waits for the answer to its last request. hyper does not read during that time.
+    fn waits_for_answer(&self) -> bool {
+        self.state.is_answering()
+            && !self.state.is_tunnel()
+            && self.prefix.is_empty()
+            && self.validator.as_ref().is_some_and(|validator| validator.is_after(self.state.requests()))
+    }
+
+    /// Fails if the client is gone. A byte that it has sent in the meantime is kept for the next read.
+    fn check_presence(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.half_closed.is_none() {
+            let mut byte = [0];
+            let mut byte = ReadBuf::new(&mut byte);
+            if Pin::new(&mut self.stream).poll_read(cx, &mut byte)?.is_pending() {
+                return Ok(());
             }
-            _ => Poll::Ready(()),
+            if let [byte] = byte.filled() {
+                self.prefix.push(*byte);
+                return Ok(());
+            }
+        }
+        match self.half_closed.get_or_insert_with(|| IdleTimeout::new(HALF_CLOSED_LASTS)).poll(cx) {
+            Poll::Ready(()) => Err(io::ErrorKind::UnexpectedEof.into()),
+            Poll::Pending => Ok(()),
         }
     }
 
@@ -162,7 +151,8 @@ impl ClientStream {
         match written {
             Poll::Ready(Ok(_)) => {
                 self.state.moved();
-                if let Some(half_closed) = &mut self.waits_for_answer {
+                if let Some(half_closed) = &mut self.half_closed {
+                    // If the client were gone, its kernel would soon refuse these bytes.
                     half_closed.moved();
                 }
             }
@@ -182,9 +172,6 @@ impl AsyncRead for ClientStream {
         }
         if this.prefix.is_empty() {
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
-            if buf.filled().len() == before && buf.remaining() > 0 {
-                ready!(this.poll_answered(cx));
-            }
         } else {
             take(&mut this.prefix, buf);
         }
@@ -227,6 +214,10 @@ impl AsyncWrite for ClientStream {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        // hyper flushes whenever its task is woken.
+        if this.waits_for_answer() {
+            this.check_presence(cx)?;
+        }
         ready!(this.poll_interim(true, cx))?;
         let flushed = Pin::new(&mut this.stream).poll_flush(cx);
         match &flushed {
@@ -266,28 +257,64 @@ impl Drop for ClientStream {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
-
-    use tokio::time::timeout;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
     use crate::clock::Clock;
 
+    const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
+
+    /// A connection whose client has sent these requests and waits for the first answer.
+    async fn answering(requests: usize) -> (TcpStream, ClientStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let tcp = Stream::Plain(listener.accept().await.unwrap().0);
+        let state = Arc::new(ConnectionState::new(Clock::start()));
+        let mut stream = ClientStream::new(tcp, state).with_validator(Validator::new(1_024));
+        let mut bytes = REQUEST.repeat(requests);
+        client.write_all(&bytes).await.unwrap();
+        stream.read_exact(&mut bytes).await.unwrap();
+        stream.state.begin();
+        (client, stream)
+    }
+
+    async fn close_half(client: &mut TcpStream, stream: &mut ClientStream) {
+        client.shutdown().await.unwrap();
+        stream.stream.tcp().peek(&mut [0]).await.unwrap();
+        stream.flush().await.unwrap();
+    }
+
     /// A client that has closed its half gets an answer as long as some of it comes now and then.
     #[tokio::test(start_paused = true)]
     async fn half_closed_connections_last_as_long_as_their_answer() {
-        let state = ConnectionState::new(Clock::start());
-        let mut half_closed = HalfClosed::begin();
-        poll_fn(|cx| half_closed.poll(&state, cx)).await;
-        assert_eq!(half_closed.ends, Instant::now() + HALF_CLOSED_LASTS, "there is no request");
-        state.begin();
+        let (mut client, mut stream) = answering(1).await;
+        close_half(&mut client, &mut stream).await;
         for _ in 0..5 {
-            let waited = timeout(HALF_CLOSED_LASTS / 2, poll_fn(|cx| half_closed.poll(&state, cx))).await;
-            assert!(waited.is_err(), "the answer is still to come");
-            half_closed.moved();
+            sleep(HALF_CLOSED_LASTS / 2).await;
+            stream.write_all(b"a").await.unwrap();
+            stream.flush().await.unwrap();
         }
-        let begun = Instant::now();
-        poll_fn(|cx| half_closed.poll(&state, cx)).await;
-        assert!(begun.elapsed() >= HALF_CLOSED_LASTS);
+        sleep(HALF_CLOSED_LASTS * 2).await;
+        assert!(stream.flush().await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_does_not_overtake_a_pipelined_request() {
+        let (mut client, mut stream) = answering(2).await;
+        close_half(&mut client, &mut stream).await;
+        sleep(HALF_CLOSED_LASTS * 2).await;
+        stream.flush().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_request_that_comes_during_an_answer_is_kept_and_validated() {
+        let (mut client, mut stream) = answering(1).await;
+        client.write_all(REQUEST).await.unwrap();
+        close_half(&mut client, &mut stream).await;
+        let mut next = Vec::new();
+        stream.read_to_end(&mut next).await.unwrap();
+        assert_eq!(next, REQUEST);
+        assert!(stream.validator.as_ref().unwrap().is_after(2));
     }
 }

@@ -225,6 +225,11 @@ impl ConnectionState {
         }
     }
 
+    /// How many requests have begun.
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Relaxed)
+    }
+
     /// Whether the client waits for an answer.
     pub(crate) fn is_answering(&self) -> bool {
         self.in_flight.load(Relaxed) > 0

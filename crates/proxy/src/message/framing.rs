@@ -165,9 +165,10 @@ impl Validator {
         Some(all)
     }
 
-    /// Whether the last request is complete and no other has begun.
-    pub(crate) fn is_between_requests(&self) -> bool {
-        matches!(&self.state, State::Head(head) if head.bytes == 0 && self.partial.is_empty())
+    /// Whether exactly this many requests are complete, and no other has begun.
+    pub(crate) fn is_after(&self, requests: u64) -> bool {
+        self.request == requests
+            && matches!(&self.state, State::Head(head) if head.bytes == 0 && self.partial.is_empty())
     }
 
     /// Whether a head has begun and not ended.
@@ -275,15 +276,13 @@ impl Head {
         if matches!(line[0], b' ' | b'\t') {
             return Err(FramingError::Folded);
         }
-        let colon = memchr::memchr(b':', line).ok_or(FramingError::NoHeader)?;
-        let (name, value) = (&line[..colon], line[colon + 1..].trim_ascii());
-        if name.is_empty() || name.iter().any(|byte| matches!(byte, b' ' | b'\t')) {
-            return Err(FramingError::NoHeader);
-        }
+        let end = line.iter().position(|byte| matches!(byte, b':' | b' ' | b'\t'));
+        let colon = end.filter(|end| *end > 0 && line[*end] == b':').ok_or(FramingError::NoHeader)?;
+        let (name, value) = (&line[..colon], &line[colon + 1..]);
         if name.eq_ignore_ascii_case(b"content-length") {
-            self.read_length(value)?;
+            self.read_length(value.trim_ascii())?;
         } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
-            self.read_encoding(value)?;
+            self.read_encoding(value.trim_ascii())?;
         }
         self.upgrade |= name.eq_ignore_ascii_case(b"upgrade");
         Ok(false)
@@ -456,7 +455,7 @@ mod tests {
                 came.extend(validator.encoded(piece).unwrap_or_else(|| piece.to_vec()));
             }
             assert_eq!(String::from_utf8(came).unwrap(), wanted, "in pieces of {size}");
-            assert!(validator.is_between_requests());
+            assert!(validator.is_after(2));
         }
     }
 

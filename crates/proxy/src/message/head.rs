@@ -16,7 +16,9 @@ const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// once costs less than looking up each name that matters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PresentHeaders {
+    /// Hop-by-hop headers other than TE, which every gRPC call has.
     hop_by_hop: bool,
+    te: bool,
     content_length: bool,
     content_type: bool,
     cookie: bool,
@@ -33,6 +35,8 @@ impl PresentHeaders {
             match name.as_str() {
                 "content-length" => present.content_length = true,
                 "content-type" => present.content_type = true,
+                "host" => {}
+                "te" => present.te = true,
                 "cookie" => present.cookie = true,
                 name if origin::is_origin_header(name) => present.forwarded = true,
                 name => {
@@ -114,7 +118,10 @@ pub(crate) fn check(
         (Some(authority), Some(host)) if head.version == Version::HTTP_2 && *authority != host.authority => {
             Err(HeadError::Hosts)
         }
-        (Some(authority), _) => authority.clone().try_into(),
+        (Some(authority), _) => match before {
+            Some(before) if before.header == authority.as_str() => Ok(before.clone()),
+            _ => Ok(before.insert(authority.clone().try_into()?).clone()),
+        },
         (None, Some(host)) => Ok(host),
         (None, None) if head.version == Version::HTTP_10 => Authority::from_static("localhost").try_into(),
         (None, None) => Err(HeadError::NoHost),
@@ -186,12 +193,12 @@ pub(crate) fn prepare(
     host: &Host,
     origin: Origin<'_>,
 ) -> Forwarded {
-    if present.hop_by_hop {
-        let trailers = any_contains(&head.headers, TE, "trailers");
+    let trailers = present.te && any_contains(&head.headers, TE, "trailers");
+    if present.hop_by_hop || present.te && !trailers {
         remove_hop_by_hop(&mut head.headers);
-        if trailers {
-            head.headers.insert(TE, HeaderValue::from_static("trailers"));
-        }
+    }
+    if trailers {
+        head.headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     if present.underscored {
         origin::remove_imitations(&mut head.headers);
@@ -207,7 +214,7 @@ pub(crate) fn prepare(
 pub(crate) fn for_http1(head: &mut request::Parts, present: PresentHeaders, host: &Host) {
     let named_by_header = head.uri.authority().is_none() && head.version == Version::HTTP_11;
     head.version = Version::HTTP_11;
-    if present.hop_by_hop {
+    if present.te {
         head.headers.remove(TE);
     }
     if !named_by_header {
@@ -400,6 +407,24 @@ mod tests {
         };
         assert_eq!(came(false), ["10.0.0.9", "https", "a.example"]);
         assert_eq!(came(true), ["1.2.3.4, 5.6.7.8, 10.0.0.9", "gopher", "a.example"]);
+    }
+
+    #[test]
+    fn te_is_reduced_to_trailers_without_other_hop_by_hop_headers() {
+        for (said, passed) in [("trailers", &["trailers"][..]), ("deflate", &[])] {
+            let mut head = head(|head| head.header("te", "gzip").header("te", said));
+            prepared(&mut head, &host("a"), false);
+            assert_eq!(head.headers.get_all(TE).iter().collect::<Vec<_>>(), passed);
+        }
+    }
+
+    #[test]
+    fn each_request_of_a_connection_has_its_own_host() {
+        let mut before = None;
+        for name in ["a", "a", "A", "b"] {
+            let head = head(|head| head.uri(format!("http://{name}/")).version(Version::HTTP_2));
+            assert_eq!(check(&head, PresentHeaders::default(), 10, &mut before).unwrap().header, name);
+        }
     }
 
     #[test]

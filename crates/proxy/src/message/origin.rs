@@ -74,6 +74,17 @@ impl Forwarded {
         [(FORWARDED_FOR, &self.chain), (FORWARDED_PROTO, &self.proto), (FORWARDED_HOST, &self.host)]
     }
 
+    /// Appends the headers as lines of HTTP/1.1.
+    pub(crate) fn write_lines(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(b"x-forwarded-for: ");
+        bytes.extend_from_slice(self.chain.as_bytes());
+        bytes.extend_from_slice(b"\r\nx-forwarded-proto: ");
+        bytes.extend_from_slice(self.proto.as_bytes());
+        bytes.extend_from_slice(b"\r\nx-forwarded-host: ");
+        bytes.extend_from_slice(self.host.as_bytes());
+        bytes.extend_from_slice(b"\r\n");
+    }
+
     /// Removes what earlier proxies said about where the request comes from. If they are `trusted`, it becomes part of
     /// these headers.
     pub(crate) fn take_over(&mut self, headers: &mut HeaderMap, trusted: bool) {

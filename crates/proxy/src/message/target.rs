@@ -6,7 +6,7 @@ use std::fmt::Write;
 /// Whether this piece of a request line has such bytes. UTF-8 is left as it is.
 pub(crate) fn is_unencoded(piece: &[u8]) -> bool {
     // Without an early exit, the compiler checks many bytes with one instruction.
-    piece.iter().fold(false, |found, byte| found | is_excluded(*byte)) || !is_utf8(piece)
+    piece.iter().fold(false, |found, byte| found | is_excluded(*byte)) || !piece.is_ascii() && !is_utf8(piece)
 }
 
 fn is_excluded(byte: u8) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,6 +21,7 @@ use super::client::{Client, ConnectionSlot};
 use super::exchange::handle;
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::connection_state::{ConnectionState, Notice, Overdue};
+use crate::executor::BoxingExecutor;
 use crate::message::framing::Validator;
 use crate::message::origin::address_text;
 use crate::settings::{Settings, Times};
@@ -132,7 +133,8 @@ async fn serve_http1(stream: ClientStream, client: Client) -> Option<Overdue> {
     http.max_header_size(limits.head_bytes)
         .max_buf_size(limits.head_bytes.max(8_192) * 2)
         .header_read_timeout(None)
-        .half_close(false);
+        // `ClientStream` notices a client that is gone. For that, hyper would allocate a new buffer for each request.
+        .half_close(true);
 
     if limits.headers != PARSER_HEADERS {
         // With its default number of headers, the parser needs no allocation.
@@ -188,8 +190,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// When an idle connection is closed, requests that the client has just begun have this long to finish.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
 
-fn http2_builder(settings: &Settings) -> http2::Builder<TokioExecutor> {
-    let mut http = http2::Builder::new(TokioExecutor::new());
+fn http2_builder(settings: &Settings) -> http2::Builder<BoxingExecutor> {
+    let mut http = http2::Builder::new(BoxingExecutor);
     http.timer(TokioTimer::new())
         .max_concurrent_streams(settings.limits.streams)
         .max_header_list_size(u32::try_from(settings.limits.head_bytes).unwrap_or(u32::MAX))

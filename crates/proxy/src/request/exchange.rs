@@ -19,7 +19,6 @@ use super::forward::{self, Plan};
 use super::response_body::{Recipient, RelayedBody, ResponseBody, is_failure_of_grpc};
 use super::tunnel;
 use crate::idle_timeout::IdleTimeout;
-use crate::message::framing::FramingError;
 use crate::message::head::{self, PresentHeaders};
 use crate::message::origin::{Forwarded, Origin};
 use crate::settings::{HashBy, UpstreamHttp};
@@ -33,64 +32,55 @@ pub(crate) fn handle(
     client: Arc<Client>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
-    // This is done before the future is polled, because hyper may notice first that the client has closed its half.
-    let error = client.state.begin();
-    let in_flight = InFlight::new(&client);
-    answer(client, request, in_flight, error)
+    let framing_error = client.state.begin();
+    let mut in_flight = InFlight::new(&client);
+    client.worker.counts().requests.fetch_add(1, Relaxed);
+    let (mut head, body) = request.into_parts();
+    // The future of an `async fn` would hold the request twice, and hyper copies the future.
+    async move {
+        let present = PresentHeaders::among(&head.headers);
+        let grpc = head::is_grpc(&head.headers, present);
+        let version = head.version;
+        let error = 'failed: {
+            if let Some(error) = framing_error {
+                break 'failed ErrorResponse::from(error);
+            }
+            let Checked { body, plan, upgrade } =
+                match check(&client, &mut head, body, present, grpc, &mut in_flight) {
+                    Ok(checked) => checked,
+                    Err(error) => break 'failed error,
+                };
+            let mut response = match forward::forward(&client, &plan, &head, body).await {
+                Ok(upstream) if upstream.0.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                    in_flight.answered();
+                    tunnel::begin(&client, upgrade, upstream)
+                }
+                Ok(upstream) => relay(&client, upstream, in_flight, grpc, version),
+                Err(error) => break 'failed error,
+            };
+            finish(&client, &mut response, version);
+            return Ok(response);
+        };
+        // The proxy itself answers, so the client did not give up the request.
+        in_flight.answered();
+        if error.close && error.status.is_client_error() {
+            client.worker.counts().refused.fetch_add(1, Relaxed);
+        }
+        let mut response = error.response(grpc);
+        finish(&client, &mut response, version);
+        Ok(response)
+    }
 }
 
-async fn answer(
-    client: Arc<Client>,
-    request: Request<Incoming>,
-    mut in_flight: InFlight,
-    error: Option<FramingError>,
-) -> Result<Response<ResponseBody>, Infallible> {
-    let counts = client.worker.counts();
-    counts.requests.fetch_add(1, Relaxed);
-    let (mut head, body) = request.into_parts();
-    let present = PresentHeaders::among(&head.headers);
-    let grpc = head::is_grpc(&head.headers, present);
-    let version = head.version;
-    let result = match error {
-        Some(error) => {
-            in_flight.answered();
-            Err(ErrorResponse::from(error))
-        }
-        None => match check(&client, &mut head, body, present, grpc, &mut in_flight) {
-            Ok(Checked { body, plan, upgrade }) => {
-                match forward::forward(&client, &plan, &head, body).await {
-                    Ok(upstream) if upstream.0.status() == StatusCode::SWITCHING_PROTOCOLS => {
-                        in_flight.answered();
-                        Ok(tunnel::begin(&client, upgrade, upstream))
-                    }
-                    Ok(upstream) => Ok(relay(&client, upstream, in_flight, grpc, version)),
-                    // The proxy itself answers, so the client did not give up the request.
-                    Err(error) => {
-                        in_flight.answered();
-                        Err(error)
-                    }
-                }
-            }
-            Err(error) => {
-                in_flight.answered();
-                Err(error)
-            }
-        },
-    };
+/// The last step for every answer to a request of this version.
+fn finish(client: &Client, response: &mut Response<ResponseBody>, version: Version) {
     client.state.interim.end();
-    let mut response = result.unwrap_or_else(|error| {
-        if error.close && error.status.is_client_error() {
-            counts.refused.fetch_add(1, Relaxed);
-        }
-        error.response(grpc)
-    });
     if version == Version::HTTP_10 && response.headers().contains_key(http::header::CONNECTION) {
         // The header ends the connection. To an HTTP/1.1 answer, hyper would add `keep-alive` if the client asked for
         // it.
         *response.version_mut() = Version::HTTP_10;
     }
-    counts.answered(response.status());
-    Ok(response)
+    client.worker.counts().answered(response.status());
 }
 
 /// A request that may be forwarded.

@@ -1,12 +1,14 @@
 //! Forwarding a request: picks an instance, sends the request, and retries if that is safe and the budget allows it.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bramah_balance::{GiveUp, Outcome, PickError, RetryState, Time, TrySettings};
 use bramah_client::with_causes;
+use futures_util::future::Either;
 use http::{Response, StatusCode, request};
 use tokio::time::Instant;
 
@@ -59,12 +61,15 @@ pub(crate) async fn forward(
     loop {
         let avoid = failures.as_ref().map_or(&[][..], |failures| &failures.tried);
         let active_call = pick(client, now, plan.key, avoid)?;
-        let error = match try_once(plan, &active_call, head, body.as_ref(), begun).await {
+        let error = match try_once(plan, &active_call, head, body.as_ref(), begun, now).await {
             Ok(response) => {
                 if let Some(body) = &body {
                     body.lock().stop_keeping();
                 }
-                return accept(plan, response, active_call);
+                if response.status() == StatusCode::SWITCHING_PROTOCOLS && !plan.upgrades {
+                    return Err(unrequested_upgrade(active_call));
+                }
+                return Ok((response, active_call));
             }
             Err(error) => error,
         };
@@ -104,18 +109,10 @@ fn body_failed(error: RequestBodyError) -> ErrorResponse {
     ErrorResponse::new(status, error).close_connection()
 }
 
-/// Accepts an answer, unless it changes the protocol and the client did not ask for that.
-fn accept(
-    plan: &Plan<'_>,
-    response: Response<UpstreamBody>,
-    active_call: ActiveCall,
-) -> Result<UpstreamResponse, ErrorResponse> {
-    if response.status() == StatusCode::SWITCHING_PROTOCOLS && !plan.upgrades {
-        active_call.end(Outcome::Failure);
-        let why = "the instance switched to another protocol, which the client had not requested";
-        return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, why));
-    }
-    Ok((response, active_call))
+fn unrequested_upgrade(active_call: ActiveCall) -> ErrorResponse {
+    active_call.end(Outcome::Failure);
+    let why = "the instance switched to another protocol, which the client had not requested";
+    ErrorResponse::new(StatusCode::BAD_GATEWAY, why)
 }
 
 /// Sends the request once, within its time limit.
@@ -125,22 +122,20 @@ async fn try_once(
     head: &request::Parts,
     body: Option<&SharedBody>,
     begun: Instant,
+    now: Time,
 ) -> Result<Response<UpstreamBody>, SendError> {
     let (endpoint, worker) = (&active_call.endpoint, &active_call.worker);
     let mut ends = begun + plan.limit;
     if let Some(each) = worker.shared.settings.times.each_try.filter(|_| plan.idempotent) {
         ends = ends.min(Instant::now() + each);
     }
-    let sending = async {
-        if plan.http2 {
-            Box::pin(endpoint.send_http2(worker, head, body)).await
-        } else {
-            let request = RequestHead { head, forwarded: &plan.forwarded, interim: plan.interim };
-            endpoint.send_http1(worker, request, body).await
-        }
-    };
+    let mut sending = pin!(if plan.http2 {
+        Either::Left(Box::pin(endpoint.send_http2(worker, head, body)))
+    } else {
+        let request = RequestHead { head, forwarded: &plan.forwarded, interim: plan.interim };
+        Either::Right(endpoint.send_http1(worker, now, request, body))
+    });
     let mut timer = worker.timers.until(ends);
-    tokio::pin!(sending);
     loop {
         tokio::select! {
             biased;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bramah_balance::Outcome;
 use bytes::Bytes;
-use http::{HeaderMap, Version};
+use http::{HeaderMap, HeaderName, Version};
 use http_body::{Body, Frame, SizeHint};
 
 use super::client::InFlight;
@@ -14,6 +14,8 @@ use crate::downstream::connection_state::{ConnectionState, Term};
 use crate::idle_timeout::IdleTimeout;
 use crate::upstream::active_call::ActiveCall;
 use crate::upstream::response_body::{ResponseBodyError, UpstreamBody};
+
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// The body of what a client gets.
 #[derive(Debug)]
@@ -107,7 +109,7 @@ impl RelayedBody {
 /// Whether a gRPC status is a failure of the instance: unknown, internal, unavailable, data loss. gRPC sends it after
 /// the answer.
 pub(crate) fn is_failure_of_grpc(headers: &HeaderMap) -> bool {
-    let status = headers.get("grpc-status").map(|status| status.as_bytes());
+    let status = headers.get(GRPC_STATUS).map(|status| status.as_bytes());
     matches!(status, Some(b"2" | b"13" | b"14" | b"15"))
 }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use bramah_balance::Time;
 use bramah_client::discovery::is_unprocessed;
 use http::{Request, Response, request};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::connection_load::StreamSlot;
 use super::http1::{self, Connection, RequestHead};
@@ -53,7 +54,7 @@ struct PerWorker {
 struct IdleConnection {
     connection: Box<Connection>,
     /// Until when it may be used.
-    until: Instant,
+    until: Time,
 }
 
 /// Why a request got no answer.
@@ -143,7 +144,7 @@ impl Endpoint {
     pub(crate) fn sweep(&self, worker: &Worker) {
         let limit = worker.shared.settings.times.upstream_idle;
         let own = self.per_worker(worker);
-        let now = Instant::now();
+        let now = worker.clock().now();
         own.idle.lock().retain_mut(|idle| {
             let stays = idle.until > now && idle.connection.is_open();
             if !stays {
@@ -160,13 +161,12 @@ impl Endpoint {
         // Checked under the lock, because `remove` sets the mark before it empties the list.
         if !self.is_removed() && idle.len() < worker.shared.settings.limits.idle_upstream {
             let wait = connection.idle_time(worker.shared.settings.times.upstream_idle);
-            idle.push(IdleConnection { connection, until: Instant::now() + wait });
+            idle.push(IdleConnection { connection, until: worker.clock().now() + wait });
         }
     }
 
-    fn idle_http1(&self, worker: &Worker) -> Option<Box<Connection>> {
+    fn idle_http1(&self, worker: &Worker, now: Time) -> Option<Box<Connection>> {
         let mut idle = self.per_worker(worker).idle.lock();
-        let now = Instant::now();
         std::iter::from_fn(|| idle.pop())
             .filter(|one| one.until > now)
             .map(|one| one.connection)
@@ -177,18 +177,19 @@ impl Endpoint {
     pub(crate) async fn send_http1(
         &self,
         worker: &Worker,
+        now: Time,
         request: RequestHead<'_>,
         body: Option<&SharedBody>,
     ) -> Result<Response<UpstreamBody>, SendError> {
         for _ in 0..MOST_CLOSED {
-            let waiting = self.idle_http1(worker);
+            let waiting = self.idle_http1(worker, now);
             let stale = waiting.is_some();
             let connection = match waiting {
                 Some(connection) => connection,
                 None => Box::pin(self.connect_http1(worker)).await.map_err(SendError::Unsent)?,
             };
             let stall = worker.shared.settings.times.stream_idle;
-            match connection.send(request, RequestBody::of(body), stall).await {
+            match connection.send(request, body, stall).await {
                 Ok(answer) => return Ok(answer.map(UpstreamBody::Http1)),
                 Err(http1::Error::Unsent(_)) if body.is_none_or(|body| body.lock().can_replay()) => {}
                 Err(error) => {
@@ -212,7 +213,10 @@ impl Endpoint {
     ) -> Result<Response<UpstreamBody>, SendError> {
         let mut request = Request::from_parts(head.clone(), RequestBody::of(body));
         for _ in 0..MOST_CLOSED {
-            let (mut sender, slot) = self.stream(worker).await.map_err(SendError::Unsent)?;
+            let (mut sender, slot) = match self.free_stream(worker) {
+                Some(taken) => taken,
+                None => Box::pin(self.wait_for_stream(worker)).await.map_err(SendError::Unsent)?,
+            };
             request.body_mut().count_upload(&slot);
             match sender.try_send_request(request).await {
                 Ok(answer) => return Ok(answer.map(|body| UpstreamBody::Http2(body, slot))),
@@ -238,12 +242,9 @@ impl Endpoint {
     }
 
     /// A stream on an HTTP/2 connection, which is a new one if no other has room.
-    async fn stream(&self, worker: &Worker) -> Result<(http2::Sender, StreamSlot), ConnectError> {
+    async fn wait_for_stream(&self, worker: &Worker) -> Result<(http2::Sender, StreamSlot), ConnectError> {
         let own = self.per_worker(worker);
         let failures = own.failures.load(Relaxed);
-        if let Some(taken) = self.free_stream(worker) {
-            return Ok(taken);
-        }
         let _alone = own.connecting.lock().await;
         if let Some(taken) = self.free_stream(worker) {
             return Ok(taken);

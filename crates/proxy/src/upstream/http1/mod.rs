@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::request::{Framing, Writer};
 pub(crate) use self::response::IncomingBody;
 use self::response::ResponseHead;
-use super::request_body::{BodyProgress, RequestBody, RequestBodyError};
+use super::request_body::{BodyProgress, RequestBody, RequestBodyError, SharedBody};
 use crate::downstream::interim::InterimResponses;
 use crate::message::origin::Forwarded;
 use crate::stream::Stream;
@@ -149,19 +149,19 @@ impl Connection {
     pub(crate) async fn send(
         mut self: Box<Self>,
         request: RequestHead<'_>,
-        body: RequestBody,
+        body: Option<&SharedBody>,
         stall: Duration,
     ) -> Result<Response<IncomingBody>, Error> {
         let RequestHead { head, forwarded, interim } = request;
         let Sending::Done(writer) = &mut self.sending else { return Err(Error::Closed) };
         writer.begin(head, forwarded);
         // When a body is sent again, it may have no more data, but its end must still be sent.
-        let answer = if matches!(body, RequestBody::Empty) {
+        let answer = if body.is_none() {
             writer.send(&[]).await?;
             self.reader.head(interim).await?
         } else {
             // In a box, because most requests have no body, and their futures should not have room for one.
-            Box::pin(self.send_body(request, body, stall)).await?
+            Box::pin(self.send_body(request, RequestBody::of(body), stall)).await?
         };
         answer.into_response(&head.method, self)
     }

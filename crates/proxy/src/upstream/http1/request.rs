@@ -96,7 +96,7 @@ impl Writer {
         self.bytes.extend_from_slice(target.as_bytes());
         self.bytes.extend_from_slice(b" HTTP/1.1\r\n");
         self.add_headers(head.headers.iter());
-        self.add_headers(forwarded.headers().iter().map(|(name, value)| (name, *value)));
+        forwarded.write_lines(&mut self.bytes);
         self.bytes.extend_from_slice(b"\r\n");
     }
 

@@ -7,7 +7,10 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, SERVER,
+    TRANSFER_ENCODING,
+};
 use http::{Method, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use hyper::ext::ReasonPhrase;
@@ -59,7 +62,6 @@ pub(super) struct ResponseHead {
     reason: Option<ReasonPhrase>,
 }
 
-const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 /// The most headers of an answer, as in `hyper`. They are parsed on the stack.
 const MOST_HEADERS: usize = 100;
 /// The size of a read when the length of the answer is unknown.
@@ -78,12 +80,24 @@ fn end_of_head(bytes: &[u8]) -> Option<usize> {
     })
 }
 
+/// Whether no other head follows one with this status.
+fn is_final(status: StatusCode) -> bool {
+    !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS
+}
+
 /// A header that the parser found in these bytes. Its value refers to them, and is not copied.
 fn name_and_value(
     bytes: &Bytes,
     found: &httparse::Header<'_>,
 ) -> Result<(HeaderName, HeaderValue), http::Error> {
-    let name = HeaderName::from_bytes(found.name.as_bytes())?;
+    // Nearly every answer has these names, and comparing them is faster than converting them.
+    let name = match found.name {
+        "Content-Length" => CONTENT_LENGTH,
+        "Content-Type" => CONTENT_TYPE,
+        "Date" => DATE,
+        "Server" => SERVER,
+        other => HeaderName::from_bytes(other.as_bytes())?,
+    };
     Ok((name, HeaderValue::from_maybe_shared(bytes.slice_ref(found.value))?))
 }
 
@@ -133,7 +147,7 @@ impl ResponseHead {
         } else if name == CONNECTION {
             self.keep_alive |= header::contains(value, "keep-alive");
             self.close |= header::contains(value, "close");
-        } else if name == KEEP_ALIVE {
+        } else if name.as_str() == "keep-alive" {
             let timeout = header::items(value).find_map(|item| item.strip_prefix(b"timeout="));
             self.keep_alive_timeout = timeout.and_then(header::length).map(Duration::from_secs);
         }
@@ -152,12 +166,11 @@ impl ResponseHead {
         }
     }
 
-    /// Passes an interim response to the client, before the answer can overtake it.
-    async fn pass_on(self, interim: Option<&InterimResponses>) {
+    /// Passes an interim response to the client.
+    fn pass_on(self, interim: Option<&InterimResponses>) {
         // The proxy itself sends `100 Continue` when it wants the body.
         if let Some(interim) = interim.filter(|_| self.status != StatusCode::CONTINUE) {
             interim.add(self.status, self.headers);
-            yield_now().await;
         }
     }
 
@@ -251,14 +264,11 @@ impl Remaining {
 
 impl Reader {
     /// Reads the head of the next answer. Interim responses before it are passed on.
-    pub(super) async fn head(&mut self, interim: Option<&InterimResponses>) -> Result<ResponseHead, Error> {
-        loop {
-            let head = self.any_head().await?;
-            if !head.status.is_informational() || head.status == StatusCode::SWITCHING_PROTOCOLS {
-                return Ok(head);
-            }
-            head.pass_on(interim).await;
-        }
+    pub(super) fn head(
+        &mut self,
+        interim: Option<&InterimResponses>,
+    ) -> impl Future<Output = Result<ResponseHead, Error>> {
+        self.first_head(is_final, interim)
     }
 
     /// Waits until the instance asks for the request's body. `Some` if it answers without the body.
@@ -266,22 +276,26 @@ impl Reader {
         &mut self,
         interim: Option<&InterimResponses>,
     ) -> Result<Option<ResponseHead>, Error> {
-        loop {
-            let head = self.any_head().await?;
-            match head.status {
-                StatusCode::CONTINUE => return Ok(None),
-                status if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS => {
-                    return Ok(Some(head));
-                }
-                _ => head.pass_on(interim).await,
-            }
-        }
+        let head =
+            self.first_head(|status| is_final(status) || status == StatusCode::CONTINUE, interim).await?;
+        Ok(is_final(head.status).then_some(head))
     }
 
-    /// Reads a head, which may be that of an interim response.
-    async fn any_head(&mut self) -> Result<ResponseHead, Error> {
-        let end = self.whole_head().await?;
-        ResponseHead::parse(&self.bytes.split_to(end).freeze())
+    /// Reads heads until one has a wanted status, and passes on the others.
+    async fn first_head(
+        &mut self,
+        is_wanted: impl Fn(StatusCode) -> bool,
+        interim: Option<&InterimResponses>,
+    ) -> Result<ResponseHead, Error> {
+        loop {
+            let end = self.whole_head().await?;
+            match ResponseHead::parse(&self.bytes.split_to(end).freeze()) {
+                Ok(head) if !is_wanted(head.status) => head.pass_on(interim),
+                parsed => return parsed,
+            }
+            // The interim response must be sent before the answer can overtake it.
+            yield_now().await;
+        }
     }
 
     /// Reads until a head is complete, and returns its length.
