@@ -149,8 +149,9 @@ impl Store {
     }
 }
 
+/// The answer of a store may have several lines, but a warning and an entry of the log have one.
 fn failed(error: object_store::Error) -> io::Error {
-    io::Error::other(format!("the object store failed: {error}"))
+    io::Error::other(format!("the object store failed: {error}").replace(['\r', '\n'], " "))
 }
 
 #[cfg(test)]
@@ -189,6 +190,12 @@ mod tests {
         assert_eq!(store.names().await.expect("it is listed"), ["a.backup"]);
         store.remove("a.backup").await.expect("it is there");
         assert!(store.names().await.expect("it is listed").is_empty());
+    }
+
+    #[test]
+    fn an_error_has_one_line() {
+        let error = failed(object_store::Error::Generic { store: "S3", source: "<?xml?>\n<Error>".into() });
+        assert!(error.to_string().ends_with("<?xml?> <Error>"), "{error}");
     }
 
     #[test]
