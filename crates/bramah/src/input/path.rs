@@ -29,7 +29,8 @@ fn resolve(typed: &OsStr, home: Option<&OsStr>) -> Result<PathBuf, String> {
         return Err("it is empty; give a file or folder".into());
     }
     // A file may really have this name, for example because an earlier version of the program created it.
-    if is_there(text) {
+    // Ordinary paths are not looked up, because their disk may hang.
+    if (plain != text || plain.starts_with('~')) && is_there(text) {
         return Ok(text.into());
     }
     let Some(below) = plain.strip_prefix('~') else { return Ok(plain.into()) };
