@@ -1,0 +1,67 @@
+// The dialogs that create and delete nodes, and change counters.
+
+/** @import { Stat } from "../types.js" */
+/** @import { Action } from "../parts/dialog.js" */
+import { html } from "../vendor/preact.js";
+import { write } from "../lib/api.js";
+import { count, number } from "../lib/format.js";
+import { child, link, parent } from "../lib/paths.js";
+import { Form, openDialog } from "../parts/dialog.js";
+
+/** @param {string} label @param {string} initial */
+const integerField = (label, initial) => html`<label>
+  ${label} <input name="number" required pattern="-?[0-9]+" title="A whole number" defaultValue=${initial} />
+</label>`;
+
+/** @param {string} directory @param {"file" | "directory"} kind */
+export function create(directory, kind) {
+  /** @type {Action} */
+  async function action(field) {
+    const path = child(directory, field("name").trim());
+    if (kind === "directory") await write("PUT", "directories", path);
+    else await write("PUT", "files", path, { body: field("contents"), headers: { "If-None-Match": "*" } });
+    location.hash = link("files", path);
+  }
+  openDialog(html`<${Form} title="New ${kind} in ${directory}" verb="Create" action=${action}>
+    <label>Name <input name="name" required pattern=".*\\S.*" autocapitalize="none" spellcheck=${false} /></label>
+    ${kind === "file" && html`<label>Contents <textarea name="contents" rows="8" spellcheck=${false} /></label>`}
+  <//>`);
+}
+
+/** @param {string} path @param {Stat} stat */
+export function remove(path, { kind, children, content_generation }) {
+  /** @type {Action} */
+  async function action() {
+    const headers = kind === "file" ? { "If-Match": `"${content_generation}"` } : undefined;
+    await write("DELETE", "nodes", path, children > 0 ? { query: { recursive: "true" } } : { headers });
+    location.hash = link("files", parent(path));
+  }
+  openDialog(html`<${Form} title="Delete ${path}?" verb="Delete" danger action=${action}>
+    <p>This cannot be undone.</p>
+    ${children > 0 && html`<label class="check">
+      <input type="checkbox" required /> Also delete its ${count(children, "entry", "entries")}, and everything below
+    </label>`}
+  <//>`);
+}
+
+/** @param {string} path */
+export function addToCounter(path) {
+  // One key for the dialog, so that a second try after a lost answer does not count twice.
+  const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  /** @type {Action} */
+  function action(field) {
+    const by = field("number");
+    return write("POST", "counters", path, { query: { by }, headers: { "Idempotency-Key": `${key}-${by}` } });
+  }
+  openDialog(html`<${Form} title="Add to ${path}" verb="Add" action=${action}>${integerField("Amount", "1")}<//>`);
+}
+
+/** @param {string} path @param {string} expect */
+export function setCounter(path, expect) {
+  /** @type {Action} */
+  const action = (field) => write("PUT", "counters", path, { query: { value: field("number"), expect } });
+  openDialog(html`<${Form} title="Set ${path}" verb="Set" action=${action}>
+    ${integerField("New value", expect)}
+    <p class="soft">The counter is only set if it is still ${number(expect)}.</p>
+  <//>`);
+}

@@ -1,0 +1,108 @@
+// Requests to the cell. While the replica that served the page is down, reads go to another one. Writes never do.
+
+/** @import { Answers, Status } from "../types.js" */
+/** @typedef {Record<string, string | number | undefined>} Query */
+import { components, encode } from "./paths.js";
+
+const STATUS_DEADLINE_MS = 3000;
+const READ_DEADLINE_MS = 6000;
+const WRITE_DEADLINE_MS = 30_000;
+
+const home = location.origin;
+let source = home;
+
+/** A request that failed. Its status is 0 if there was no answer. */
+export class Problem extends Error {
+  /** @param {{ status?: number, code?: string, detail: string, may_have_been_done?: boolean }} fields */
+  constructor({ status = 0, code = "", detail, may_have_been_done = false }) {
+    super(detail);
+    this.status = status;
+    this.code = code;
+    this.mayHaveBeenDone = may_have_been_done;
+    this.isTemporary = status === 0 || status === 429 || status >= 500;
+  }
+
+  /** @param {unknown} error */
+  static from(error) {
+    return error instanceof Problem ? error : new Problem({ detail: String(error) });
+  }
+}
+
+/** @param {string} route @param {string} path @param {Query} query */
+function target(route, path, query) {
+  // The browser would resolve these, and so send the request to another node or route.
+  if (components(path).some((name) => name === "." || name === "..")) {
+    throw new Problem({ status: 400, detail: "a name cannot be “.” or “..”" });
+  }
+  const given = Object.entries(query).flatMap(([key, value]) => (value ? `${key}=${encodeURIComponent(value)}` : []));
+  return `/v1/${route}${encode(path)}${given.length ? "?" : ""}${given.join("&")}`;
+}
+
+/** @param {Uint8Array} body */
+const parse = (body) => JSON.parse(new TextDecoder().decode(body));
+
+/** @param {string} url @param {number} deadline @param {RequestInit} [options] */
+async function send(url, deadline, options = {}) {
+  const unsure = { may_have_been_done: "method" in options };
+  let response, body;
+  try {
+    const signal = AbortSignal.timeout(deadline);
+    response = await fetch(url, { ...options, credentials: "include", cache: "no-store", signal });
+    body = new Uint8Array(await response.arrayBuffer());
+  } catch {
+    throw new Problem({ detail: "the replica does not answer", ...unsure });
+  }
+  const { ok, status, headers } = response;
+  if (ok) return body;
+  const isExplained = headers.get("Content-Type")?.includes("problem+json");
+  throw new Problem(isExplained ? parse(body) : { status, detail: `the answer has status ${status}`, ...unsure });
+}
+
+/**
+ * @template {keyof Answers} Route
+ * @param {Route} route @param {string} [path] @param {Query} [query]
+ * @returns {Promise<Answers[Route]>}
+ */
+export async function read(route, path = "", query = {}) {
+  return parse(await send(source + target(route, path, query), READ_DEADLINE_MS));
+}
+
+/** @param {string} path */
+export const fileUrl = (path) => source + target("files", path, {});
+
+/** @param {string} path */
+export const readFile = (path) => send(fileUrl(path), READ_DEADLINE_MS);
+
+/**
+ * @param {"PUT" | "POST" | "DELETE"} method @param {string} route @param {string} [path]
+ * @param {RequestInit & { query?: Query }} [options]
+ */
+export async function write(method, route, path = "", { query = {}, ...options } = {}) {
+  await send(home + target(route, path, query), WRITE_DEADLINE_MS, { ...options, method });
+}
+
+/** The origin of the replica that answers in place of the page's own, if any. */
+export const fallback = () => (source === home ? null : source);
+
+/** Reads the status, and chooses the replica for all other reads. @param {Status} [known] The previous status. */
+export async function readStatus(known) {
+  /** @param {string} origin */
+  async function ask(origin) {
+    /** @type {Status} */
+    const status = parse(await send(`${origin}/v1/status`, STATUS_DEADLINE_MS));
+    // Seen through a tunnel, the address of a member may belong to another cell.
+    if (origin !== home && status.cell_id !== known?.cell_id) throw new Problem({ detail: "another cell answers" });
+    return { origin, status };
+  }
+
+  // Not awaited: a machine that is switched off would delay every update until the deadline.
+  if (source !== home) ask(home).then(() => (source = home), () => {});
+  try {
+    return (await ask(source)).status;
+  } catch (error) {
+    const members = (known?.replicas ?? []).map((replica) => `${location.protocol}//${replica.client_address}`);
+    const first = await Promise.any(members.map(ask)).catch(() => Promise.reject(error));
+    source = first.origin;
+    return first.status;
+  }
+}

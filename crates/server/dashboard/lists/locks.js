@@ -1,0 +1,47 @@
+// All locks that are in use.
+
+/** @import { Lock } from "../types.js" */
+import { html } from "../vendor/preact.js";
+import { read } from "../lib/api.js";
+import { count, duration, number } from "../lib/format.js";
+import { link } from "../lib/paths.js";
+import { usePoll } from "../lib/poll.js";
+import { live } from "../parts/live.js";
+import { who } from "../parts/lock.js";
+import { PAGE_ROWS, table, usePages } from "../parts/table.js";
+import { headline, prose } from "../parts/text.js";
+
+/** @param {Lock[]} locks */
+function summary(locks) {
+  if (locks.length === 0) return "No lock is in use.";
+  const waiting = locks.reduce((sum, lock) => sum + lock.waiter_count, 0);
+  const waiters = waiting ? count(waiting, "client is", "clients are") : "nobody is";
+  return `${count(locks.length, "lock is", "locks are")} in use, and ${waiters} waiting.`;
+}
+
+/** @param {Lock} lock */
+function holder({ holders: [first], holder_count, delay_left_ms }) {
+  if (!first) return `nobody: lock-delay, ${duration(delay_left_ms)} left`;
+  return html`<b class="brass">${who(first)}</b>${holder_count > 1 && ` and ${number(holder_count - 1)} more`}`;
+}
+
+/** @param {Lock} lock */
+function queue({ waiters: [first], waiter_count }) {
+  if (!first) return html`<span class="soft">nobody</span>`;
+  return html`${who(first)} is next${waiter_count > 1 && `, then ${number(waiter_count - 1)} more`}`;
+}
+
+export function Locks() {
+  const { after, buttons } = usePages();
+  const polled = usePoll(after, () => read("locks", "/", { after, limit: PAGE_ROWS }));
+  return live(polled, ({ locks, more }) => html`
+    ${headline(more || after ? "Locks in use" : summary(locks), "Only locks on nodes that you may read are listed.")}
+    ${table(locks, ({ path }) => path, [
+      ["Lock", ({ path }) => html`<a class="name" href=${link("files", path)}>${path}</a>`],
+      ["Held by", holder],
+      ["Waiting", queue],
+      ["Held for", ({ holders }) => duration(holders[0]?.for_ms), "right"],
+    ])}
+    ${locks.length === 0 && html`<p class="empty">${prose("to see one, run `bramah lock /job -- sleep 60`")}</p>`}
+    ${buttons(more, locks.at(-1)?.path)}`);
+}

@@ -1,0 +1,86 @@
+// All services, or the instances of one. Those in trouble come first.
+
+/** @import { Service } from "../types.js" */
+import { html } from "../vendor/preact.js";
+import { read } from "../lib/api.js";
+import { count, number } from "../lib/format.js";
+import { link } from "../lib/paths.js";
+import { usePoll } from "../lib/poll.js";
+import { live } from "../parts/live.js";
+import { pageOf, table, usePages } from "../parts/table.js";
+import { headline, prose } from "../parts/text.js";
+
+const HEALTHS = /** @type {const} */ (["passing", "warning", "critical"]);
+const STATES = { passing: "well", warning: "warn", critical: "bad" };
+const WORST_FIRST = ["bad", "warn", "well", "unknown"];
+
+/** @param {Service} service */
+const size = ({ passing, warning, critical }) => passing + warning + critical;
+
+/** @param {Service} service */
+function state(service) {
+  if (size(service) === 0) return "unknown";
+  if (service.critical === size(service)) return "bad";
+  return service.passing === size(service) ? "well" : "warn";
+}
+
+/** @param {Service} service */
+function summary(service) {
+  if (size(service) === 0) return `${service.name} has no instances.`;
+  return `${service.name} has ${number(service.passing)} of ${count(size(service), "instance")} passing.`;
+}
+
+/** @param {Service[]} services Worst first. */
+function verdict(services) {
+  const [worst] = services;
+  if (!worst) return headline("No service is registered.", prose("add one with `bramah service register`"));
+  const instances = services.reduce((sum, service) => sum + size(service), 0);
+  const totals = `${count(services.length, "service has", "services have")} ${count(instances, "instance")} in all.`;
+  return headline(state(worst) === "well" ? "All instances are passing." : summary(worst), totals, state(worst));
+}
+
+function All() {
+  const pages = usePages();
+  return live(usePoll("services", () => read("services")), ({ services }) => {
+    const sorted = WORST_FIRST.flatMap((wanted) => services.filter((service) => state(service) === wanted));
+    const { rows, buttons } = pageOf(sorted, pages);
+    const present = (/** @type {Service} */ service) => HEALTHS.filter((health) => service[health] > 0);
+    return html`
+      ${verdict(sorted)}
+      ${table(rows, ({ name }) => name, [
+        ["Service", ({ name }) => html`<a href=${link("services", name)}><b>${name}</b></a>`],
+        ["Health", (service) => html`<div class="meter">
+          ${present(service).map((health) => html`<i class=${STATES[health]} style=${{ flexGrow: `${service[health]}` }} />`)}
+        </div>`],
+        ["Instances", (service) => (
+          present(service).map((health) => `${number(service[health])} ${health}`).join(", ") || "none"
+        ), "right"],
+      ])}
+      ${buttons}`;
+  });
+}
+
+/** @param {{ name: string }} props */
+function One({ name }) {
+  const pages = usePages();
+  return live(usePoll(name, () => read("services/", name)), ({ instances }) => {
+    const service = { name, passing: 0, warning: 0, critical: 0 };
+    for (const { health } of instances) service[health] += 1;
+    const sorted = instances.toSorted((one, other) => HEALTHS.indexOf(other.health) - HEALTHS.indexOf(one.health));
+    const { rows, buttons } = pageOf(sorted, pages);
+    return html`
+      ${headline(summary(service), html`<a href=${link("services")}>All services</a>`, state(service))}
+      ${table(rows, ({ id }) => id, [
+        ["Instance", ({ id }) => html`<a href=${link("files", `/services/${name}/${id}`)}><b>${id}</b></a>`],
+        ["Health", ({ health }) => html`<span class="dot ${STATES[health]}">${health}</span>`],
+        ["Address", ({ address, port }) => html`<code>${address.includes(":") ? `[${address}]` : address}:${port}</code>`],
+        ["Zone", ({ zone }) => zone || "–", "soft"],
+        ["Tags", ({ tags }) => tags?.join(", ") || "–", "soft"],
+        ["Weight", ({ weight }) => (weight === 0 ? "0, draining" : number(weight)), "right"],
+      ])}
+      ${buttons}`;
+  });
+}
+
+/** @param {{ subject: string }} props */
+export const Services = ({ subject }) => (subject ? html`<${One} key=${subject} name=${subject} />` : html`<${All} />`);

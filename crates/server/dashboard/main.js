@@ -1,0 +1,76 @@
+// The frame of the dashboard: the header, the notices above every view, and the choice of the view.
+
+/** @import { Status } from "./types.js" */
+/** @import { Polled } from "./lib/poll.js" */
+import { html, render, useEffect, useLayoutEffect, useState } from "./vendor/preact.js";
+import { fallback, readStatus } from "./lib/api.js";
+import { link, parseLink } from "./lib/paths.js";
+import { usePoll } from "./lib/poll.js";
+import { Account } from "./parts/account.js";
+import { GoTo } from "./parts/go-to.js";
+import { prose } from "./parts/text.js";
+import { Overview } from "./overview/view.js";
+import { STATES } from "./overview/verdict.js";
+import { Files } from "./files/view.js";
+import { Locks } from "./lists/locks.js";
+import { Services } from "./lists/services.js";
+import { Sessions } from "./lists/sessions.js";
+
+const OVERVIEW = { name: "", title: "Overview", View: Overview };
+const VIEWS = [
+  OVERVIEW,
+  { name: "files", title: "Files", View: Files },
+  { name: "locks", title: "Locks", View: Locks },
+  { name: "sessions", title: "Sessions", View: Sessions },
+  { name: "services", title: "Services", View: Services },
+];
+
+function useRoute() {
+  const [hash, setHash] = useState(location.hash);
+  useLayoutEffect(() => {
+    addEventListener("hashchange", () => {
+      setHash(location.hash);
+      // As after loading a page, except for somebody who is moving through the tree.
+      if (!document.activeElement?.closest(".tree")) document.querySelector("main")?.focus();
+      scrollTo(0, 0);
+    });
+  }, []);
+  const { view, subject } = parseLink(hash);
+  return { current: VIEWS.find(({ name }) => name === view) ?? OVERVIEW, subject };
+}
+
+/** @param {Polled<Status>} cell @param {boolean} onOverview The overview reports problems itself. */
+function notices({ data: status, problem }, onOverview) {
+  if (problem) return !onOverview && html`<p class="dot bad">No replica answers. This page keeps trying.</p>`;
+  if (!status) return null;
+  const [worst] = status.problems;
+  return html`
+    ${!onOverview && worst && html`<p class="dot ${STATES[status.health]}">
+      ${prose(worst.what)} <a href=${link("")}>See the overview</a>
+    </p>`}
+    ${fallback() && html`<p class="dot warn">
+      The replica that served this page does not answer, so updates come from replica ${status.served_by}.
+      ${" "}To make changes, <a href="${fallback()}/${location.hash}">open its dashboard</a>.
+    </p>`}`;
+}
+
+function App() {
+  const { current, subject } = useRoute();
+  const cell = usePoll("status", readStatus);
+  const title = [subject || current.title, cell.data?.cell, "Bramah"].filter(Boolean).join(" · ");
+  useEffect(() => void (document.title = title), [title]);
+  return html`
+    <header>
+      <a class="mark" href=${link("")}><img src="/dashboard/icon.svg" alt="" />${cell.data?.cell ?? "Bramah"}</a>
+      <nav aria-label="Views">
+        ${VIEWS.map((view) => html`
+          <a href=${link(view.name)} aria-current=${view === current && "page"}>${view.title}</a>`)}
+      </nav>
+      <${GoTo} />
+      <${Account} away=${fallback() !== null} />
+    </header>
+    <div class="notices" role="status">${notices(cell, current === OVERVIEW)}</div>
+    <main tabindex="-1"><${current.View} cell=${cell} subject=${subject} /></main>`;
+}
+
+render(html`<${App} />`, document.body.appendChild(document.createElement("div")));

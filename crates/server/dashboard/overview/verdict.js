@@ -1,0 +1,44 @@
+// The sentence that says how the cell is, and what to do if something is wrong.
+
+/** @import { Status } from "../types.js" */
+/** @import { Polled } from "../lib/poll.js" */
+/** @import { Timeline } from "./timeline.js" */
+import { html } from "../vendor/preact.js";
+import { count, duration } from "../lib/format.js";
+import { headline, prose } from "../parts/text.js";
+
+export const STATES = { ok: "well", degraded: "warn", unavailable: "bad" };
+
+/** @type {Record<number, string>} */
+const ALL = { 2: "both", 3: "all three", 4: "all four", 5: "all five" };
+
+/** @param {Status} status */
+function allWell({ leader, replicas: { length } }) {
+  if (length === 1) return `All well. Replica ${leader} runs on its own.`;
+  return `All well. Replica ${leader} leads, and ${ALL[length] ?? `all ${length}`} are up.`;
+}
+
+/** @param {Status} status @param {Timeline} timeline */
+function takeOver({ leader, time_ms }, { changes }) {
+  const last = changes.findLast(({ kind }) => kind === "led");
+  if (last?.from === undefined || last.replica !== leader) return "";
+  const ago = duration(Math.max(time_ms - last.time, 1000));
+  return `${ago} ago, replica ${leader} took over from replica ${last.from}. `;
+}
+
+/** @param {Polled<Status>} cell @param {Timeline} timeline */
+export function verdict({ data: status, problem, stale }, timeline) {
+  if (problem) {
+    const advice = "either the cell is down, or this browser cannot reach it. Run `bramah status` on one of its machines";
+    return headline("No replica answers.", prose(`${advice}. This page keeps trying`), "bad");
+  }
+  if (!status || stale) return headline("Waiting for the cell…", "Its status has been requested.", "unknown");
+  const [worst, ...others] = status.problems;
+  if (!worst) {
+    const size = `The cell holds ${count(status.nodes, "node")} and has ${count(status.sessions, "session")}.`;
+    return headline(allWell(status), takeOver(status, timeline) + size, STATES[status.health]);
+  }
+  return html`
+    ${headline(prose(worst.what), [takeOver(status, timeline), prose(worst.advice)], STATES[status.health])}
+    <ul class="problems">${others.map(({ what, advice }) => html`<li><b>${prose(what)}</b> ${prose(advice)}</li>`)}</ul>`;
+}

@@ -1,0 +1,127 @@
+// The parts of the HTTP API's answers that the dashboard reads. /openapi.json describes them.
+
+export interface Status {
+  cell: string;
+  cell_id: string;
+  served_by: number;
+  time_ms: number;
+  health: "ok" | "degraded" | "unavailable";
+  leader: number | null;
+  term: number;
+  revision: number;
+  nodes: number;
+  sessions: number;
+  problems: { what: string; advice: string }[];
+  replicas: Replica[];
+}
+
+export interface Replica {
+  replica: number;
+  client_address: string;
+  role: "leader" | "follower" | "candidate" | "learner" | "down" | "unknown";
+  figures: null | {
+    version: string;
+    lag: number;
+    sync_us: number | null;
+    disk_free_bytes: number | null;
+    memory_bytes: number | null;
+    uptime_ms: number;
+  };
+}
+
+export interface Sample {
+  time_ms: number;
+  leader: number | null;
+  up: number[];
+  writes_per_second: number;
+  reads_per_second: number;
+  failed_per_second: number;
+  write_p50_us: number | null;
+  write_p99_us: number | null;
+  read_p50_us: number | null;
+  read_p99_us: number | null;
+}
+
+export interface Identity {
+  principal: string | null;
+  by: "token" | "certificate" | null;
+  accepts_tokens: boolean;
+}
+
+export interface Stat {
+  kind: "directory" | "file" | "counter";
+  instance: number;
+  content_generation: number;
+  lock_generation: number;
+  length: number;
+  children: number;
+  ephemeral: boolean;
+  acl: { read: string; write: string; change_acl: string };
+}
+
+export interface Entry {
+  name: string;
+  kind: Stat["kind"];
+  stat: Stat | null;
+  locked: boolean;
+  value_text?: string;
+}
+
+export interface Lock {
+  path: string;
+  shared: boolean;
+  holders: Party[];
+  waiters: Party[];
+  holder_count: number;
+  waiter_count: number;
+  delay_left_ms: number;
+}
+
+export interface Party {
+  session: number;
+  client: string;
+  principal: string | null;
+  for_ms: number;
+  shared: boolean;
+}
+
+export interface Session {
+  id: number;
+  client: string;
+  principal: string | null;
+  lease_ms: number;
+  handles: number;
+  holding: number;
+  waiting: number;
+  open_for_ms: number;
+}
+
+export interface Service {
+  name: string;
+  passing: number;
+  warning: number;
+  critical: number;
+}
+
+export interface Instance {
+  id: string;
+  address: string;
+  port: number;
+  weight: number;
+  zone?: string;
+  tags?: string[];
+  health: "passing" | "warning" | "critical";
+}
+
+/** What a GET of each route below /v1/ returns. */
+export interface Answers {
+  history: { samples: Sample[] };
+  identity: Identity;
+  nodes: Stat & { may_write: boolean };
+  directories: { entries: Entry[]; more: boolean };
+  counters: { value_text: string };
+  locks: { locks: Lock[]; more: boolean };
+  sessions: { sessions: Session[]; more: boolean };
+  services: { services: Service[] };
+  "services/": { instances: Instance[] };
+}
