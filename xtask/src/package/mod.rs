@@ -51,7 +51,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 }
 
 fn notices(root: &Path) -> Result<String> {
-    notices::notices(&workspace::metadata(root, &PLATFORMS.map(str::to_owned), true)?)
+    notices::notices(root, &workspace::metadata(root, &PLATFORMS.map(str::to_owned), true)?)
 }
 
 fn build(root: &Path) -> Result<PathBuf> {

@@ -1,4 +1,4 @@
-//! The licences of all crates that the program contains. Most of them ask that their text comes with the program.
+//! The licences of all crates and scripts that the program contains. Most ask that their text comes with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,8 +10,11 @@ use serde_json::Value;
 /// How the names of files with licences begin, in upper case.
 const NAMES: &[&str] = &["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE", "UNLICENSE"];
 
+/// The title and the folder of the scripts that the dashboard takes from others.
+const VENDORED: (&str, &str) = ("htm with Preact, in the dashboard", "crates/server/dashboard/vendor");
+
 /// All texts, each once, with the crates that have it. `metadata` is the output of `cargo metadata`.
-pub(super) fn notices(metadata: &Value) -> Result<String> {
+pub(super) fn notices(root: &Path, metadata: &Value) -> Result<String> {
     let mut crates_by_text: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for package in contained(metadata)? {
         let text = |key: &str| package[key].as_str().unwrap_or_default();
@@ -24,6 +27,10 @@ pub(super) fn notices(metadata: &Value) -> Result<String> {
         for text in texts {
             crates_by_text.entry(text).or_default().push(title.trim_end().to_owned());
         }
+    }
+    let (title, folder) = VENDORED;
+    for text in licences(&root.join(folder)).with_context(|| format!("cannot read {folder}"))? {
+        crates_by_text.entry(text).or_default().push(title.to_owned());
     }
     let mut notices: Vec<String> = crates_by_text
         .into_iter()
@@ -98,7 +105,8 @@ mod tests {
                 { "id": "a", "deps": [uses("b", Value::Null)] },
             ]},
         });
-        let notices = notices(&metadata).unwrap();
+        let notices = notices(&root, &metadata).unwrap();
+        assert!(notices.contains("in the dashboard\n\nThe MIT License"), "{notices}");
         assert!(notices.starts_with("a 1.0.0\n\n") && notices.contains("Apache License"), "{notices}");
         assert!(notices.contains("\nb 1.0.0\n\nMIT\n\n---"), "{notices}");
         assert!(!notices.contains("tested-with") && !notices.contains("bramah 1.0.0"), "{notices}");

@@ -54,12 +54,10 @@ export function Editor({ path, text }) {
 
   const verb = base.conflict ? "Overwrite" : "Save";
   return html`<${Form} title="Save this change to ${path}?" verb=${verb} danger=${base.conflict} action=${save}>
-    <div class="stack">
-      ${base.conflict && html`<p class="state-text warn" role="alert">
-        Not saved: the file changed while you were editing. This is how your text differs from the new contents.
-      </p>`}
-      ${difference(edit)}
-      <p><button type="button" onClick=${() => setReviewing(false)}>Continue editing</button></p>
-    </div>
+    ${base.conflict && html`<p class="state-text warn" role="alert">
+      Not saved: the file changed while you were editing. This is how your text differs from the new contents.
+    </p>`}
+    ${difference(edit)}
+    <div><button type="button" onClick=${() => setReviewing(false)}>Continue editing</button></div>
   <//>`;
 }

@@ -59,7 +59,9 @@ function contents({ raw, text }) {
   const cut = shown.length < raw.length ? ` (the first ${bytes(shown.length)})` : "";
   return html`<section>
     <h2>${text === null ? `Binary contents${cut}` : "Contents"}</h2>
-    ${text === "" ? html`<p class="empty">This file is empty.</p>` : html`<pre tabindex="0">${text ?? hex(shown)}</pre>`}
+    ${text === ""
+      ? html`<p class="empty">This file is empty.</p>`
+      : html`<pre tabindex="0">${text ?? hex(shown)}</pre>`}
   </section>`;
 }
 

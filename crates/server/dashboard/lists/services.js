@@ -50,7 +50,8 @@ function All() {
       ${table(rows, ({ name }) => name, [
         ["Service", ({ name }) => html`<a href=${link("services", name)}><b>${name}</b></a>`],
         ["Health", (service) => html`<div class="meter">
-          ${present(service).map((health) => html`<i class=${STATES[health]} style=${{ flexGrow: `${service[health]}` }} />`)}
+          ${present(service).map((health) => html`
+            <i class=${STATES[health]} style=${{ flexGrow: `${service[health]}` }} />`)}
         </div>`],
         ["Instances", (service) => (
           present(service).map((health) => `${number(service[health])} ${health}`).join(", ") || "none"
@@ -73,7 +74,8 @@ function One({ name }) {
       ${table(rows, ({ id }) => id, [
         ["Instance", ({ id }) => html`<a href=${link("files", `/services/${name}/${id}`)}><b>${id}</b></a>`],
         ["Health", ({ health }) => html`<span class="dot ${STATES[health]}">${health}</span>`],
-        ["Address", ({ address, port }) => html`<code>${address.includes(":") ? `[${address}]` : address}:${port}</code>`],
+        ["Address", ({ address, port }) => html`
+          <code>${address.includes(":") ? `[${address}]` : address}:${port}</code>`],
         ["Zone", ({ zone }) => zone || "–", "soft"],
         ["Tags", ({ tags }) => tags?.join(", ") || "–", "soft"],
         ["Weight", ({ weight }) => (weight === 0 ? "0, draining" : number(weight)), "right"],

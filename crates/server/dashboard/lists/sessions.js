@@ -33,8 +33,9 @@ function One({ id }) {
   const polled = usePoll(String(id), () => read("sessions", "", { after: Math.max(id - 1, 0), limit: 1 }));
   return live(polled, ({ sessions }) => {
     const isOpen = sessions[0]?.id === id;
+    const back = html`<a href=${link("sessions")}>All sessions</a>`;
     return html`
-      ${headline(`Session ${id} is ${isOpen ? "open" : "not open"}.`, html`<a href=${link("sessions")}>All sessions</a>`)}
+      ${headline(`Session ${id} is ${isOpen ? "open" : "not open"}.`, back)}
       ${isOpen && sessionTable(sessions)}`;
   });
 }

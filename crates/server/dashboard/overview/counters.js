@@ -7,7 +7,6 @@ import { number } from "../lib/format.js";
 import { child, link, parent } from "../lib/paths.js";
 import { usePoll } from "../lib/poll.js";
 import { live } from "../parts/live.js";
-import { prose } from "../parts/text.js";
 
 const SHOWN = 4;
 const SEARCH = { directories: 12, entries: 50, everyMs: 4000 };
@@ -52,6 +51,8 @@ export function Counters() {
     ${shown.map(({ path, value }) => html`<li key=${path}>
       <a class="name" href=${link("files", path)}>${path}</a> <b>${number(value)}</b>
     </li>`)}
-    ${shown.length === 0 && html`<li><p class="soft">${prose("none near the root. Try `bramah counter incr /visits`")}</p></li>`}
+    ${shown.length === 0 && html`<li>
+      <p class="soft">There are none near the root. Try<br /><code>bramah counter incr /visits</code></p>
+    </li>`}
   </ul>`);
 }

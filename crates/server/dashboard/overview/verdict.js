@@ -29,7 +29,7 @@ function takeOver({ leader, time_ms }, { changes }) {
 /** @param {Polled<Status>} cell @param {Timeline} timeline */
 export function verdict({ data: status, problem, stale }, timeline) {
   if (problem) {
-    const advice = "either the cell is down, or this browser cannot reach it. Run `bramah status` on one of its machines";
+    const advice = "the cell is down, or this browser cannot reach it. Run `bramah status` on one of its machines";
     return headline("No replica answers.", prose(`${advice}. This page keeps trying`), "bad");
   }
   if (!status || stale) return headline("Waiting for the cell…", "Its status has been requested.", "unknown");
@@ -40,5 +40,7 @@ export function verdict({ data: status, problem, stale }, timeline) {
   }
   return html`
     ${headline(prose(worst.what), [takeOver(status, timeline), prose(worst.advice)], STATES[status.health])}
-    <ul class="problems">${others.map(({ what, advice }) => html`<li><b>${prose(what)}</b> ${prose(advice)}</li>`)}</ul>`;
+    <ul class="problems">
+      ${others.map(({ what, advice }) => html`<li><b>${prose(what)}</b> ${prose(advice)}</li>`)}
+    </ul>`;
 }

@@ -54,7 +54,7 @@ export function Form({ title, verb, action, danger, children }) {
 
   return html`<form onSubmit=${submit} autocomplete="off">
     <h2 id="dialog-title">${title}</h2>
-    ${children}
+    <div class="stack">${children}</div>
     ${problem && html`<p class="state-text bad" role="alert">
       ${prose(problem.message)} ${problem.mayHaveBeenDone && "The change may have been made all the same."}
     </p>`}

@@ -1,0 +1,6 @@
+// The tests in Chromium. They run in one process, in this order, because they share a cell.
+
+import "./cases/views.js";
+import "./cases/edits.js";
+import "./cases/access.js";
+import "./cases/fail-over.js";

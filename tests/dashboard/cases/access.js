@@ -1,0 +1,95 @@
+// Signing in, permissions, and what other users and other sites cannot do through the browser.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { test } from "node:test";
+import { answer, button, cell, open, sees } from "../support/browser.js";
+import { Cell } from "../support/cell.js";
+
+/** Creates a file that only alice may read. @param {Cell} cell */
+async function createSecret(cell) {
+  await cell.run("set", "--parents", "/acl/ops", "alice");
+  await cell.run("set", "--parents", "/team/secret", "for alice");
+  await cell.run("acl", "set", "/team/secret", "--read", "ops", "--write", "ops");
+}
+
+test("a user has no permission until signing in with a token, which scripts cannot read", async (t) => {
+  await createSecret(cell);
+  await cell.run("acl", "set", "/team", "--write", "ops");
+  const token = await cell.run("token", "create", "alice", "--key-file", "cell.key");
+  const page = await open(t, "#/files/team");
+  await sees(page, "article", /but not change it.*secret file no access/);
+  assert.equal(await page.locator("article button").count(), 0);
+  await page.goto("/#/files/team/secret");
+  await sees(page, "article", "You may not read this.");
+
+  await button(page, "Sign in").click();
+  await page.getByLabel("Token").fill("mistyped");
+  await page.keyboard.press("Enter");
+  await sees(page, "[role=alert]", /token/i);
+  await page.getByLabel("Token").fill(` ${token} `);
+  await answer(page, "Sign in");
+  await sees(page, "article", "for alice Edit…");
+  await sees(page, ".account", "alice");
+  const cookies = await page.context().cookies();
+  assert.deepEqual(cookies.map(({ httpOnly, sameSite }) => [httpOnly, sameSite]), [[true, "Strict"]]);
+  assert.deepEqual(await page.evaluate(() => [document.cookie, localStorage.length + sessionStorage.length]), ["", 0]);
+
+  await cell.run("token", "revoke", token);
+  await sees(page, "article", "Sign in again");
+  await button(page, "Sign out").click();
+  await answer(page, "Sign out");
+  await sees(page, "article", "You may not read this.");
+});
+
+test("a certificate signs its user in", async (t) => {
+  const secure = new Cell();
+  t.after(() => secure.stop());
+  await secure.start({ tls: true });
+  await secure.run("cert", "user", "alice");
+  await createSecret(secure);
+  const [origin, file] = [secure.origin(), join(secure.folder, "alice.pem")];
+  const clientCertificates = [{ origin, certPath: file, keyPath: file }];
+  const page = await open(t, "#/files/team/secret", { origin, clientCertificates, ignoreHTTPSErrors: true });
+  await sees(page, ".account", "alice");
+  await sees(page, "pre", "for alice");
+  await button(page, "Delete…").click();
+  await answer(page, "Delete");
+  await sees(page, "article", "This directory is empty.");
+});
+
+test("HTML in names and contents stays text", async (t) => {
+  const name = "<img src=x onerror=window.ran=1>.html";
+  const body = "<!doctype html><script>window.ran=1</script><img src=x>";
+  const path = `/markup/${encodeURIComponent(name)}`;
+  await cell.call("PUT", `files${path}`, { body, headers: { "Content-Type": "text/html" } });
+  const page = await open(t, `#/files${path}`);
+  await cell.lock(path, name);
+  const isHarmless = () => !("ran" in window) && !document.querySelector("img[src=x]");
+  await sees(page, "pre", body);
+  for (const part of ["h1", ".tree", ".holders"]) await sees(page, part, name);
+  assert(await page.evaluate(isHarmless));
+
+  // Opened directly, the file is shown as text, or downloaded.
+  await page.goto(`/v1/files${path}`).catch((error) => assert.match(error.message, /Download is starting|ERR_ABORTED/));
+  assert(await page.evaluate(isHarmless));
+});
+
+test("a page of another origin cannot write", async (t) => {
+  const url = `${cell.origin()}/v1/counters/foreign?by=1`;
+  const site = createServer((_, response) => {
+    response.setHeader("Content-Type", "text/html");
+    response.end(`<form method=post action="${url}"><button>Send</button></form>`);
+  });
+  await once(site.listen(0, "127.0.0.1"), "listening");
+  t.after(() => site.close());
+  const { port } = /** @type {import("node:net").AddressInfo} */ (site.address());
+  const page = await open(t, "", { origin: `http://127.0.0.1:${port}` });
+  await page.evaluate((url) => fetch(url, { method: "POST", mode: "no-cors" }).then(() => {}, () => {}), url);
+  const refusal = page.waitForResponse((response) => response.request().isNavigationRequest());
+  await button(page, "Send").click();
+  assert.equal((await refusal).status(), 403);
+  await cell.call("GET", "nodes/foreign", { status: 404 });
+});

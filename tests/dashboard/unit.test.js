@@ -1,0 +1,51 @@
+// The parts of the dashboard that need no browser.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { applyEdit, editable } from "../../crates/server/dashboard/files/contents.js";
+import { link, parseLink } from "../../crates/server/dashboard/lib/paths.js";
+import { periods, stretches, timeline } from "../../crates/server/dashboard/overview/timeline.js";
+
+/** @param {number} second @param {number | null} leader @param {number[]} up */
+const sample = (second, leader, up, write_p99_us = 1) => ({
+  time_ms: second * 1000, leader, up, writes_per_second: 0, reads_per_second: 0, failed_per_second: 0,
+  write_p50_us: null, write_p99_us, read_p50_us: null, read_p99_us: null,
+});
+
+test("the vendored library is the published one", () => {
+  const read = (/** @type {string} */ path) => readFileSync(new URL(path, import.meta.url));
+  const published = read("node_modules/htm/preact/standalone.module.js");
+  assert(read("../../crates/server/dashboard/vendor/preact.js").equals(published));
+});
+
+test("an edit keeps the bytes around the changed lines", () => {
+  const texts = ["", "\n", "a", "a\na\n", "a\na\na\n", "\uFEFFa\r\nb", "a\rb\r\nc\n"];
+  for (const text of texts) {
+    assert.equal(applyEdit(text, editable(text)).text, text);
+    for (const draft of texts.map(editable)) assert.equal(editable(applyEdit(text, draft).text), draft);
+  }
+  assert.equal(applyEdit("a\r\nb\nc\n", "a\nx\nb\nc\n").text, "a\r\nx\r\nb\nc\n");
+});
+
+test("links carry any name, and survive a typed percent sign", () => {
+  assert.deepEqual(parseLink(link("files", "/a b/%2F#?")), { view: "files", subject: "a b/%2F#?" });
+  assert.deepEqual(parseLink("#/files/100%/"), { view: "files", subject: "100%" });
+});
+
+test("a take-over is found across samples without a leader, and breaks the band", () => {
+  const samples = [sample(1, 1, [1, 2]), sample(2, null, [2]), sample(3, 2, [2]), sample(4, 2, [1, 2])];
+  assert.deepEqual(timeline(samples).changes, [
+    { time: 2000, replica: 1, kind: "down" },
+    { time: 3000, replica: 2, kind: "led", from: 1 },
+    { time: 4000, replica: 1, kind: "up", after: 2000 },
+  ]);
+  assert.deepEqual(periods(samples, 1), [{ from: 0, to: 1000, led: true }, { from: 3000, to: 4000, led: false }]);
+});
+
+test("a long line has few points, and keeps its peaks and gaps", () => {
+  const samples = Array.from({ length: 900 }, (_, second) => sample(second, 1, [1], second === 100 ? 99 : 1));
+  const line = stretches(timeline(samples.toSpliced(400, 60)), (sample) => sample.write_p99_us, Math.max);
+  assert.equal(line.length, 2);
+  assert(line.flat().length <= 150 && line.flat().some(({ value }) => value === 99));
+});
