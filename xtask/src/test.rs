@@ -65,7 +65,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let mut steps = Vec::new();
     steps.push(step("format", || rustup_component(&root, "fmt", "rustfmt", &["--all", "--check"])));
     steps.push(step("tidy", || problems("tidy", tidy::problems(&root))));
-    steps.push(step("monitoring", || optional("monitoring", monitoring::problems(&root), monitoring::NOT_INSTALLED)));
+    steps.push(step("monitoring", || {
+        optional("monitoring", monitoring::problems(&root), monitoring::NOT_INSTALLED)
+    }));
     let build = step("build", || build(&root));
     let is_built = build.outcome.failures.is_empty();
     steps.push(build);
@@ -84,9 +86,15 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 fn waiting_steps(root: &Path, program: &Path, quick: bool) -> Vec<Step> {
     vec![
         step("tests", || tests(root)),
-        slow_step("browser", quick, || optional("browser", dashboard::browser_problems(root, program), dashboard::NOT_INSTALLED)),
-        slow_step("dashboard", quick, || optional("dashboard", dashboard::problems(root, program), dashboard::NOT_INSTALLED)),
-        slow_step("openapi", quick, || optional("openapi", openapi::problems(root, program), openapi::NOT_INSTALLED)),
+        slow_step("browser", quick, || {
+            optional("browser", dashboard::browser_problems(root, program), dashboard::NOT_INSTALLED)
+        }),
+        slow_step("dashboard", quick, || {
+            optional("dashboard", dashboard::problems(root, program), dashboard::NOT_INSTALLED)
+        }),
+        slow_step("openapi", quick, || {
+            optional("openapi", openapi::problems(root, program), openapi::NOT_INSTALLED)
+        }),
     ]
 }
 

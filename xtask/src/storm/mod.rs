@@ -194,9 +194,9 @@ struct Total {
 impl Total {
     fn add(&mut self, report: &Value) {
         let number = |key: &str| report[key].as_u64().unwrap_or(0);
-if REPEATED_SEEDS.contains(&number("seed")) {
-self.to_repeat.push(without_duration(report.clone()));
-}
+        if REPEATED_SEEDS.contains(&number("seed")) {
+            self.to_repeat.push(without_duration(report.clone()));
+        }
         self.seeds += 1;
         self.simulated_ms += number("simulated_ms");
         self.operations += number("operations");

@@ -62,9 +62,9 @@ impl Bodies {
             let Some(data) = frame.data_ref() else { continue };
             match bytes.len() + data.len() {
                 length if length > max_bytes => {
-drain(body).await;
-return Err(too_large(max_bytes));
-}
+                    drain(body).await;
+                    return Err(too_large(max_bytes));
+                }
                 0..=OWN_BYTES => {}
                 _ => reserved.merge(self.0.try_acquire_many(data.len() as u32).map_err(full)?),
             }
@@ -91,8 +91,8 @@ fn too_large(max_bytes: usize) -> Problem {
 pub(super) async fn discard(headers: &HeaderMap, mut body: Body) {
     // Such a client waits to be asked for the body, and reading would ask.
     if !headers.contains_key(EXPECT) {
-drain(&mut body).await;
-}
+        drain(&mut body).await;
+    }
 }
 
 async fn drain(body: &mut Body) {

@@ -195,8 +195,10 @@ impl Call {
             (Some(_), Some(_)) => {
                 Err(Problem::invalid("send either `Idempotency-Key` or `Bramah-Call`, and not both"))
             }
-(_, None) if session.is_some() => Err(Problem::invalid("a write uses `Bramah-Session` only with `Bramah-Call`; to write under a lock, send a transaction with \
-                 the guard `held`, and without this header")),
+            (_, None) if session.is_some() => Err(Problem::invalid(
+                "a write uses `Bramah-Session` only with `Bramah-Call`; to write under a lock, send a transaction with \
+                 the guard `held`, and without this header",
+            )),
             (Some(key), None) => {
                 // A key that is used again by mistake must not hide a write to another node.
                 let scoped = Sha256::digest([self.route, key, self.node()?.as_str()].join("\n"));

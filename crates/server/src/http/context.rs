@@ -50,7 +50,7 @@ impl Context {
         front: Arc<Front>,
         overview: Arc<Overview>,
         traffic: Arc<Traffic>,
-is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
+        is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
         options: HttpOptions,
     ) -> Context {
         Context {
@@ -58,7 +58,8 @@ is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
             metrics: Metrics::new(traffic, options.max_connections),
             browsers: BrowserPolicy::new(front.cell.clone(), options.tls),
             pacing: Pacing::new(options.client_rate),
-urgent_pacing: Pacing::new(options.client_rate), is_crowded,
+            urgent_pacing: Pacing::new(options.client_rate),
+            is_crowded,
             bodies: Bodies::new(),
             long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
             numbered_commands: AtomicU64::new(0),

@@ -162,8 +162,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_bodies_and_open_requests_count() {
         let pacing = Pacing::new(Some(1_000));
-        let open: Vec<_> =
-            (0..MAX_OPEN).map(|_| Arc::new(pacing.admit(client(1), None).expect("there is room")).open_until_sent("x".into())).collect();
+        let open: Vec<_> = (0..MAX_OPEN)
+            .map(|_| {
+                Arc::new(pacing.admit(client(1), None).expect("there is room")).open_until_sent("x".into())
+            })
+            .collect();
         assert_eq!(delay(&pacing, 1, 1, None), None);
         drop(open);
         assert_eq!(delay(&pacing, 1, 1, None), Some(0));

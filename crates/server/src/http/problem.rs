@@ -76,8 +76,8 @@ impl Problem {
 
     /// Whether the same request may succeed later.
     pub(super) fn is_temporary(&self) -> bool {
-self.status.is_server_error() || self.code() == Code::Overloaded
-}
+        self.status.is_server_error() || self.code() == Code::Overloaded
+    }
 
     pub(super) fn code(&self) -> Code {
         self.failure.code()

@@ -57,7 +57,8 @@ impl Route {
             name: "",
             summary: "",
             headers: Vec::new(),
-            is_public: false, is_urgent: false,
+            is_public: false,
+            is_urgent: false,
             max_body_bytes: I::MAX_BYTES,
             handler: Box::new(move |call, body| {
                 let query = parse_query(call.head.uri.query().unwrap_or_default())?;
@@ -84,8 +85,8 @@ impl Route {
     }
 
     pub(super) fn urgent(self) -> Route {
-Route { is_urgent: true, ..self }
-}
+        Route { is_urgent: true, ..self }
+    }
 
     pub(super) fn placeholders(&self) -> impl Iterator<Item = &'static str> {
         self.template[self.prefix.len()..].split('/').skip(1).map(|part| part.trim_matches(['{', '}']))

@@ -100,8 +100,8 @@ async fn serve(context: &Arc<Context>, head: &Arc<Parts>, mut body: Body) -> Res
         *response.body_mut() = Body::empty();
     }
     if context.needs_connection(head) {
-response = with_header(response, CONNECTION, "close");
-}
+        response = with_header(response, CONNECTION, "close");
+    }
     context.browsers.share_with_members(&head.headers, response)
 }
 
@@ -170,7 +170,9 @@ fn charged(response: Response, head: &Parts, admission: Arc<Admission>) -> Respo
     if head.version != Version::HTTP_2 {
         return response;
     }
-    response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(|data| admission.open_until_sent(data)))))
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| frame.map_data(|data| admission.open_until_sent(data))))
+    })
 }
 
 fn identify(context: &Context, head: &Parts) -> Result<Identity> {
@@ -179,9 +181,14 @@ fn identify(context: &Context, head: &Parts) -> Result<Identity> {
 }
 
 /// Waits until it is the turn of this request.
-async fn admit(context: &Context, head: &Parts, principal: Principal, is_urgent: bool) -> Result<Arc<Admission>> {
+async fn admit(
+    context: &Context,
+    head: &Parts,
+    principal: Principal,
+    is_urgent: bool,
+) -> Result<Arc<Admission>> {
     let address = head.extensions.get::<Caller>().map(|caller| caller.remote.ip());
-let pacing = if is_urgent { &context.urgent_pacing } else { &context.pacing };
+    let pacing = if is_urgent { &context.urgent_pacing } else { &context.pacing };
     let admission = pacing.admit((address, principal), context.front.observer.last_grpc_call())?;
     if !admission.delay.is_zero() {
         tokio::time::sleep(admission.delay).await;

@@ -64,7 +64,13 @@ impl Places {
         let places = |count| Arc::new(Semaphore::new(count));
         let http1 = places(max_connections.div_ceil(HTTP1_PART));
         let http1_spare = http1.available_permits() / SPARE_PART;
-        Places { http1_spare, all: places(max_connections), http1, reserve: places(RESERVE), silent: Arc::default() }
+        Places {
+            http1_spare,
+            all: places(max_connections),
+            http1,
+            reserve: places(RESERVE),
+            silent: Arc::default(),
+        }
     }
 
     /// How many connections to accept.

@@ -62,10 +62,11 @@ pub(crate) async fn serve(
     let (traffic, places) = (Arc::<Traffic>::default(), Places::of(http.max_connections));
     let incoming = transport::incoming_callers(listener, Places::to_accept(http.max_connections));
     let is_crowded = Box::new({
-let places = places.clone();
-move || places.are_crowded()
-});
-    let router = Router::new(Context::new(Arc::clone(&front), overview, Arc::clone(&traffic), is_crowded, http));
+        let places = places.clone();
+        move || places.are_crowded()
+    });
+    let router =
+        Router::new(Context::new(Arc::clone(&front), overview, Arc::clone(&traffic), is_crowded, http));
     let services = Services::new(grpc::routes(&front), router);
     let incoming = incoming.map(move |accepted| {
         accepted.map(|stream| ClientConnection::new(stream, places.clone(), Arc::clone(&traffic)))

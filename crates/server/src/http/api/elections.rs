@@ -27,7 +27,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST /v1/elections/{path}", campaign)
             .named("campaign", "Become the leader, and publish the body as its value")
             .with(&[SESSION.required()]),
-        Route::new("DELETE /v1/elections/{path}", release).urgent()
+        Route::new("DELETE /v1/elections/{path}", release)
+            .urgent()
             .named("resign", "Resign, or stop campaigning")
             .with(&[SESSION.required()]),
         Route::new("GET /v1/elections/{path}", observe)
@@ -100,13 +101,18 @@ async fn campaign(call: Call, options: CampaignOptions, value: Bytes) -> Result<
     };
     match call.execute(Operation::Txn(publish), Deduplication::NONE).await {
         Ok(Outcome::Txn(done)) if done.held => Ok(Json(leadership)),
-        Ok(_) => Err(Problem::new(Code::LockNotHeld, "the session has lost the leadership again; repeat the request")),
+        Ok(_) => Err(Problem::new(
+            Code::LockNotHeld,
+            "the session has lost the leadership again; repeat the request",
+        )),
         // The session holds the lock, and a retry publishes the value.
         Err(problem) if problem.is_temporary() => Err(problem.uncertain()),
         Err(problem) => {
             // A candidate that can never publish must not block the others. A leader stays one with its earlier value.
             if !matches!(leader(&call.cell().view(), &Principal::superuser(), &call.node()?), Ok(Some(_))) {
-                release(call, ReleaseOptions { sequencer: Some(leadership.sequencer) }, ()).await.map_err(Problem::uncertain)?;
+                release(call, ReleaseOptions { sequencer: Some(leadership.sequencer) }, ())
+                    .await
+                    .map_err(Problem::uncertain)?;
             }
             Err(problem)
         }

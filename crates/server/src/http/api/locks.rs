@@ -28,7 +28,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST /v1/locks/{path}", lock)
             .named("acquire", "Acquire the lock of a node, which is created if it is missing")
             .with(&[SESSION.required()]),
-        Route::new("DELETE /v1/locks/{path}", release).urgent()
+        Route::new("DELETE /v1/locks/{path}", release)
+            .urgent()
             .named("release", "Release a lock, or stop waiting for it")
             .with(&[SESSION.required()]),
         Route::new("GET /v1/locks/{path}", list)
@@ -124,9 +125,9 @@ struct LockParty {
 
 /// The time for which a long poll waits.
 pub(super) fn wait_time(call: &Call, wait_ms: u32) -> Result<Duration> {
-if wait_ms > 0 {
-call.permit_waiting()?;
-}
+    if wait_ms > 0 {
+        call.permit_waiting()?;
+    }
     let wait = Some(Duration::from_millis(wait_ms.into())).filter(|wait| *wait <= MAX_DEADLINE);
     wait.ok_or_else(|| Problem::invalid("`wait_ms` can be at most 60000; to wait longer, repeat the request"))
 }
@@ -168,14 +169,15 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
             }
             Place::Waiting { .. } if Instant::now() < until => {
                 // No event says that another request of the session has left the queue.
-let next_look = Instant::now() + (handles.lease / 3).min(LOOK_EVERY);
+                let next_look = Instant::now() + (handles.lease / 3).min(LOOK_EVERY);
                 call.wait_for(&mut grants, until.min(next_look)).await.map_err(Problem::uncertain)?;
             }
             Place::Waiting { .. } if options.keep_place => {
                 return Err(Problem::new(
                     Code::LockHeld,
                     format!("the session still waits for the lock of {}; repeat the request", handle.path),
-                ).uncertain());
+                )
+                .uncertain());
             }
             Place::Waiting { .. } => {
                 gave_up = true;

@@ -31,7 +31,8 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .with(&[SESSION]),
         Route::new("DELETE /v1/services/{service}/{instance}", deregister)
-            .named("deregister", "Remove an instance").with(&[SESSION, IDEMPOTENCY_KEY]),
+            .named("deregister", "Remove an instance")
+            .with(&[SESSION, IDEMPOTENCY_KEY]),
     ]
 }
 
@@ -209,8 +210,13 @@ async fn register_for_session(call: &Call, path: Path, contents: Bytes) -> Resul
     loop {
         match handles.look().await?.first() {
             // A process that was started again replaces the registration of its predecessor.
-            None if let Ok(stat) = handles.state.stat(&handles.path) && stat.ephemeral => {
-                let delete = v1::Delete { path: handles.path.as_str().to_owned(), if_generation: Some(stat.content_generation) };
+            None if let Ok(stat) = handles.state.stat(&handles.path)
+                && stat.ephemeral =>
+            {
+                let delete = v1::Delete {
+                    path: handles.path.as_str().to_owned(),
+                    if_generation: Some(stat.content_generation),
+                };
                 match handles.step(Operation::Delete(delete)).await {
                     Err(problem) if matches!(problem.code(), Code::NotFound | Code::GenerationMismatch) => {}
                     deleted => deleted?,

@@ -21,10 +21,12 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/sessions", open).named("open_session", "Open a session"),
         Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, the oldest first"),
-        Route::new("POST /v1/session/keep-alive", keep_alive).urgent()
+        Route::new("POST /v1/session/keep-alive", keep_alive)
+            .urgent()
             .named("keep_alive", "Renew the lease of a session")
             .with(&[SESSION.required(), CONFIRMED]),
-        Route::new("DELETE /v1/session", end).urgent()
+        Route::new("DELETE /v1/session", end)
+            .urgent()
             .named("end_session", "End a session, and release its locks")
             .with(&[SESSION.required()]),
     ]

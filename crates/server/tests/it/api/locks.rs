@@ -28,7 +28,8 @@ async fn long_polls_get_the_lock_in_their_order() {
     second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waits");
     let polling = tokio::spawn(third.ask("POST /v1/locks/l?wait_ms=60000"));
     until_waiters(&api, 2).await;
-    let release = format!("DELETE /v1/locks/l?sequencer={}", held["sequencer"].as_str().expect("text")).replace('#', "%23");
+    let release = format!("DELETE /v1/locks/l?sequencer={}", held["sequencer"].as_str().expect("text"))
+        .replace('#', "%23");
     let check = json!({ "sequencer": held["sequencer"] }).to_string();
     assert_eq!(first.ask("DELETE /v1/locks/l?sequencer=/l%23x999.1").await.ok()["released"], false);
     api.send("POST /v1/sequencers/check", check.as_bytes()).await.ok();
