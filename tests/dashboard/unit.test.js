@@ -19,6 +19,14 @@ test("the vendored library is the published one", () => {
   assert(read("../../crates/server/dashboard/vendor/preact.js").equals(published));
 });
 
+test("waiting reads leave connections for the status", async (t) => {
+  Object.assign(globalThis, { location: { origin: "" } });
+  const fetch = t.mock.method(globalThis, "fetch", async () => new Response("{}"));
+  const { read, readStatus } = await import("../../crates/server/dashboard/lib/api.js");
+  await Promise.all([...Array.from({ length: 10 }, () => read("nodes", "/")), readStatus()]);
+  assert.equal(fetch.mock.calls[4]?.arguments[0], "/v1/status");
+});
+
 test("an edit keeps the bytes around the changed lines", () => {
   const texts = ["", "\n", "a", "a\na\n", "a\na\na\n", "\uFEFFa\r\nb", "a\rb\r\nc\n"];
   for (const text of texts) {

@@ -7,8 +7,6 @@ export interface Status {
   time_ms: number;
   health: "ok" | "degraded" | "unavailable";
   leader: number | null;
-  term: number;
-  revision: number;
   nodes: number;
   sessions: number;
   problems: { what: string; advice: string }[];
@@ -52,7 +50,6 @@ export interface Stat {
   kind: "directory" | "file" | "counter";
   instance: number;
   content_generation: number;
-  lock_generation: number;
   length: number;
   children: number;
   ephemeral: boolean;

@@ -19,7 +19,7 @@ test("a fail-over is seen, also in a page that the killed leader served", async 
   for (const page of pages) {
     await sees(page, ".verdict.warn, .problems", new RegExp(`replica ${leader}`, "i"));
     await sees(page, ".replicas", `Replica ${leader} does not answer`);
-    await sees(page, ".feed", `took over from replica ${leader}`);
+    await sees(page, ".verdict", new RegExp(`Replica [^${leader}] took over`));
     await sees(page, ".charts", "took over");
     await sees(page, ".counters", "/beats 2");
   }
@@ -31,7 +31,9 @@ test("a fail-over is seen, also in a page that the killed leader served", async 
   cell.startReplica(leader);
   await sees(atLeader, "button:enabled", "Add…");
   await atLeader.goBack();
-  await sees(atLeader, ".feed", new RegExp(`Replica ${leader} was back.*took over`));
+  await sees(atLeader, ".feed", "was back after");
+  // The restarted replica knows nothing of this; the page has kept it.
+  await sees(atLeader, ".charts", "took over");
 });
 
 test("without a majority, and then without any replica, old data is marked as old", async (t) => {

@@ -7,23 +7,30 @@ import { eventually } from "../support/wait.js";
 
 test("the overview shows the replicas, charts, and a counter that climbs", async (t) => {
   const page = await open(t, "");
-  await cell.call("POST", "counters/demo/big?by=9007199254740992");
   await sees(page, ".replicas", /Replica \d leads/);
   assert.equal(await page.locator(".replicas li").count(), 3);
   await page.locator(".band .led").first().waitFor();
-  await sees(page, ".charts", /writes a second \d+ at the peak/);
+  await cell.call("POST", "counters/demo/big?by=9007199254740992");
+  await sees(page, ".charts", /writes? a second \d+ at the peak/);
   await sees(page, ".counters", "/demo/big 9,007,199,254,740,992");
   await cell.call("POST", "counters/demo/big?by=1");
   await sees(page, ".counters", "/demo/big 9,007,199,254,740,993");
 });
 
-test("a file is found in the tree, and followed until it is deleted", async (t) => {
+test("a file is found in the tree, and followed while the tab is visible", async (t) => {
   const name = "50% é?#+";
   const path = `live/${encodeURIComponent(name)}`;
   await cell.call("PUT", `files/${path}`, { body: "first" });
   const page = await open(t, "#/files/live");
   await page.locator(".tree").getByRole("link", { name }).click();
   await sees(page, "pre", "first");
+  for (const hidden of [true, false]) {
+    await page.evaluate((value) => {
+      Object.defineProperty(document, "hidden", { value, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    }, hidden);
+    await page.getByText("Not live").waitFor({ state: hidden ? "visible" : "detached" });
+  }
   await cell.call("PUT", `files/${path}`, { body: new Uint8Array([0xff, 0, 0x41]) });
   await sees(page, "pre", "ff 00 41");
   assert.equal(await button(page, "Edit…").count(), 0);
@@ -111,7 +118,7 @@ test("no view scrolls sideways on a phone", async (t) => {
   for (const view of ["", "files/phone", `files/phone/${long}`, "locks", "sessions", "services", `services/${long}`]) {
     await page.goto(`/#/${view}`);
     await eventually(async () => assert((await page.title()).toLowerCase().startsWith(view.replace(/^\w+\//, ""))));
-    await sees(page, ".live", view ? long : "writes a second");
+    await sees(page, ".live", view ? long : "a second");
     assert((await page.evaluate(() => document.documentElement.scrollWidth)) <= 360, view);
   }
 });

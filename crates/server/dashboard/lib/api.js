@@ -7,17 +7,21 @@ import { components, encode } from "./paths.js";
 const STATUS_DEADLINE_MS = 3000;
 const READ_DEADLINE_MS = 6000;
 const WRITE_DEADLINE_MS = 30_000;
+/** A browser opens six connections to a host. Reads that wait for a leader must leave some for the status. */
+const MOST_READS = 4;
 
 const home = location.origin;
 let source = home;
+let runningReads = 0;
+/** @type {((value?: never) => void)[]} */
+const queuedReads = [];
 
 /** A request that failed. Its status is 0 if there was no answer. */
 export class Problem extends Error {
-  /** @param {{ status?: number, code?: string, detail: string, may_have_been_done?: boolean }} fields */
-  constructor({ status = 0, code = "", detail, may_have_been_done = false }) {
+  /** @param {{ status?: number, detail: string, may_have_been_done?: boolean }} fields */
+  constructor({ status = 0, detail, may_have_been_done = false }) {
     super(detail);
     this.status = status;
-    this.code = code;
     this.mayHaveBeenDone = may_have_been_done;
     this.isTemporary = status === 0 || status === 429 || status >= 500;
   }
@@ -41,12 +45,11 @@ function target(route, path, query) {
 /** @param {Uint8Array} body */
 const parse = (body) => JSON.parse(new TextDecoder().decode(body));
 
-/** @param {string} url @param {number} deadline @param {RequestInit} [options] */
-async function send(url, deadline, options = {}) {
+/** @param {string} url @param {AbortSignal} signal @param {RequestInit} [options] */
+async function send(url, signal, options = {}) {
   const unsure = { may_have_been_done: "method" in options };
   let response, body;
   try {
-    const signal = AbortSignal.timeout(deadline);
     response = await fetch(url, { ...options, credentials: "include", cache: "no-store", signal });
     body = new Uint8Array(await response.arrayBuffer());
   } catch {
@@ -58,27 +61,41 @@ async function send(url, deadline, options = {}) {
   throw new Problem(isExplained ? parse(body) : { status, detail: `the answer has status ${status}`, ...unsure });
 }
 
+/** The time in the queue counts towards the deadline, which keeps the queue short. @param {string} resource */
+async function get(resource) {
+  const signal = AbortSignal.timeout(READ_DEADLINE_MS);
+  if (runningReads < MOST_READS) runningReads += 1;
+  else await new Promise((resolve) => queuedReads.push(resolve));
+  try {
+    return await send(source + resource, signal);
+  } finally {
+    const next = queuedReads.shift();
+    if (next) next();
+    else runningReads -= 1;
+  }
+}
+
 /**
  * @template {keyof Answers} Route
  * @param {Route} route @param {string} [path] @param {Query} [query]
  * @returns {Promise<Answers[Route]>}
  */
 export async function read(route, path = "", query = {}) {
-  return parse(await send(source + target(route, path, query), READ_DEADLINE_MS));
+  return parse(await get(target(route, path, query)));
 }
 
 /** @param {string} path */
 export const fileUrl = (path) => source + target("files", path, {});
 
 /** @param {string} path */
-export const readFile = (path) => send(fileUrl(path), READ_DEADLINE_MS);
+export const readFile = (path) => get(target("files", path, {}));
 
 /**
  * @param {"PUT" | "POST" | "DELETE"} method @param {string} route @param {string} [path]
  * @param {RequestInit & { query?: Query }} [options]
  */
 export async function write(method, route, path = "", { query = {}, ...options } = {}) {
-  await send(home + target(route, path, query), WRITE_DEADLINE_MS, { ...options, method });
+  await send(home + target(route, path, query), AbortSignal.timeout(WRITE_DEADLINE_MS), { ...options, method });
 }
 
 /** The origin of the replica that answers in place of the page's own, if any. */
@@ -89,7 +106,7 @@ export async function readStatus(known) {
   /** @param {string} origin */
   async function ask(origin) {
     /** @type {Status} */
-    const status = parse(await send(`${origin}/v1/status`, STATUS_DEADLINE_MS));
+    const status = parse(await send(`${origin}/v1/status`, AbortSignal.timeout(STATUS_DEADLINE_MS)));
     // Seen through a tunnel, the address of a member may belong to another cell.
     if (origin !== home && status.cell_id !== known?.cell_id) throw new Problem({ detail: "another cell answers" });
     return { origin, status };

@@ -37,7 +37,7 @@ function chartsOf(kind, timeline, shown) {
   return [
     {
       value: number(shown?.[rate]),
-      label: `${kind}s a second`,
+      label: `${kind}${shown?.[rate] === 1 ? "" : "s"} a second`,
       note: peak ? `${number(peak)} at the peak` : "",
       unit: number,
       main: stretches(timeline, (sample) => sample[rate], mean),
@@ -46,8 +46,8 @@ function chartsOf(kind, timeline, shown) {
     },
     {
       value: latency(shown?.[median]),
-      label: idle ? `no ${kind}s to time` : `half of the ${kind}s are faster`,
-      note: idle ? "" : `99% are within ${latency(shown?.[tail])} (dotted)`,
+      label: idle ? `${kind} latency` : `half of the ${kind}s are faster`,
+      note: idle ? `no ${kind}s in this second` : `99% are within ${latency(shown?.[tail])} (dotted)`,
       unit: latency,
       main: stretches(timeline, (sample) => sample[median], mean),
       second: slowest,

@@ -1,6 +1,6 @@
 // A row for each replica. Its band is thick where it led, thin where it followed, and broken where it was down.
 
-/** @import { Replica } from "../types.js" */
+/** @import { Status } from "../types.js" */
 /** @import { Timeline } from "./timeline.js" */
 import { html } from "../vendor/preact.js";
 import { bytes, duration, latency, number } from "../lib/format.js";
@@ -27,12 +27,13 @@ function band(replica, { samples, span, x }) {
   </div>`;
 }
 
-/** @param {Replica[]} replicas @param {Timeline} timeline */
-export function replicaList(replicas, timeline) {
+/** @param {Status} status @param {Timeline} timeline */
+export function replicaList({ replicas, leader }, timeline) {
+  const roles = leader === null ? { ...ROLES, follower: "has no leader" } : ROLES;
   return html`<ul class="replicas" aria-label="Replicas">
     ${replicas.map(({ replica, client_address, role, figures }) => html`<li key=${replica}>
       <div title=${figures ? `Version ${figures.version}` : ""}>
-        <b>Replica ${replica}</b> <span class="role ${role}">${ROLES[role]}</span>
+        <b>Replica ${replica}</b> <span class="role ${role}">${roles[role]}</span>
         <code>${client_address}</code>
       </div>
       ${band(replica, timeline)}

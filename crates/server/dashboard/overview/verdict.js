@@ -23,7 +23,7 @@ function takeOver({ leader, time_ms }, { changes }) {
   const last = changes.findLast(({ kind }) => kind === "led");
   if (last?.from === undefined || last.replica !== leader) return "";
   const ago = duration(Math.max(time_ms - last.time, 1000));
-  return `${ago} ago, replica ${leader} took over from replica ${last.from}. `;
+  return `Replica ${leader} took over ${ago} ago. `;
 }
 
 /** @param {Polled<Status>} cell @param {Timeline} timeline */
@@ -38,8 +38,9 @@ export function verdict({ data: status, problem, stale }, timeline) {
     const size = `The cell holds ${count(status.nodes, "node")} and has ${count(status.sessions, "session")}.`;
     return headline(allWell(status), takeOver(status, timeline) + size, STATES[status.health]);
   }
+  const works = status.health === "unavailable" ? "" : ` The cell still works. ${takeOver(status, timeline)}`;
   return html`
-    ${headline(prose(worst.what), [takeOver(status, timeline), prose(worst.advice)], STATES[status.health])}
+    ${headline(prose(worst.what), [prose(worst.advice), works], STATES[status.health])}
     <ul class="problems">
       ${others.map(({ what, advice }) => html`<li><b>${prose(what)}</b> ${prose(advice)}</li>`)}
     </ul>`;

@@ -54,7 +54,7 @@ export function Overview({ cell }) {
   return html`
     <div>${verdict(cell, past)}</div>
     ${cell.data && html`
-      ${live(cell, ({ replicas }) => replicaList(replicas, past))}
+      ${live(cell, (status) => replicaList(status, past))}
       <div class="activity">
         ${live(history, () => html`<${Charts} timeline=${past} />`)}
         <div>
