@@ -18,7 +18,7 @@ use anyhow::{Context, Result};
 use crate::{no_more, workspace};
 
 /// Folders that are not checked.
-const SKIPPED: &[&str] = &[".git", "target"];
+const SKIPPED: &[&str] = &["node_modules", ".git", "target"];
 
 /// Generated Rust code, which is not checked.
 const GENERATED: &str = "/src/generated/";

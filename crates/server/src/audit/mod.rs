@@ -3,10 +3,10 @@
 //! Callers put records into a queue, and a thread writes them, so that a slow disk delays nobody. The queue has
 //! a limit. If the log cannot be written, changes continue, and records beyond the limit are lost and counted.
 
-mod record;
-mod rotating_file;
 mod timestamp;
+mod record;
 mod writer;
+mod rotating_file;
 
 use std::io;
 use std::path::PathBuf;

@@ -7,9 +7,10 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::State;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::history::History;
 pub(crate) use self::history::Sample;
@@ -24,11 +25,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Overview {
     front: Arc<Front>,
     history: Mutex<History>,
+    /// The time of the cell, and since when this replica has known it.
+    cell_time: Mutex<(u64, Instant)>,
 }
 
 impl Overview {
     pub(crate) fn new(front: Arc<Front>) -> Self {
-        Self { front, history: Mutex::default() }
+        Self { front, history: Mutex::default(), cell_time: Mutex::new((0, Instant::now())) }
     }
 
     /// Asks the other members and answers them, until the replica stops.
@@ -44,6 +47,7 @@ impl Overview {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
+                self.idle_ms();
                 let round = Round::ask(&self.front, INTERVAL).await;
                 self.history.lock().push(round);
             }
@@ -59,6 +63,16 @@ impl Overview {
             return CellStatus::of(round);
         }
         CellStatus::of(&Round::ask(&self.front, INTERVAL).await)
+    }
+
+    /// How long the time of the cell has stood still, to within [`INTERVAL`]. Only log entries advance it, so durations
+    /// that are shown to people need this in addition.
+    pub(crate) fn idle_ms(&self) -> u64 {
+        let (time_ms, mut known) = (self.front.cell.read(State::time_ms), self.cell_time.lock());
+        if known.0 != time_ms {
+            *known = (time_ms, Instant::now());
+        }
+        known.1.elapsed().as_millis() as u64
     }
 
     /// The samples after a time of day, the oldest first.

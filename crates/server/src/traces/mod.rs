@@ -1,7 +1,7 @@
 //! Sends the spans of traced calls to a collector, by OTLP over gRPC.
 
-mod exporter;
 mod otlp;
+mod exporter;
 
 pub(crate) use exporter::{Exporter, Exporting};
 

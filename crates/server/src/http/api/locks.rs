@@ -259,10 +259,14 @@ async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> 
     let Outcome::Locks(page) = call.read(Operation::ListLocks(list)).await? else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Json(LockPage { locks: page.locks.into_iter().map(listed).collect(), more: page.more }))
+    let idle_ms = call.context.overview.idle_ms();
+    Ok(Json(LockPage {
+        locks: page.locks.into_iter().map(|lock| listed(lock, idle_ms)).collect(),
+        more: page.more,
+    }))
 }
 
-fn listed(lock: v1::LockInfo) -> Lock {
+fn listed(lock: v1::LockInfo, idle_ms: u64) -> Lock {
     let v1::LockInfo {
         path,
         shared,
@@ -273,10 +277,15 @@ fn listed(lock: v1::LockInfo) -> Lock {
         waiter_count,
         delay_left_ms,
     } = lock;
-    let [holders, waiters] = [holders, waiters].map(|parties| parties.into_iter().map(party).collect());
+    let [holders, waiters] =
+        [holders, waiters].map(|parties| parties.into_iter().map(|one| party(one, idle_ms)).collect());
+    let delay_left_ms = delay_left_ms.saturating_sub(idle_ms);
     Lock { path, shared, generation, holders, waiters, holder_count, waiter_count, delay_left_ms }
 }
 
-fn party(v1::LockParty { session, client, principal, for_ms, shared, .. }: v1::LockParty) -> LockParty {
-    LockParty { session, client, principal, for_ms, shared }
+fn party(
+    v1::LockParty { session, client, principal, for_ms, shared, .. }: v1::LockParty,
+    idle_ms: u64,
+) -> LockParty {
+    LockParty { session, client, principal, for_ms: for_ms + idle_ms, shared }
 }

@@ -150,11 +150,16 @@ async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> 
     let Outcome::Sessions(page) = call.read(Operation::ListSessions(list)).await? else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Json(SessionPage { sessions: page.sessions.into_iter().map(session).collect(), more: page.more }))
+    let idle_ms = call.context.overview.idle_ms();
+    Ok(Json(SessionPage {
+        sessions: page.sessions.into_iter().map(|info| session(info, idle_ms)).collect(),
+        more: page.more,
+    }))
 }
 
-fn session(info: v1::SessionInfo) -> Session {
+fn session(info: v1::SessionInfo, idle_ms: u64) -> Session {
     let v1::SessionInfo { session, client, principal, lease_ms, handles, holding, waiting, open_for_ms } =
         info;
+    let open_for_ms = open_for_ms + idle_ms;
     Session { id: session, client, principal, lease_ms, handles, holding, waiting, open_for_ms }
 }

@@ -61,6 +61,8 @@ async fn a_holder_learns_that_its_node_was_deleted() {
     api.ask("PUT /v1/directories/l").await.ok();
     let held = holder.ask("POST /v1/locks/l").await.ok();
     assert_eq!(holder.ask("POST /v1/session/keep-alive").await.ok()["locks"], json!([held["sequencer"]]));
+    api.until("GET /v1/locks/l", |page| page["locks"][0]["holders"][0]["for_ms"].as_u64() > Some(1_500))
+        .await;
     api.ask("DELETE /v1/nodes/l").await.ok();
     assert_eq!(holder.ask("POST /v1/session/keep-alive").await.ok()["locks"], json!([]));
     assert_eq!(holder.ask("DELETE /v1/locks/l").await.ok()["released"], false);
