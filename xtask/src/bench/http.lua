@@ -51,6 +51,7 @@ function init(arguments)
   end
   -- etcd also answers 200 for a missing key.
   shortest_body = workload == "read" and #bytes or 0
+  cpu_at_start = os.clock()
 end
 
 function request()
@@ -66,6 +67,7 @@ end
 function done(summary, latency)
   local errors = summary.errors
   print(('{"requests":%d,"duration_us":%d,"p50_us":%d,"p99_us":%d,"cpu_seconds":%f,"socket_errors":%d,"wrong_answer":"%s"}'):format(
-    summary.requests, summary.duration, latency:percentile(50), latency:percentile(99), os.clock(),
+    summary.requests, summary.duration, latency:percentile(50), latency:percentile(99),
+    os.clock() - only_thread:get("cpu_at_start"),
     errors.connect + errors.read + errors.write + errors.timeout, only_thread:get("wrong_answer") or ""))
 end
