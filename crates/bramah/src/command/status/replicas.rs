@@ -58,6 +58,7 @@ pub(in crate::command) fn each_once(replies: Vec<Reply>) -> Vec<Replica> {
         }
     }
     name_copies(&mut replicas);
+    name_other_cells(&mut replicas);
     name_differences(&mut replicas);
     for (address, reply) in silent {
         let number = members.get(&address).copied();
@@ -103,6 +104,23 @@ fn name_copies(replicas: &mut [Replica]) {
         if let Some(other) = other.filter(|_| says_nothing) {
             replica.trouble = format!(
                 "another process at {other} has the same replica number: one of the two runs on a copy of the other's data folder and must be stopped"
+            );
+        }
+    }
+}
+
+/// A restored cell often has the name and the addresses of the old one, and only its id tells them apart.
+fn name_other_cells(replicas: &mut [Replica]) {
+    let mut cells = replicas.iter().filter_map(Replica::status).map(|status| status.cell_id);
+    let first = cells.next();
+    if cells.all(|cell| Some(cell) == first) {
+        return;
+    }
+    for replica in replicas.iter_mut().filter(|replica| replica.trouble.is_empty()) {
+        if let Some(cell) = replica.status().map(|status| status.cell_id) {
+            replica.trouble = format!(
+                "it belongs to the cell {cell:016x}, and other replicas here do not: check the addresses, and \
+                 after a restore or a recovery stop the old cell"
             );
         }
     }
@@ -194,6 +212,14 @@ mod tests {
             shown(vec![(address, moved), lags_behind, silence("a:1")]),
             [well(1, "c:1"), well(2, "b:1")]
         );
+    }
+
+    #[test]
+    fn a_restored_cell_is_told_from_the_old_one() {
+        let (address, mut restored) = answer("b:1", 2, 8);
+        restored.as_mut().expect("it answers").cell_id = 0xab;
+        let replicas = each_once(vec![answer("a:1", 1, 7), (address, restored)]);
+        assert!(replicas[1].trouble.contains("cell 00000000000000ab"), "{}", replicas[1].trouble);
     }
 
     #[test]
