@@ -68,7 +68,7 @@ impl CertificateInfo {
         let left = self.expires.saturating_sub(now);
         let renew_before = RENEW_BEFORE.min(self.expires.saturating_sub(self.begins) / 3);
         if left == 0 {
-            Some(("has expired".into(), "renew it, because nobody can connect by TLS any more"))
+            Some(("has expired".into(), "renew it, because nobody accepts it any more"))
         } else if now < self.begins {
             Some(("is not valid yet".into(), "check the clock of this machine, or wait"))
         } else if left > renew_before {

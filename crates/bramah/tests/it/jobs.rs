@@ -278,7 +278,8 @@ fn a_command_runs_in_a_container() {
         ]);
         command.current_dir(cell.folder.path()).stdin(Stdio::null());
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        finish(child.expect("it worked before"))
+        // Without /proc, each search for children takes four million system calls.
+        crate::support::finish_within(child.expect("it worked before"), std::time::Duration::from_secs(540))
     };
     let orphan = "(sh -c 'echo > mark' &); until test -e mark; do sleep 0.01; done; \
                   while grep -q '^State:.Z' /proc/[0-9]*/status; do sleep 0.01; done; echo clean";

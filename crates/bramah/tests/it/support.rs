@@ -49,10 +49,14 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
 }
 
 /// Waits for the end of a child whose output is piped.
-pub(crate) fn finish(mut child: Child) -> Output {
+pub(crate) fn finish(child: Child) -> Output {
+    finish_within(child, Duration::from_secs(120))
+}
+
+pub(crate) fn finish_within(mut child: Child, limit: Duration) -> Output {
     let stdout = read_in_background(child.stdout.take().expect("it is piped"));
     let stderr = read_in_background(child.stderr.take().expect("it is piped"));
-    let status = wait(&mut child, Duration::from_secs(120));
+    let status = wait(&mut child, limit);
     let collected =
         |reader: std::thread::JoinHandle<Vec<u8>>| reader.join().expect("a reader that only reads");
     Output { status, stdout: collected(stdout), stderr: collected(stderr) }
