@@ -103,7 +103,7 @@ export class Cell {
     const response = await eventually(async () => {
       const signal = AbortSignal.timeout(DEADLINE_MS);
       const response = await fetch(`${this.origin(replica)}/v1/${route}`, { method, body, headers, signal });
-      assert.notEqual(response.status, 503);
+      assert(![429, 503, 504].includes(response.status));
       return response;
     });
     const text = Buffer.from(await response.arrayBuffer()).toString();

@@ -15,6 +15,9 @@ use crate::processes;
 
 const SCRIPT: &str = "http.lua";
 
+/// A replica paces HTTP clients for this long after it has served another client, such as the generator.
+const UNTIL_ALONE: Duration = Duration::from_secs(5);
+
 /// Additional time for wrk before it counts as stuck.
 const GRACE: Duration = Duration::from_secs(60);
 
@@ -24,6 +27,7 @@ pub(super) fn measure(generator: &Path, cell: &Cell<'_>, load: Load, times: Time
     fs::write(cell.file(SCRIPT), include_str!("http.lua"))?;
     // The generator creates all keys before it reads them.
     load::measure(generator, cell, READ_256, Times { seconds: 1, warmup: 0 })?;
+    thread::sleep(UNTIL_ALONE);
     let cpu_seconds = || anyhow::Ok(cell.usage()?.iter().map(|usage| usage.cpu_seconds).sum::<f64>());
     let measure = |seconds| {
         let before = cpu_seconds()?;

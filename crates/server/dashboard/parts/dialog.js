@@ -16,6 +16,10 @@ export function openDialog(form) {
     render(null, dialog);
     dialog.remove();
   });
+  // One press of Escape must not discard a draft.
+  let hasDraft = false;
+  dialog.addEventListener("input", ({ target }) => (hasDraft ||= target instanceof HTMLTextAreaElement));
+  dialog.addEventListener("cancel", (event) => hasDraft && event.preventDefault());
   render(form, dialog);
   dialog.showModal();
 }

@@ -60,7 +60,8 @@ impl History {
 fn sample(before: &Round, now: &Round) -> Sample {
     let v1::Traffic { writes, reads, failed } = traffic_between(before, now);
     let seconds = (now.asked - before.asked).as_secs_f64();
-    let rate = |count: u64| (count as f64 / seconds).round() as u64;
+    // A single request must not be rounded away.
+    let rate = |count: u64| ((count as f64 / seconds).round() as u64).max(count.min(1));
     let latency = |counts: &[u64], part| quantile(counts, part).map(|time| time.as_micros() as u64);
     let (leader, term) = now.leader();
     Sample {

@@ -25,7 +25,7 @@ use super::encrypted_stream::EncryptedStream;
 use super::file_error::TlsError;
 use super::files::roots;
 use super::members::MemberVerifier;
-use super::own_certificate::{check_as_caller, check_dates};
+use super::own_certificate::{check_as_caller, renewal_check};
 use super::plain_text::{Begun, linger};
 use super::refusal_log::RefusalLog;
 use super::renewal::Renewed;
@@ -83,8 +83,8 @@ impl Acceptor {
             config.send_tls13_tickets = 0;
             Ok(config)
         })?;
-        let certificate = settings.certificate.clone();
-        let config = config.only_if(move || check_dates(&certificate));
+        let config =
+            config.only_if(renewal_check(Some(settings.certificate.clone()), settings.authorities.clone()));
         Ok(Self { config: Arc::new(config), plain_text, refusals: Arc::default() })
     }
 

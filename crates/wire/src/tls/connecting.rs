@@ -13,7 +13,7 @@ use super::connection_error::{explain, is_closed, speaks_no_tls};
 use super::encrypted_stream::EncryptedStream;
 use super::file_error::TlsError;
 use super::files::{read_system_roots, roots, system_roots};
-use super::own_certificate::check_dates;
+use super::own_certificate::renewal_check;
 use super::refusal_log::RefusalLog;
 use super::renewal::Renewed;
 use crate::transport::Stream;
@@ -64,8 +64,8 @@ impl Connector {
             let roots = if is_given { roots(&authorities) } else { read_system_roots(&authorities) };
             client_config(roots?, certificate.as_ref(), &[b"h2"])
         })?;
-        let certificate = settings.certificate.clone();
-        let config = config.only_if(move || certificate.iter().try_for_each(check_dates));
+        let config =
+            config.only_if(renewal_check(settings.certificate.clone(), settings.authorities.clone()));
         Ok(Self { config: Arc::new(config), name, plain_text: settings.plain_text, log })
     }
 

@@ -1,5 +1,8 @@
 //! Finds mistakes in the certificate of this side before the other side refuses it.
 
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::ClientCertVerifier;
@@ -11,8 +14,23 @@ use super::connection_error::certificate_problem;
 use super::file_error::TlsError;
 use super::files::certificates;
 
+/// A check of changed files, which refuses a certificate with wrong dates. It accepts one if the authorities have changed
+/// too, because an authority that was removed must lose its trust in any case.
+pub(super) fn renewal_check(
+    certificate: Option<CertificateFiles>,
+    authorities: Option<PathBuf>,
+) -> impl Fn() -> Result<(), TlsError> {
+    let read = move || std::fs::read(authorities.as_ref()?).ok();
+    let trusted = Mutex::new(read());
+    move || {
+        let now = read();
+        let is_same = std::mem::replace(&mut *trusted.lock(), now.clone()) == now;
+        certificate.iter().filter(|_| is_same).try_for_each(check_dates)
+    }
+}
+
 /// Fails if the certificate has expired or is not valid yet.
-pub(super) fn check_dates(files: &CertificateFiles) -> Result<(), TlsError> {
+fn check_dates(files: &CertificateFiles) -> Result<(), TlsError> {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let chain = certificates(&files.certificates, "certificates")?;
     let (own, no_roots) = (ParsedCertificate::try_from(&chain[0])?, RootCertStore::empty());

@@ -297,6 +297,16 @@ async fn an_expired_certificate_does_not_replace_a_valid_one() {
 }
 
 #[test]
+fn an_expired_certificate_does_not_keep_a_removed_authority() {
+    let (authority, other) = (Authority::new("one"), Authority::new("two"));
+    let expired = authority.sign_until(WEST, SystemTime::now() - LIMIT);
+    let check = own_certificate::renewal_check(Some(expired), Some(authority.file("ca.pem")));
+    check().expect_err("it has expired");
+    std::fs::copy(other.file("ca.pem"), authority.file("ca.pem")).expect("it is copied");
+    check().expect("the authorities have changed");
+}
+
+#[test]
 fn a_replica_notices_that_others_would_refuse_it() {
     let (authority, other) = (Authority::new("one"), Authority::new("two"));
     let members = accepting::verifier(&authority.file("ca.pem"), Some(WEST)).expect("an authority");

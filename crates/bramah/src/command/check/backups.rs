@@ -43,8 +43,10 @@ async fn reach(backups: BackupSettings) -> Result<(), Finding> {
         BackupPlace::Folder(_) => "check `backup.to`, and that its disk is mounted",
         BackupPlace::S3 { .. } => "check `backup.to`, `backup.endpoint`, `backup.region` and the keys",
     };
-    let schedule = schedule(backups, |name| std::env::var_os(name))
-        .map_err(|failure| Finding::fail(CHECK, failure.message, failure.next.unwrap_or_default()))?;
+    let schedule = schedule(backups, |name| std::env::var_os(name)).map_err(|failure| {
+        // The keys may be in a file that only systemd reads.
+        Finding::warn(CHECK, failure.message, "run this check with the variables of the replica")
+    })?;
     let checking = async move { schedule.target.check().await };
     let found =
         match blocking::run(move || Builder::new_current_thread().enable_all().build()?.block_on(checking))
