@@ -24,6 +24,9 @@ const LONGEST_BUILD: Duration = Duration::from_secs(60 * 60);
 /// The tests come first, but on a busy machine the other steps still get a sixth as much as a test.
 const BACKGROUND_NICENESS: i32 = 8;
 
+/// The tests that inject faults into real processes. Only one of them runs at a time, for minutes in all.
+const REAL_FAULTS: &str = "real::";
+
 /// The result of a check.
 #[derive(Debug, Default)]
 struct Outcome {
@@ -75,7 +78,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         let programs = workspace::target(&root)?.join("debug");
         thread::scope(|scope| {
             let computing = scope.spawn(|| computing_steps(&root, &programs.join("bramah-storm"), quick));
-            steps.extend(waiting_steps(&root, &programs.join("bramah"), quick));
+            let waiting = scope.spawn(|| waiting_steps(&root, &programs.join("bramah"), quick));
+            steps.push(step("tests", || tests(&root, &["--", "--skip", REAL_FAULTS])));
+            steps.extend(waiting.join().expect("no panic"));
             steps.extend(computing.join().expect("no panic"));
         });
     }
@@ -85,7 +90,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 /// The steps that use real replicas, and so spend much of their time waiting.
 fn waiting_steps(root: &Path, program: &Path, quick: bool) -> Vec<Step> {
     vec![
-        step("tests", || tests(root)),
+        step("faults", || tests(root, &["--test", "it", "--", REAL_FAULTS])),
         slow_step("browser", quick, || {
             optional("browser", dashboard::browser_problems(root, program), dashboard::NOT_INSTALLED)
         }),
@@ -179,12 +184,13 @@ fn the_storm(root: &Path, simulator: &Path) -> Outcome {
     }
 }
 
-/// All tests of all crates, with `--show-output`, because a test that cannot run prints the reason on its
+/// Tests of all crates, with `--show-output`, because a test that cannot run prints the reason on its
 /// standard output.
-fn tests(root: &Path) -> Outcome {
+fn tests(root: &Path, selection: &[&str]) -> Outcome {
     // Many tests wait most of the time, for a time limit to pass or for a replica to come back.
     let threads = format!("--test-threads={}", 2 * available_parallelism().map_or(1, NonZero::get));
-    let arguments = ["test", "--workspace", "--no-fail-fast", "--", "--show-output", &threads];
+    let arguments =
+        [&["test", "--workspace", "--no-fail-fast"], selection, &["--show-output", &threads]].concat();
     let mut counted = TestOutput::default();
     let ran = stream(workspace::cargo(root, &arguments), |line| counted.line(line));
     let mut failures = counted.failures();
