@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::locks::{Running, lock_of, runs, soon};
-use crate::support::{BRAMAH, PATIENCE, TestCell, assert_fails, finish, run, stderr, stdout, wait};
+use crate::support::{BRAMAH, PATIENCE, TestCell, assert_fails, finish_within, run, stderr, stdout, wait};
 use crate::terminal::Terminal;
 
 /// Starts a child, and a grandchild that makes a session of its own, and says who they are.
@@ -279,7 +279,7 @@ fn a_command_runs_in_a_container() {
         command.current_dir(cell.folder.path()).stdin(Stdio::null());
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         // Without /proc, each search for children takes four million system calls.
-        crate::support::finish_within(child.expect("it worked before"), std::time::Duration::from_secs(540))
+        finish_within(child.expect("it worked before"), std::time::Duration::from_secs(540))
     };
     let orphan = "(sh -c 'echo > mark' &); until test -e mark; do sleep 0.01; done; \
                   while grep -q '^State:.Z' /proc/[0-9]*/status; do sleep 0.01; done; echo clean";

@@ -97,11 +97,13 @@ async fn a_change_waits_for_its_turn() {
 async fn a_request_that_nobody_waits_for_takes_away_no_vote() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let cell = one_and_a_learner(&folder).await;
-    let before = cell.status().last_log_index;
     let (replica, reconfiguration) = cell.parts();
+    // Not the end of the log: the status may lag, and the leader appends entries of its own.
+    let newest_change = || replica.raft.with_raft_state(|state| *state.membership_state.effective().log_id());
+    let before = newest_change().await.expect("it runs");
     let waits = async { Err(Status::aborted("it does not wait")) };
     let error = reconfiguration.restart_voter(4, waits).await.expect_err("it does not wait");
-    assert_eq!((error.code(), cell.status().last_log_index), (tonic::Code::Aborted, before));
+    assert_eq!((error.code(), newest_change().await.expect("it runs")), (tonic::Code::Aborted, before));
 
     // A replica that nobody has added waits to enter for as long as it runs.
     let joining = start(&folder, 5, vec![cell.peer_address().to_string()]).await;
