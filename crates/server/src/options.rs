@@ -34,7 +34,7 @@ pub struct ServerOptions {
     /// Where to send the spans of traced calls. `None`: none are recorded.
     pub traces: Option<TraceOptions>,
     /// How many HTTP requests a second one client may make while others use the replica, too; 0 for no limit.
-    /// `None`: 2,000.
+    /// `None`: 1,000.
     pub http_client_rate: Option<u32>,
 }
 

@@ -217,7 +217,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "http.client_rate",
         kind: Kind::Number,
-        default: Default::Value("2000"),
+        default: Default::Value("1000"),
         help: "HTTP requests a second for each client while others use the replica, too",
     },
     Setting {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bramah_cell::{Cell, Done, ProposeError, Requests};
+use bramah_cell::{Cell, Done, Requests};
 use bramah_machine::{Identity, Principal, Request, SessionId};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
 use super::authenticator::Authenticator;
+use super::batcher::{Batcher, stopped};
 use super::long_reads::LongReads;
 use super::members;
 use super::observer::{Observer, describe_members};
@@ -37,6 +38,7 @@ pub(crate) struct Front {
     pub(crate) stop: watch::Receiver<bool>,
     pub(super) pinned: PinnedStates,
     pub(super) long_reads: LongReads,
+    batcher: Batcher,
     backups: Arc<Semaphore>,
 }
 
@@ -70,7 +72,8 @@ impl Front {
     ) -> Self {
         let (pinned, long_reads) = (PinnedStates::default(), LongReads::default());
         let backups = Arc::new(Semaphore::new(MAX_BACKUPS));
-        Self { cell, authenticator, observer, sources, stop, pinned, long_reads, backups }
+        let batcher = Batcher::spawn(cell.clone());
+        Self { cell, authenticator, observer, sources, stop, pinned, long_reads, batcher, backups }
     }
 
     /// Executes a call, and counts it.
@@ -104,7 +107,7 @@ impl Front {
                         Identity::Session { session, number, confirmed }
                     }
                 };
-                self.propose(sender, traceparent, &Request { identity, command }, deadline).await
+                self.propose(sender, traceparent, Request { identity, command }, deadline).await
             }
         }
     }
@@ -114,38 +117,32 @@ impl Front {
         &self,
         sender: Sender,
         traceparent: &str,
-        request: &Request,
+        request: Request,
         deadline: Instant,
     ) -> Result<v1::Outcome, v1::Failure> {
-        let mut requests = Requests::default();
-        requests.push(request).map_err(|error| translate::batch_failure(&error))?;
-        let (answer, answered) = oneshot::channel();
-        let mut done: Done = Box::new(move |outcomes| drop(answer.send(outcomes)));
         let number =
             if let Identity::Session { number, .. } = request.identity { Some(number) } else { None };
-        if let Some(observed) =
+        let Some(observed) =
             self.observer.observe(&self.cell, &sender, 0, number, traceparent, &request.command)
-        {
-            if let Some(context) = observed.trace() {
-                requests.trace(context);
-            }
-            done = self.observer.report(&Arc::new(sender), vec![observed], done);
-        }
-        self.cell.submit(requests, deadline, done);
-        let stopped = || {
-            propose_failure(&ProposeError::Stopping {
-                why: "it was asked to stop".to_owned(),
-                under_way: true,
-            })
+        else {
+            return self.batcher.propose(request, deadline).await;
         };
-        let outcomes = answered.await.map_err(|_| stopped())?.map_err(|error| propose_failure(&error))?;
-        let outcome = outcomes.list.into_iter().next().ok_or_else(stopped)?;
+        let mut requests = Requests::default();
+        requests.push(&request).map_err(|error| translate::batch_failure(&error))?;
+        if let Some(context) = observed.trace() {
+            requests.trace(context);
+        }
+        let (answer, answered) = oneshot::channel();
+        let done: Done = Box::new(move |outcomes| drop(answer.send(outcomes)));
+        self.cell.submit(requests, deadline, self.observer.report(&Arc::new(sender), vec![observed], done));
+        let outcomes = answered.await.map_err(|_| stopped(true))?.map_err(|error| propose_failure(&error))?;
+        let outcome = outcomes.list.into_iter().next().ok_or_else(|| stopped(true))?;
         Ok(translate::outcome(outcome, outcomes.tried_before))
     }
 
     /// Waits until the state of this replica contains everything that was acknowledged.
     pub(crate) async fn read_barrier(&self, deadline: Instant) -> Result<(), v1::Failure> {
-        self.cell.read_barrier(deadline).await.map(drop).map_err(|error| propose_failure(&error))
+        self.batcher.read_barrier(deadline).await
     }
 
     pub(crate) async fn status(&self) -> v1::StatusReply {

@@ -10,6 +10,7 @@ pub(crate) mod authenticator;
 pub(crate) mod observer;
 mod long_reads;
 mod digests;
+mod batcher;
 pub(crate) mod members;
 pub(crate) mod status;
 pub(crate) mod opening;

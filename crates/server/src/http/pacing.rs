@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::problem::{Problem, Result};
 
 /// Requests a second for each client, unless the settings say otherwise.
-const DEFAULT_RATE: u32 = 2_000;
+const DEFAULT_RATE: u32 = 1_000;
 
 /// A client counts as a user of the replica for this long after a request.
 const ACTIVE_FOR: Duration = Duration::from_secs(5);

@@ -26,6 +26,7 @@ pub(super) use self::completion_queue::CompletionQueue;
 pub(super) use self::keep_alives::KeepAlives;
 use self::notifications::{MAX_WATCH_STATES, Notifier};
 use self::replies::{Backlog, Outgoing, Reader, replies};
+use super::batcher::SUBMISSION_BYTES;
 use super::calls::Front;
 use super::long_reads::LongReads;
 use super::members::{leader, members};
@@ -52,9 +53,6 @@ const WATCHES_RETRY_AFTER_MS: u32 = 100;
 /// Maximum number of long reads on a stream that are under way or whose answers the client has not taken.
 /// Further ones wait, because their answers may be large.
 const MAX_STREAM_LONG_READS: usize = 2;
-
-/// Size of the requests that are submitted together: several such submissions fit into one log entry.
-const SUBMISSION_BYTES: usize = 256 << 10;
 
 /// What serving a stream needs.
 pub(super) struct StreamContext {

@@ -142,3 +142,11 @@ async fn instances_are_permanent_or_end_with_their_session() {
     api.ask("DELETE /v1/services/web/fixed").await.ok();
     assert_eq!(api.ask("GET /v1/services/web").await.ok()["instances"], json!([]));
 }
+
+#[tokio::test]
+async fn writes_that_arrive_together_get_their_own_answers() {
+    let replica = alone().await;
+    let api = Api::of(&replica).await;
+    let answers = join_all((0..20).map(|by| api.ask(&format!("POST /v1/counters/{by}?by={by}")))).await;
+    answers.iter().enumerate().for_each(|(by, answer)| assert_eq!(answer.ok()["value"], by));
+}

@@ -1,0 +1,172 @@
+//! Takes single calls to the thread of consensus together.
+//!
+//! Waking that thread costs more than parsing a request, and it begins a round of messages for the first call that it
+//! sees. So a task lets all connections that are ready have their turn, and then passes on their calls at once. It never
+//! waits for calls that have not arrived.
+
+use std::time::Duration;
+
+use bramah_cell::{Cell, Outcomes, ProposeError, Requests};
+use bramah_machine::{MAX_BATCH_REQUESTS, Request};
+use bramah_wire::v1;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::translate::{self, propose_failure};
+
+/// Size of the requests that are submitted together: several such submissions fit into one log entry.
+pub(super) const SUBMISSION_BYTES: usize = 256 << 10;
+
+/// A call joins a batch only if that brings its deadline forward by at most this.
+const DEADLINE_TOLERANCE: Duration = Duration::from_millis(10);
+
+type Answer<T> = oneshot::Sender<Result<T, v1::Failure>>;
+
+enum Waiting {
+    Read(Answer<()>),
+    Write(Box<Request>, Answer<v1::Outcome>),
+}
+
+/// Accepts calls. The queue needs no limit, because the task empties it without waiting for the cell.
+pub(super) struct Batcher(mpsc::UnboundedSender<(Waiting, Instant)>);
+
+impl Batcher {
+    /// Starts the task on this runtime. It runs until the batcher is dropped.
+    pub(super) fn spawn(cell: Cell) -> Self {
+        let (sender, queue) = mpsc::unbounded_channel();
+        tokio::spawn(run(cell, queue));
+        Self(sender)
+    }
+
+    pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<(), v1::Failure> {
+        let (answer, answered) = oneshot::channel();
+        let _ = self.0.send((Waiting::Read(answer), deadline));
+        answered.await.map_err(|_| stopped(false))?
+    }
+
+    pub(super) async fn propose(
+        &self,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<v1::Outcome, v1::Failure> {
+        let (answer, answered) = oneshot::channel();
+        let _ = self.0.send((Waiting::Write(Box::new(request), answer), deadline));
+        answered.await.map_err(|_| stopped(true))?
+    }
+}
+
+pub(super) fn stopped(under_way: bool) -> v1::Failure {
+    propose_failure(&ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way })
+}
+
+async fn run(cell: Cell, mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>) {
+    while let Some((first, deadline)) = queue.recv().await {
+        tokio::task::yield_now().await;
+        let mut batch = Batch::of(first, deadline);
+        while let Ok((call, deadline)) = queue.try_recv() {
+            match batch.fits(&call, deadline) {
+                true => batch.push(call),
+                false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(&cell),
+            }
+        }
+        batch.send(&cell);
+    }
+}
+
+struct Batch {
+    deadline: Instant,
+    readers: Vec<Answer<()>>,
+    requests: Requests,
+    writers: Vec<Answer<v1::Outcome>>,
+    /// Whether the cell may send the requests again. One that it may not would take that from the others.
+    retriable: Option<bool>,
+}
+
+impl Batch {
+    fn of(first: Waiting, deadline: Instant) -> Self {
+        let mut batch = Self {
+            deadline,
+            readers: Vec::new(),
+            requests: Requests::default(),
+            writers: Vec::new(),
+            retriable: None,
+        };
+        batch.push(first);
+        batch
+    }
+
+    fn fits(&self, call: &Waiting, deadline: Instant) -> bool {
+        let is_alike = match call {
+            Waiting::Read(_) => true,
+            Waiting::Write(request, _) => {
+                self.retriable.is_none_or(|all| all == request.identity.recognises_copies())
+            }
+        };
+        is_alike
+            && (self.deadline..=self.deadline + DEADLINE_TOLERANCE).contains(&deadline)
+            && self.requests.bytes() < SUBMISSION_BYTES
+            && self.requests.len() < MAX_BATCH_REQUESTS
+    }
+
+    fn push(&mut self, call: Waiting) {
+        match call {
+            Waiting::Read(answer) => self.readers.push(answer),
+            Waiting::Write(request, answer) => match self.requests.push(&request) {
+                Ok(()) => {
+                    self.retriable = Some(request.identity.recognises_copies());
+                    self.writers.push(answer);
+                }
+                Err(error) => drop(answer.send(Err(translate::batch_failure(&error)))),
+            },
+        }
+    }
+
+    fn send(self, cell: &Cell) {
+        let Self { deadline, readers, requests, writers, .. } = self;
+        if !writers.is_empty() {
+            let (done, outcomes) = oneshot::channel();
+            cell.submit(requests, deadline, Box::new(move |outcomes| drop(done.send(outcomes))));
+            // The answers return to this thread together, too.
+            tokio::spawn(async move { outcomes.await.map(|outcomes| answer(writers, outcomes)) });
+        }
+        if !readers.is_empty() {
+            let cell = cell.clone();
+            tokio::spawn(async move {
+                let passed =
+                    cell.read_barrier(deadline).await.map(drop).map_err(|error| propose_failure(&error));
+                readers.into_iter().for_each(|reader| drop(reader.send(passed.clone())));
+            });
+        }
+    }
+}
+
+fn answer(writers: Vec<Answer<v1::Outcome>>, outcomes: Result<Outcomes, ProposeError>) {
+    match outcomes {
+        Ok(Outcomes { list, tried_before }) => {
+            for (writer, outcome) in writers.into_iter().zip(list) {
+                let _ = writer.send(Ok(translate::outcome(outcome, tried_before)));
+            }
+        }
+        Err(error) => writers.into_iter().for_each(|writer| drop(writer.send(Err(propose_failure(&error))))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bramah_machine::{Command, Identity};
+
+    use super::*;
+
+    #[test]
+    fn no_call_changes_the_deadline_or_the_retries_of_another() {
+        let write = |identity| {
+            Waiting::Write(Box::new(Request { identity, command: Command::PassTime }), oneshot::channel().0)
+        };
+        let (keyed, deadline) = (|| write(Identity::Key(vec![1])), Instant::now() + Duration::from_secs(10));
+        let batch = Batch::of(keyed(), deadline);
+        assert!(batch.fits(&keyed(), deadline + DEADLINE_TOLERANCE));
+        assert!(!batch.fits(&keyed(), deadline + 2 * DEADLINE_TOLERANCE));
+        assert!(!batch.fits(&keyed(), deadline - DEADLINE_TOLERANCE));
+        assert!(!batch.fits(&write(Identity::Anonymous), deadline));
+    }
+}
