@@ -1,5 +1,5 @@
 -- For wrk: writes or reads random keys, and prints the result as JSON on the last line.
--- Arguments: bramah or etcd, write or read, the number of keys, the size of a value, a seed.
+-- Arguments: bramah or etcd, write or read, the number of keys, the size of a value, a seed, whether to inspect answers.
 
 local ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
@@ -41,7 +41,9 @@ function setup(thread)
 end
 
 function init(arguments)
-  local system, workload, keys, value_bytes, seed = unpack(arguments)
+  local system, workload, keys, value_bytes, seed, inspect = unpack(arguments)
+  -- Passing answers to Lua takes processor time from the servers. wrk counts error statuses without it.
+  if inspect ~= "true" then response = nil end
   math.randomseed(tonumber(seed))
   local bytes = ("."):rep(value_bytes):gsub(".", function() return string.char(math.random(0, 255)) end)
   local value = { bytes = bytes, base64 = base64(bytes) }
@@ -69,5 +71,6 @@ function done(summary, latency)
   print(('{"requests":%d,"duration_us":%d,"p50_us":%d,"p99_us":%d,"cpu_seconds":%f,"socket_errors":%d,"wrong_answer":"%s"}'):format(
     summary.requests, summary.duration, latency:percentile(50), latency:percentile(99),
     os.clock() - only_thread:get("cpu_at_start"),
-    errors.connect + errors.read + errors.write + errors.timeout, only_thread:get("wrong_answer") or ""))
+    errors.connect + errors.read + errors.write + errors.timeout,
+    only_thread:get("wrong_answer") or errors.status > 0 and "4xx or 5xx" or ""))
 end

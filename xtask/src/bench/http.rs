@@ -29,18 +29,18 @@ pub(super) fn measure(generator: &Path, cell: &Cell<'_>, load: Load, times: Time
     load::measure(generator, cell, READ_256, Times { seconds: 1, warmup: 0 })?;
     thread::sleep(UNTIL_ALONE);
     let cpu_seconds = || anyhow::Ok(cell.usage()?.iter().map(|usage| usage.cpu_seconds).sum::<f64>());
-    let measure = |seconds| {
+    let measure = |seconds, inspect| {
         let before = cpu_seconds()?;
-        let reports = run(cell, load, seconds)?;
+        let reports = run(cell, load, seconds, inspect)?;
         combine(reports, cpu_seconds()? - before)
             .with_context(|| format!("{} under {}", cell.name(), load.key))
     };
-    measure(times.warmup)?;
-    measure(times.seconds)
+    measure(times.warmup, true)?;
+    measure(times.seconds, false)
 }
 
-/// The report of each wrk.
-fn run(cell: &Cell<'_>, load: Load, seconds: u64) -> Result<Vec<Value>> {
+/// The report of each wrk. With `inspect`, it also checks that the answers contain the values.
+fn run(cell: &Cell<'_>, load: Load, seconds: u64, inspect: bool) -> Result<Vec<Value>> {
     let start = |replica: usize| {
         // The shares add up to `clients`.
         let connections = (load.clients as usize + replica) / REPLICAS;
@@ -49,7 +49,8 @@ fn run(cell: &Cell<'_>, load: Load, seconds: u64) -> Result<Vec<Value>> {
             .args(["--duration", &format!("{seconds}s"), "--script"])
             .arg(cell.file(SCRIPT))
             .arg(format!("http://{}", cell.client_address(replica)))
-            .args(["--", cell.name(), load.workload, KEYS, VALUE_BYTES, &replica.to_string()]);
+            .args(["--", cell.name(), load.workload, KEYS, VALUE_BYTES, &replica.to_string()])
+            .arg(inspect.to_string());
         let log = cell.file("wrk.log");
         thread::spawn(move || processes::output(wrk, &log, Duration::from_secs(seconds) + GRACE))
     };
