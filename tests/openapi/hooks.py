@@ -86,6 +86,8 @@ def use_node(case, name):
             ask("POST", f"counters/{name}/counter")
         case "list_locks" | "observe":
             ask("POST", f"elections/{name}", "leader", open_session())
+        case "release" | "resign" if is_valid(case, case.query, "sequencer"):
+            case.query["sequencer"] = f"/{name}#x1.1"
         case "list_services" | "look_up" | "deregister":
             ask("PUT", f"services/{name}/{name}", INSTANCE)
 
