@@ -385,6 +385,17 @@ pub struct DevArgs {
     /// Use TLS, with certificates that are created in the data folder
     #[arg(long)]
     pub tls: bool,
+    /// Further address at which replica 1 serves etcd's clients. Without it: 127.0.0.1:2379, if that is free and
+    /// --port-base is not changed
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+    pub etcd_listen: Option<String>,
+    /// How often an idle watch of etcd's keys hears of progress, if it asks for that
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = crate::settings::etcd::progress_interval)]
+    pub etcd_progress_interval: std::time::Duration,
+}
+
+fn parse_address(text: &str) -> Result<String, String> {
+    crate::input::plain_address(text).map(str::to_owned)
 }
 
 fn parse_replicas(text: &str) -> Result<u64, String> {

@@ -25,6 +25,7 @@ use crate::config::Tuning;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::error::ProposeError;
 use crate::events::{EventStream, Follower};
+use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
 use crate::peers::{PeerReport, Reports};
 use crate::raft::{AppliedState, Leadership};
@@ -214,6 +215,21 @@ impl Cell {
     }
 }
 
+/// The keyspace.
+impl Cell {
+    /// Follows the changes of the keyspace, and the replies to the calls that this replica submits. Only the first
+    /// caller gets a feed.
+    pub fn follow_keyspace(&self) -> Option<KeyspaceFeed> {
+        self.inner.replica.machine.follow_keyspace()
+    }
+
+    /// An estimate of the time of the cell, which the state has only as of its last entry. It is for display: it runs
+    /// on while there is no leader, and the time of the cell does not.
+    pub fn estimated_time_ms(&self) -> u64 {
+        self.inner.replica.machine.estimated_time_ms()
+    }
+}
+
 /// The replica and its cell.
 impl Cell {
     /// The cell's name.
@@ -229,6 +245,22 @@ impl Cell {
     /// Where this replica listens for the other replicas.
     pub fn peer_address(&self) -> SocketAddr {
         self.inner.peer_address
+    }
+
+    /// The number that distinguishes this cell from others.
+    pub fn id(&self) -> u64 {
+        self.inner.replica.network.cell_id
+    }
+
+    /// Asks another voter to take over leadership, and waits a few seconds at most until it has. Does nothing if this
+    /// replica does not lead. [`Cell::leadership`] shows the result.
+    pub async fn transfer_leadership(&self, successor: ReplicaId) {
+        let replica = &self.inner.replica;
+        // After a transfer that failed, the cell needs an election.
+        let is_silent = !self.inner.reconfiguration.silent(&[successor].into()).is_empty();
+        if replica.leads() && successor != replica.id() && !is_silent {
+            replica.leader_transfer.hand_over_to(successor).await;
+        }
     }
 
     /// Follows who leads.

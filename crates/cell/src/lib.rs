@@ -17,6 +17,7 @@ mod storage;
 mod error;
 mod config;
 mod events;
+mod keyspace_feed;
 mod raft;
 pub mod backup;
 mod status;
@@ -40,6 +41,7 @@ pub use events::{
     Begun, Delivery, EventStream, Follower, Interest, Kinds, MAX_WATCHES, MAX_WATCHES_OF_ONE, Told,
     TooManyWatches, WatchCounts,
 };
+pub use keyspace_feed::{KeyspaceFeed, KeyspaceNews};
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 pub use peers::PeerReport;
 pub use raft::Leadership;

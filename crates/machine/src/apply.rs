@@ -3,8 +3,9 @@
 use crate::acl::Principal;
 use crate::caller::Caller;
 use crate::keys::Keys;
+use crate::keyspace::Effects;
 use crate::permissions::check_sender;
-use crate::state::WORK_PER_ENTRY;
+use crate::state::{COMPARES_PER_ENTRY, WORK_PER_ENTRY};
 use crate::{
     Answer, Batch, BatchError, Command, CreateDirectory, Creation, Event, Identity, Increment, Invalid,
     OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId, SetContents, State, kept, planted,
@@ -36,12 +37,23 @@ impl State {
 
     /// Applies a batch that is already decoded.
     pub fn apply_decoded(&mut self, batch: Batch, term: u64, events: &mut Vec<Event>) -> Vec<Outcome> {
+        self.apply_with_effects(batch, term, events, &mut Effects::default())
+    }
+
+    /// The same, and adds what happened in the keyspace to `effects`.
+    pub fn apply_with_effects(
+        &mut self,
+        batch: Batch,
+        term: u64,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+    ) -> Vec<Outcome> {
         let moment = Moment { time_ms: batch.time_ms, term };
         let seen = events.len();
         let mut outcomes = Vec::with_capacity(batch.requests.len());
-        self.work_left = WORK_PER_ENTRY;
+        (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
         for request in batch.requests {
-            outcomes.push(self.apply_next(request, moment, events));
+            outcomes.push(self.apply_next(request, moment, events, effects));
         }
         if cfg!(debug_assertions) {
             self.assert_invariants_after(&events[seen..]);
@@ -51,11 +63,17 @@ impl State {
 
     /// Applies a request as if it were alone in a log entry.
     pub fn apply(&mut self, request: Request, moment: Moment, events: &mut Vec<Event>) -> Outcome {
-        self.work_left = WORK_PER_ENTRY;
-        self.apply_next(request, moment, events)
+        (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
+        self.apply_next(request, moment, events, &mut Effects::default())
     }
 
-    fn apply_next(&mut self, request: Request, moment: Moment, events: &mut Vec<Event>) -> Outcome {
+    fn apply_next(
+        &mut self,
+        request: Request,
+        moment: Moment,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+    ) -> Outcome {
         self.time_ms = self.time_ms.max(moment.time_ms);
         self.highest_term = self.highest_term.max(moment.term);
         self.keys.clear_expired(self.time_ms);
@@ -63,7 +81,16 @@ impl State {
         self.tree.revisions.begin();
         self.end_lock_delays(events);
         self.clear_orphaned_delays();
-        let outcome = self.answer(request, events);
+        let outcome = match request {
+            Request { identity: Identity::Anonymous, command: Command::Keyspace(call) } => {
+                self.call_keyspace(*call, &Principal::anonymous(), effects)
+            }
+            Request {
+                identity: Identity::Known { principal, key: None },
+                command: Command::Keyspace(call),
+            } => self.call_keyspace(*call, &principal, effects),
+            request => self.answer(request, events),
+        };
         self.locks.merge_wanted(events);
         if self.version >= 2 { outcome } else { outcome.map_err(Refusal::with_text) }
     }
@@ -209,6 +236,7 @@ impl State {
             Command::PassTime => Ok(Answer::Done),
             Command::RaiseVersion(command) => command.apply(self),
             Command::ConfirmAnswers(command) => command.apply(self),
+            Command::Keyspace(_) => Err(Refusal::invalid("a call of the keyspace has no session and no key")),
             Command::Txn(_) => Err(Refusal::Invalid(Invalid::TxnInTxn)),
         }
     }

@@ -11,18 +11,25 @@
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::keyspace::MAX_CALL_BYTES;
 use crate::{Command, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Request};
 
-/// Maximum size of a batch in bytes.
+/// Maximum size of a batch of several requests in bytes.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// Maximum number of requests in a batch.
 pub const MAX_BATCH_REQUESTS: usize = 4096;
-/// Maximum size of an encoded request in bytes: the largest contents, the longest path, and the other fields.
+/// Maximum size of an encoded request in bytes: the largest contents, the longest path, and the other fields. A
+/// call of the keyspace may have [`MAX_CALL_BYTES`].
 pub const MAX_REQUEST_BYTES: usize = MAX_CONTENTS_BYTES + 16 * 1024;
 
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
+
+/// Maximum size of a batch with this many requests. The largest calls of the keyspace have a batch of their own.
+pub fn max_batch_bytes(requests: usize) -> usize {
+    if requests == 1 { HEADER_BYTES + LENGTH_BYTES + MAX_CALL_BYTES } else { MAX_BATCH_BYTES }
+}
 
 /// Requests that are applied together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +117,7 @@ impl Request {
     pub fn encode(&self) -> Result<Vec<u8>, BatchError> {
         check_rules(self, 0)?;
         let encoded = postcard::to_stdvec(self).map_err(encoding)?;
-        check_request_length(encoded.len())?;
+        check_length_of(self, encoded.len())?;
         Ok(encoded)
     }
 
@@ -138,7 +145,7 @@ impl Batch {
         let (time, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
         let (count, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
         let count = u32::from_le_bytes(*count) as usize;
-        if count > MAX_BATCH_REQUESTS || encoded.len() > MAX_BATCH_BYTES {
+        if count > MAX_BATCH_REQUESTS || encoded.len() > max_batch_bytes(count) {
             return Err(BatchError::Full { bytes: encoded.len(), requests: count });
         }
         let framed = run(count, rest)?;
@@ -197,7 +204,7 @@ impl BatchBuilder {
     fn check_room(&self, requests: usize, bytes: usize) -> Result<(), BatchError> {
         let bytes = self.buffer.len().saturating_add(bytes);
         let requests = self.count.saturating_add(requests);
-        if bytes > MAX_BATCH_BYTES || requests > MAX_BATCH_REQUESTS {
+        if bytes > max_batch_bytes(requests) || requests > MAX_BATCH_REQUESTS {
             return Err(BatchError::Full { bytes, requests });
         }
         Ok(())
@@ -285,7 +292,9 @@ fn run(count: usize, mut rest: &[u8]) -> Result<Vec<&[u8]>, BatchError> {
 
 fn decode_request(encoded: &[u8], index: usize) -> Result<Request, BatchError> {
     match postcard::take_from_bytes(encoded) {
-        Ok((request, [])) => check_rules(&request, index).map(|()| request),
+        Ok((request, [])) => {
+            check_rules(&request, index).and(check_length_of(&request, encoded.len())).map(|()| request)
+        }
         Ok((_, rest)) => {
             Err(BatchError::BadRequest { index, why: format!("{} bytes follow it", rest.len()) })
         }
@@ -302,8 +311,16 @@ fn check_rules(request: &Request, index: usize) -> Result<(), BatchError> {
     }
 }
 
+/// The limit for any request, before it is decoded.
 fn check_request_length(bytes: usize) -> Result<(), BatchError> {
-    if bytes > MAX_REQUEST_BYTES { Err(BatchError::RequestTooLarge { bytes }) } else { Ok(()) }
+    if bytes > MAX_CALL_BYTES { Err(BatchError::RequestTooLarge { bytes }) } else { Ok(()) }
+}
+
+fn check_length_of(request: &Request, bytes: usize) -> Result<(), BatchError> {
+    match bytes <= MAX_REQUEST_BYTES || matches!(request.command, Command::Keyspace(_)) {
+        true => check_request_length(bytes),
+        false => Err(BatchError::RequestTooLarge { bytes }),
+    }
 }
 
 fn encoding(error: postcard::Error) -> BatchError {

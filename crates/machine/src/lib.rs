@@ -1,4 +1,5 @@
-//! The replicated state of a cell: a tree of nodes, sessions, locks, and the answers that retries need.
+//! The replicated state of a cell: a tree of nodes, sessions, locks, the answers that retries need, and etcd's
+//! [`keyspace`].
 //!
 //! The crate is deterministic. A [`Batch`] of requests with the leader's time goes in; answers and events
 //! come out. It has no I/O, clock, thread, randomness or async, so every replica that applies the same
@@ -29,6 +30,7 @@ mod tree;
 mod handle;
 mod lock_delay;
 mod lock;
+pub mod keyspace;
 mod state;
 mod caller;
 mod command;
@@ -47,7 +49,7 @@ pub use acl_text::text_lines;
 pub use apply::Moment;
 pub use batch::{
     Batch, BatchBuilder, BatchError, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES, append_to_run,
-    check_requests, decode_outcomes, encode_outcomes,
+    check_requests, decode_outcomes, encode_outcomes, max_batch_bytes,
 };
 pub use command::{
     Acquire, CancelAcquire, CloseHandles, Command, Comparison, ConfirmAnswers, CreateDirectory, Creation,

@@ -41,6 +41,8 @@ impl State {
             let command = Command::ExpireSession(ExpireSession { session, term: moment.term });
             self.apply(Request { identity: Identity::Anonymous, command }, moment, &mut Vec::new())?;
         }
+        self.keyspace.begin_new_cell(gap, self.time_ms);
+        self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
         let revisions = &mut self.tree.revisions.newest;
         for count in [
             revisions,

@@ -76,10 +76,28 @@ pub enum Bug {
     RuleTooEarly,
     /// A leader continues to lead, however slow its disk is compared with others.
     SlowLeaderStays,
+    /// A watch of the keyspace hears of progress before the events up to there.
+    ProgressBeforeEvents,
+    /// A watch that begins at a revision that its replica has not reached yet gets older events.
+    WatchGoesBack,
+    /// A watch whose client reads slowly misses events.
+    StarvedWatchLosesEvents,
+    /// After a compaction at a deletion, a snapshot has a lower revision of the keyspace.
+    RevisionFalls,
+    /// A compaction at a deletion removes its event.
+    DeletionCompactedAway,
+    /// A watch that begins at the compacted revision misses the deletions there.
+    FirstDeletionMissed,
+    /// Only the replica that answers refuses a transaction that reads a compacted revision.
+    CompactedReadDiffers,
+    /// The renewal of a lease of the keyspace is answered, but does not move its end.
+    RenewalIgnored,
+    /// Copies of calls of the keyspace are done again.
+    KeyspaceCallRepeated,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 35] = [
+pub const ALL: [(Bug, &str); 44] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -115,6 +133,15 @@ pub const ALL: [(Bug, &str); 35] = [
     (Bug::EntriesBesideSnapshot, "entries-beside-snapshot"),
     (Bug::RuleTooEarly, "rule-too-early"),
     (Bug::SlowLeaderStays, "slow-leader-stays"),
+    (Bug::ProgressBeforeEvents, "progress-before-events"),
+    (Bug::WatchGoesBack, "watch-goes-back"),
+    (Bug::StarvedWatchLosesEvents, "starved-watch-loses-events"),
+    (Bug::RevisionFalls, "revision-falls"),
+    (Bug::DeletionCompactedAway, "deletion-compacted-away"),
+    (Bug::FirstDeletionMissed, "first-deletion-missed"),
+    (Bug::CompactedReadDiffers, "compacted-read-differs"),
+    (Bug::RenewalIgnored, "renewal-ignored"),
+    (Bug::KeyspaceCallRepeated, "keyspace-call-repeated"),
 ];
 
 #[cfg(feature = "planted")]

@@ -50,6 +50,8 @@ pub(crate) struct Quotas {
     pub(crate) table: OrdMap<Path, (Quota, Usage)>,
     /// How much the cell contains, whether or not the root has a quota.
     pub(crate) cell: Usage,
+    /// The size of the keyspace, which counts towards the quota of the root.
+    pub(crate) keyspace_bytes: u64,
 }
 
 impl Quotas {
@@ -59,9 +61,14 @@ impl Quotas {
         nodes: impl Iterator<Item = (&'a Path, &'a Node)>,
     ) -> Quotas {
         let table = quotas.map(|(directory, quota)| (directory, (quota, Usage::default()))).collect();
-        let mut quotas = Quotas { table, cell: Usage::default() };
+        let mut quotas = Quotas { table, ..Quotas::default() };
         nodes.for_each(|(path, node)| quotas.count(path, Usage::default(), Usage::of(&node.kind)));
         quotas
+    }
+
+    /// How much counts towards the quota of the root.
+    pub(crate) fn of_root(&self) -> Usage {
+        self.cell.plus(Usage { nodes: 0, bytes: self.keyspace_bytes })
     }
 
     /// Refuses another quota if there are too many.
@@ -111,6 +118,7 @@ impl Quotas {
         };
         for directory in ancestors(path) {
             let Some((quota, usage)) = self.table.get(&directory) else { continue };
+            let usage = if directory.is_root() { self.of_root() } else { *usage };
             let would_be = usage.plus(after).minus(before);
             if let Some(allowed) =
                 quota.nodes.filter(|most| would_be.nodes > *most && after.nodes > before.nodes)

@@ -4,14 +4,15 @@ use crate::keys::Keys;
 use crate::{SECRET_BYTES, Session, State};
 
 impl State {
-    /// Removes the secrets of all sessions, so that nobody who reads this copy of the state can take over a
-    /// session. The copy must not be used to continue the cell.
+    /// Removes the secrets of all sessions, and the key of etcd's tokens, so that nobody who reads this copy of the
+    /// state can pose as a client. The copy must not be used to continue the cell.
     pub fn remove_secrets(&mut self) {
         let sessions = self.sessions.sessions.iter();
         let without = |session: &Session| Session { secret: [0; SECRET_BYTES], ..session.clone() };
         self.sessions.sessions = sessions.map(|(id, session)| (*id, without(session))).collect();
         // The key of an opening contains the secret of the session.
         self.nonces = Keys::of_openings();
+        self.keyspace.auth.token_key = None;
     }
 }
 

@@ -16,6 +16,7 @@
 //! records           idempotency keys, in the order in which they expire
 //! records           keys of sessions' openings, in the order in which they expire
 //! records           lock-delays of deleted nodes, in the order of their names; not in version 2
+//! records           the keyspace, from version 3 of the rules on: see `keyspace.rs`
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -23,6 +24,7 @@
 //! encoding, so replicas with equal digests have equal states.
 
 mod records;
+mod keyspace;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use crate::acl::Principal;
 use crate::acl_files::AclFiles;
 use crate::handle::{Handle, Handles};
 use crate::keys::{KeptAnswer, Keys};
+use crate::keyspace::{Keyspace, SINCE_VERSION};
 use crate::lock::{HandleKey, Lock, Locks, Waiter};
 use crate::node::Node;
 use crate::planted::{self, Bug};
@@ -208,6 +211,9 @@ impl State {
         for delay in &self.locks.orphaned_delays.by_path {
             records.record(&delay)?;
         }
+        if self.version >= SINCE_VERSION {
+            keyspace::write(&self.keyspace, &mut records)?;
+        }
         records.finish()
     }
 
@@ -279,7 +285,7 @@ impl State {
         let mut records = RecordReader::of(input);
         let rules = read_start(&mut records)?;
         let counts: Counts = records.record("the counts", 0)?;
-        let tree = read_tree(&mut records, &counts)?;
+        let mut tree = read_tree(&mut records, &counts)?;
         let mut sessions = read_sessions(&mut records, &counts)?;
         let handles = read_handles(&mut records, &counts, &tree, &mut sessions)?;
         let mut locks = read_locks(&mut records, &counts, &tree)?;
@@ -291,6 +297,9 @@ impl State {
         let keys = read_keys(&mut records, "idempotency key", (counts.keys, owned), Keys::of_callers())?;
         let nonces = read_keys(&mut records, "session nonce", (counts.nonces, owned), Keys::of_openings())?;
         read_orphaned_delays(&mut records, rules.orphaned_delays, &mut locks)?;
+        let keyspace =
+            if rules.version >= SINCE_VERSION { keyspace::read(&mut records)? } else { Keyspace::default() };
+        tree.quotas.keyspace_bytes = keyspace.bytes();
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
         let mut state = State {
@@ -300,10 +309,12 @@ impl State {
             locks,
             keys,
             nonces,
+            keyspace,
             time_ms,
             highest_term,
             version: rules.version,
             work_left: 0,
+            compares_left: 0,
         };
         if planted::is(Bug::WaitersLostInSnapshot) {
             state.forget_all_waiters();

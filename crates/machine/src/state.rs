@@ -1,6 +1,7 @@
 //! The state of a cell, how it is read, and the changes that several commands have in common.
 
 mod handles;
+mod keyspace;
 mod lock_delays;
 mod locks;
 mod removal;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use crate::acl::Principal;
 use crate::handle::Handles;
 use crate::keys::Keys;
+use crate::keyspace::Keyspace;
 use crate::lock::Locks;
 use crate::session::Sessions;
 use crate::tree::Tree;
@@ -24,6 +26,8 @@ use crate::{
 pub(crate) const WORK_PER_ENTRY: usize = 100_000;
 /// A command that goes through no more nodes and handles than this is never refused for that.
 pub(crate) const FEW_STEPS: usize = 4;
+/// How many keys the comparisons of ranges in one entry may look at.
+pub(crate) const COMPARES_PER_ENTRY: usize = 2_000_000;
 
 /// Everything on which the replicas of a cell agree.
 ///
@@ -38,6 +42,7 @@ pub struct State {
     pub(crate) keys: Keys,
     /// The keys for opening sessions.
     pub(crate) nonces: Keys,
+    pub(crate) keyspace: Keyspace,
     /// The time of the cell: the latest that a leader stamped, so it never goes back.
     pub(crate) time_ms: u64,
     /// The highest term of the applied entries.
@@ -47,6 +52,8 @@ pub struct State {
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
+    /// The same for the keys that transactions of the keyspace compare.
+    pub(crate) compares_left: usize,
 }
 
 impl Default for State {
@@ -65,10 +72,12 @@ impl State {
             locks: Locks::default(),
             keys: Keys::of_callers(),
             nonces: Keys::of_openings(),
+            keyspace: Keyspace::default(),
             time_ms: 0,
             highest_term: 0,
             version: OLDEST_VERSION,
             work_left: WORK_PER_ENTRY,
+            compares_left: COMPARES_PER_ENTRY,
         }
     }
 

@@ -182,7 +182,7 @@ impl Tree {
     /// How much there is below a directory.
     pub(crate) fn usage(&self, directory: &Path) -> Usage {
         if directory.is_root() {
-            return self.quotas.cell;
+            return self.quotas.of_root();
         }
         if let Some((_, usage)) = self.quotas.table.get(directory) {
             return *usage;

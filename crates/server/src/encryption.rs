@@ -58,7 +58,11 @@ impl ServerOptions {
     /// # Errors
     /// If there is one although TLS is required.
     pub fn check_plain_text(&self, clients: &str, peers: &str) -> Result<Vec<String>, StartError> {
-        let ports = [("clients", clients, &self.clients_tls), ("other replicas", peers, &self.peers_tls)];
+        let mut ports =
+            vec![("clients", clients, &self.clients_tls), ("other replicas", peers, &self.peers_tls)];
+        ports.extend(
+            self.etcd.listen.as_deref().map(|address| ("etcd's clients", address, &self.clients_tls)),
+        );
         let is_open = |tls: &Option<PortTls>| tls.is_none() || self.accept_plain_text;
         let open = ports.iter().filter(|(_, address, tls)| !is_loopback(address) && is_open(tls));
         let found: Vec<String> = open

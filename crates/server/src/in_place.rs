@@ -48,7 +48,7 @@ impl InPlace {
         let stopping = async move {
             let _ = stopped.wait_for(|stop| *stop).await;
         };
-        let serving = tokio::spawn(port::serve(cell.clone(), listener, options, stopping));
+        let serving = tokio::spawn(port::serve(cell.clone(), vec![listener], options, stopping));
         let dispatching = tokio::spawn(cell.dispatch_events());
         Ok(InPlace { cell, stop, serving, dispatching })
     }

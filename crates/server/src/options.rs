@@ -6,6 +6,7 @@ use bramah_wire::tls::CertificateFiles;
 
 use crate::audit::AuditOptions;
 use crate::backups::BackupSchedule;
+use crate::etcd_options::EtcdOptions;
 use crate::traces::TraceOptions;
 
 /// Options of a replica beside its [`ServerConfig`](crate::ServerConfig). The default is as in the first release.
@@ -36,6 +37,8 @@ pub struct ServerOptions {
     /// How many HTTP requests a second one client may make while others use the replica, too; 0 for no limit.
     /// `None`: 1,000.
     pub http_client_rate: Option<u32>,
+    /// How etcd's protocol is served.
+    pub etcd: EtcdOptions,
 }
 
 /// TLS at one port.

@@ -290,6 +290,7 @@ pub(crate) fn serve_options(
             tls: options.clients_tls.is_some(),
             client_rate: options.http_client_rate,
         },
+        etcd: options.etcd.clone(),
         records_history: true,
     })
 }
@@ -399,7 +400,7 @@ fn front(
 ) {
     let Fronts { config, transport, options, traces } = fronts;
     runtime.block_on(async move {
-        let (listener, dns) = match open_fronts(&config, transport.as_ref(), &cell).await {
+        let (listeners, dns) = match open_fronts(&config, &options, transport.as_ref(), &cell).await {
             Ok(opened) => opened,
             Err(error) => return drop(started.send(Err(error))),
         };
@@ -408,7 +409,7 @@ fn front(
             Err(error) => return drop(started.send(Err(error))),
         };
         let dns_addresses = dns.as_ref().map_or_else(Vec::new, |dns| dns.addresses().to_vec());
-        let address = listener.local_address().map_err(|error| listen_error(&config.clients_listen, error));
+        let address = listeners[0].local_address().map_err(|error| listen_error(&config.clients_listen, error));
         let _ = started.send(address.map(|address| (address, dns_addresses)));
         let mut stop = instructions.clone();
         let stopping = async move {
@@ -416,7 +417,7 @@ fn front(
         };
         // The task ends with this runtime.
         tokio::spawn(cell.dispatch_events());
-        let serving = port::serve(cell, listener, options, stopping);
+        let serving = port::serve(cell, listeners, options, stopping);
         tokio::pin!(serving);
         tokio::select! {
             // First, because `serving` ends by the same instruction.
@@ -434,20 +435,24 @@ fn front(
     });
 }
 
-/// Opens the ports for clients and for DNS, which follows the registry from then on.
+/// Opens the ports for clients, the main one first, and those for DNS, which follows the registry from then on.
 async fn open_fronts(
     config: &ServerConfig,
+    options: &ServeOptions,
     transport: &dyn Transport,
     cell: &Cell,
-) -> Result<(Box<dyn Listener>, Option<bramah_dns::Server>), StartError> {
-    let listener = listen(transport, &config.clients_listen).await?;
-    let Some(settings) = config.dns.clone() else { return Ok((listener, None)) };
+) -> Result<(Vec<Box<dyn Listener>>, Option<bramah_dns::Server>), StartError> {
+    let mut listeners = vec![listen(transport, &config.clients_listen).await?];
+    if let Some(address) = &options.etcd.listen {
+        listeners.push(listen(transport, address).await?);
+    }
+    let Some(settings) = config.dns.clone() else { return Ok((listeners, None)) };
     let (views, directory) = watch::channel(bramah_dns::View::unknown());
     let dns = bramah_dns::Server::start(settings, directory).await;
     let dns = dns.map_err(|error| StartError::Config(error.to_string()))?;
     // The task ends with this runtime.
     tokio::spawn(front::directory::follow(cell.clone(), views));
-    Ok((listener, Some(dns)))
+    Ok((listeners, Some(dns)))
 }
 
 pub(crate) async fn listen(

@@ -15,10 +15,11 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("cell", &["machine", "metrics", "wire"], &["fuzz"]),
     ("client", &["balance", "metrics", "wire"], &["fuzz", "server"]),
     ("dns", &[], &["fuzz"]),
+    ("etcd", &["machine", "wire"], &["fuzz"]),
     ("proxy", &["balance", "client", "metrics"], &["fuzz"]),
-    ("server", &["cell", "dns", "machine", "metrics", "wire"], &["client", "fuzz"]),
-    ("sim", &["cell", "client", "machine", "server", "wire"], &[]),
-    ("bramah", &["client", "proxy", "server"], &["fuzz", "sim"]),
+    ("server", &["cell", "dns", "etcd", "machine", "metrics", "wire"], &["client", "fuzz"]),
+    ("sim", &["cell", "client", "etcd", "machine", "server", "wire"], &[]),
+    ("bramah", &["client", "etcd", "proxy", "server"], &["fuzz", "sim"]),
     // xtask tests a workspace that does not compile, so it must compile without the other crates.
     ("xtask", &[], &[]),
 ];

@@ -16,6 +16,8 @@ const CELL: &str = "dev";
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// Difference between the ports of two replicas, with room for further ports of a replica in the future.
 const PORTS_PER_REPLICA: u16 = 10;
+/// Where the clients of etcd look unless they are told otherwise.
+const ETCD_ADDRESS: &str = "127.0.0.1:2379";
 
 /// The flags with which the cell in a data folder was created. They must stay the same, because the replicas
 /// know each other by their addresses.
@@ -32,17 +34,22 @@ pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
     super::server::raise_open_files_limit();
     let mut signals = Signals::install()?;
     let files = args.tls.then(|| LocalFiles::create(&args.data.join("tls"), CELL)).transpose()?;
-    let options = files.as_ref().map(options).unwrap_or_default();
+    let mut options = files.as_ref().map(options).unwrap_or_default();
+    options.etcd.progress_interval = args.etcd_progress_interval;
+    options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(&flags));
+    let etcd_address = options.etcd.listen.clone().unwrap_or_else(|| flags.clients(1));
     let mut servers = Vec::new();
     for replica in 1..=flags.replicas {
         let token_key_file = args.token_key_file.clone();
         let config = ServerConfig { token_key_file, ..config(&args.data, &flags, replica) };
         servers.push(Server::start_with(config, options.clone()).await?);
+        options.etcd.listen = None;
     }
     let addresses: Vec<String> = (1..=flags.replicas).map(|replica| flags.clients(replica)).collect();
     let authority = files.as_ref().map(|files| files.authority.as_path());
-    let answer = json!({ "cell": CELL, "addresses": addresses, "data": args.data, "ca_file": authority });
-    Printer { json: shared.is_json() }.answer(greeting(&args.data, &addresses, authority), answer)?;
+    let answer = json!({ "cell": CELL, "addresses": addresses, "data": args.data, "ca_file": authority, "etcd_address": etcd_address });
+    Printer { json: shared.is_json() }
+        .answer(greeting(&args.data, &addresses, &etcd_address, authority), answer)?;
 
     signals.next().await;
     let stopping = async {
@@ -74,6 +81,13 @@ impl CellFlags {
         // At most 65,000 + 21, because `--port-base` is limited.
         format!("127.0.0.1:{}", self.port_base + (replica as u16 - 1) * PORTS_PER_REPLICA + offset)
     }
+}
+
+/// etcd's address, if it is free. A cell on other ports than the default ones leaves it alone, because it runs beside
+/// other cells, or in a test.
+fn free_etcd_address(flags: &CellFlags) -> Option<String> {
+    let is_default = crate::cli::DEFAULT_ADDRESSES.starts_with(&flags.clients(1));
+    (is_default && std::net::TcpListener::bind(ETCD_ADDRESS).is_ok()).then(|| ETCD_ADDRESS.to_owned())
 }
 
 /// All replicas have the same certificate.
@@ -136,7 +150,7 @@ fn check_flags(data: &Path, flags: &CellFlags) -> Result<(), Failure> {
     }
 }
 
-fn greeting(data: &Path, addresses: &[String], authority: Option<&Path>) -> String {
+fn greeting(data: &Path, addresses: &[String], etcd_address: &str, authority: Option<&Path>) -> String {
     let list = addresses.join(",");
     let flag = if crate::cli::DEFAULT_ADDRESSES.starts_with(&addresses[0]) {
         String::new()
@@ -148,10 +162,17 @@ fn greeting(data: &Path, addresses: &[String], authority: Option<&Path>) -> Stri
         None => flag,
     };
     let scheme = if authority.is_some() { "https" } else { "http" };
+    let etcdctl = match authority {
+        Some(authority) => {
+            format!("etcdctl --endpoints https://{etcd_address} --cacert {}", authority.display())
+        }
+        None if etcd_address == ETCD_ADDRESS => "etcdctl".to_owned(),
+        None => format!("etcdctl --endpoints {etcd_address}"),
+    };
     format!(
         "The cell is running: {} replica{} at {list}, data in {}.\n\nUse it from another terminal:\n  \
          bramah{flag} counter incr /visits\n  bramah{flag} set /greeting hello\n  bramah{flag} \
-         status\n\nIts dashboard is at {scheme}://{}/\nStop it with Ctrl-C; the data stays.",
+         status\n  {etcdctl} put greeting hello\n\nIts dashboard is at {scheme}://{}/\nStop it with Ctrl-C; the data stays.",
         addresses.len(),
         if addresses.len() == 1 { "" } else { "s" },
         data.display(),

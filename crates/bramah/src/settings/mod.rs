@@ -8,6 +8,7 @@ pub mod source;
 pub mod backups;
 mod encryption;
 mod telemetry;
+pub mod etcd;
 mod reach;
 pub mod page;
 
@@ -116,6 +117,7 @@ impl Settings {
         };
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
+        options.etcd = etcd::options(&values)?;
         options.http_client_rate =
             Some(values.parse("http.client_rate", value::number)?.try_into().unwrap_or(u32::MAX));
         let settings = Settings {

@@ -221,6 +221,36 @@ pub const SETTINGS: &[Setting] = &[
         help: "HTTP requests a second for each client while others use the replica, too",
     },
     Setting {
+        key: "etcd.listen",
+        kind: Kind::Address,
+        default: Default::Derived("only the port for clients"),
+        help: "Further address to listen on for clients of etcd, such as 0.0.0.0:2379. It serves the same as the port for clients, with the same TLS",
+    },
+    Setting {
+        key: "etcd.history_age",
+        kind: Kind::Duration,
+        default: Default::Value("1h"),
+        help: "History of etcd's keys that is older than this is compacted, unless a client has done so",
+    },
+    Setting {
+        key: "etcd.history_bytes",
+        kind: Kind::Bytes,
+        default: Default::Value("512MiB"),
+        help: "The oldest history of etcd's keys is compacted when all of it takes more memory than this",
+    },
+    Setting {
+        key: "etcd.progress_interval",
+        kind: Kind::Duration,
+        default: Default::Value("10m"),
+        help: "How often an idle watch of etcd's keys hears of progress, if it asks for that",
+    },
+    Setting {
+        key: "etcd.token_lifetime",
+        kind: Kind::Duration,
+        default: Default::Value("24h"),
+        help: "For how long a token of etcd's Auth is valid",
+    },
+    Setting {
         key: "token_key_file",
         kind: Kind::Path,
         default: Default::Derived("everybody is anonymous"),

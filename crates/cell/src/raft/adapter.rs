@@ -93,10 +93,12 @@ impl StateMachineAdapter {
                 })?;
                 check_version(raised_to(&batch), self.newest_version)?;
                 planted::program_knows(self.newest_version);
-                self.machine.apply(log_id, |applied| match self.skips(log_id.index) {
-                    true => applied.state.clone().apply_decoded(batch, term, &mut Vec::new()),
-                    false => applied.state.apply_decoded(batch, term, &mut events),
-                })
+                match self.skips(log_id.index) {
+                    true => self.machine.apply(log_id, |applied| {
+                        applied.state.clone().apply_decoded(batch, term, &mut Vec::new())
+                    }),
+                    false => self.machine.apply_batch(log_id, batch, &mut events),
+                }
             }
             EntryPayload::Membership(membership) => self.machine.apply(log_id, |applied| {
                 applied.set_membership(StoredMembershipOf::<TypeConfig>::new(Some(log_id), membership));

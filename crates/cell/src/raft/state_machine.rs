@@ -3,18 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use bramah_machine::State;
+use bramah_machine::keyspace::Effects;
+use bramah_machine::{Batch, Event, Outcome, State};
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
 
 use super::state_capture::StateCapture;
+use crate::clock::LastTime;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::entry_times::EntryTimes;
 use crate::events::{Bounds, Hub};
+use crate::keyspace_feed::{KeyspaceFeed, Mailbox};
 
 /// The numbers of members that were removed for good.
 pub(super) type Removed = BTreeSet<ReplicaId>;
@@ -71,6 +74,9 @@ pub(crate) struct StateMachine {
     snapshot_bytes: AtomicU64,
     capture: StateCapture,
     applications: EntryTimes,
+    keyspace: OnceLock<Arc<Mailbox>>,
+    /// When the time of the state last advanced.
+    time_advanced: LastTime,
 }
 
 /// For readers.
@@ -120,6 +126,19 @@ impl StateMachine {
         &self.hub
     }
 
+    /// Follows the keyspace from the present state on; `None` if somebody does already.
+    pub(crate) fn follow_keyspace(&self) -> Option<KeyspaceFeed> {
+        // No entry is applied meanwhile.
+        let applied = self.applied.read();
+        let mailbox = Arc::new(Mailbox::new(rand::random(), &applied.state));
+        self.keyspace.set(Arc::clone(&mailbox)).ok().map(|()| KeyspaceFeed(mailbox))
+    }
+
+    /// The time of the state, and the time that has passed here since it got that.
+    pub(crate) fn estimated_time_ms(&self) -> u64 {
+        self.read(|state| state.time_ms() + self.time_advanced.ago().as_millis() as u64)
+    }
+
     /// When the latest entries were applied.
     pub(crate) fn applications(&self) -> &EntryTimes {
         &self.applications
@@ -145,6 +164,8 @@ impl StateMachine {
             snapshot_bytes: AtomicU64::new(snapshot_bytes),
             capture: StateCapture::default(),
             applications: EntryTimes::default(),
+            keyspace: OnceLock::new(),
+            time_advanced: LastTime::default(),
         }
     }
 
@@ -161,6 +182,27 @@ impl StateMachine {
         result
     }
 
+    /// Applies the entry `log_id`, which is a batch.
+    pub(super) fn apply_batch(
+        &self,
+        log_id: LogIdOf<TypeConfig>,
+        batch: Batch,
+        events: &mut Vec<Event>,
+    ) -> Vec<Outcome> {
+        self.apply(log_id, |AppliedState { state, .. }| {
+            let mailbox = self.keyspace.get();
+            let mut effects = mailbox.map(|mailbox| mailbox.effects()).unwrap_or_default();
+            if batch.time_ms > state.time_ms() {
+                self.time_advanced.now();
+            }
+            let outcomes = state.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
+            if let Some(mailbox) = mailbox {
+                mailbox.post(effects, state);
+            }
+            outcomes
+        })
+    }
+
     /// Replaces the state by that of a snapshot from another replica.
     pub(super) fn install(&self, applied: AppliedState, snapshot_bytes: u64) {
         let index = applied.last.as_ref().map_or(0, |log_id| log_id.index);
@@ -169,6 +211,10 @@ impl StateMachine {
             *installed = applied;
             self.capture.applied(index, &installed.state);
             self.hub.reset(installed.state.revision());
+            self.time_advanced.now();
+            if let Some(mailbox) = self.keyspace.get() {
+                mailbox.post(Effects::default(), &installed.state);
+            }
         }
         self.note_acl_change();
         self.publish_index(index);

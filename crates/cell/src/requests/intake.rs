@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bramah_machine::{MAX_BATCH_BYTES, SessionId};
+use bramah_machine::{SessionId, max_batch_bytes};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -126,9 +126,9 @@ impl Intake {
 
     /// Accepts requests or refuses them. Their `done` is called exactly once in any case.
     pub(crate) fn submit(&self, mut submission: Submission) {
-        if submission.requests.len() > MAX_BATCH_BYTES {
-            let bytes = submission.requests.len();
-            return submission.fail(ProposeError::TooLarge { bytes, limit: MAX_BATCH_BYTES });
+        let (bytes, limit) = (submission.requests.len(), max_batch_bytes(submission.count as usize));
+        if bytes > limit {
+            return submission.fail(ProposeError::TooLarge { bytes, limit });
         }
         if let Err(overloaded) = self.load.admit(&submission) {
             return submission.fail(overloaded);

@@ -87,9 +87,17 @@ impl Requests {
     /// # Errors
     /// When the request is larger than a log entry may be; nothing is added then.
     pub fn push(&mut self, request: &Request) -> Result<(), BatchError> {
-        append_to_run(&mut self.encoded, &request.encode()?)?;
+        self.push_encoded(request, &request.encode()?)
+    }
+
+    /// The same for a caller that has called [`Request::encode`] itself, to learn the size.
+    ///
+    /// # Errors
+    /// As [`Requests::push`].
+    pub fn push_encoded(&mut self, request: &Request, encoded: &[u8]) -> Result<(), BatchError> {
+        append_to_run(&mut self.encoded, encoded)?;
         self.count += 1;
-        self.retriable &= request.identity.recognises_copies();
+        self.retriable &= request.recognises_copies();
         Ok(())
     }
 

@@ -28,6 +28,7 @@ pub use set_acl::{SetAcl, SetQuota};
 pub use set_contents::{MAX_CONTENTS_BYTES, SetContents};
 pub use txn::{Comparison, Guard, Txn, TxnOperation};
 
+use crate::keyspace::Call;
 use crate::session::Identity;
 
 /// A command and its sender. The cell does it exactly once.
@@ -37,6 +38,13 @@ pub struct Request {
     pub identity: Identity,
     /// The command.
     pub command: Command,
+}
+
+impl Request {
+    /// Whether the state can distinguish a copy of this request from a new one, so that it may be sent again.
+    pub fn recognises_copies(&self) -> bool {
+        self.identity.recognises_copies() || matches!(self.command, Command::Keyspace(_))
+    }
 }
 
 /// Every command that can change the state. The order of the variants is part of the durable format: add new
@@ -89,4 +97,6 @@ pub enum Command {
     RaiseVersion(RaiseVersion),
     /// Forgets answers that clients have received. Only replicas send it.
     ConfirmAnswers(ConfirmAnswers),
+    /// Changes the keyspace. It has no session and no key, because it recognises its copies itself.
+    Keyspace(Box<Call>),
 }

@@ -52,7 +52,8 @@ pub(crate) fn check_sender(request: &Request) -> Result<(), Refusal> {
         | Command::Txn(_)
         | Command::PassTime
         | Command::RaiseVersion(_)
-        | Command::ConfirmAnswers(_) => return Ok(()),
+        | Command::ConfirmAnswers(_)
+        | Command::Keyspace(_) => return Ok(()),
     };
     Err(Refusal::Invalid(refused))
 }
@@ -101,6 +102,8 @@ impl Permissions<'_> {
             | Command::CancelAcquire(_)
             | Command::Release(_)
             | Command::OnHandle(_) => Ok(()),
+            // See `State::keyspace_access`.
+            Command::Keyspace(_) => Ok(()),
             // See `check_sender`.
             Command::OpenSession(_)
             | Command::EndSession(_)

@@ -98,9 +98,9 @@ impl Permissions<'_> {
     }
 
     /// Whether the principal may have a copy of the whole state, which contains all nodes, whatever their ACLs
-    /// say. Once any node has ACL names, only a superuser may.
+    /// say. Once any node has ACL names, or etcd's Auth is enabled, only a superuser may.
     pub fn may_read_everything(&self) -> bool {
-        !self.state.uses_acls() || self.principal.is_superuser()
+        !(self.state.uses_acls() || self.state.keyspace.auth().is_enabled()) || self.principal.is_superuser()
     }
 
     /// Whether the principal has a right on a node with these ACL names.

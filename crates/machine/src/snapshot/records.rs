@@ -10,7 +10,7 @@ use twox_hash::XxHash3_64;
 use super::SnapshotError;
 use crate::MAX_CONTENTS_BYTES;
 
-/// The largest record is a file with its path.
+/// Before the keyspace, the largest record is a file with its path.
 pub(crate) const MAX_RECORD_BYTES: usize = MAX_CONTENTS_BYTES + 16 * 1024;
 
 pub(crate) fn check_order(what: &'static str, index: u64, in_order: bool) -> Result<(), SnapshotError> {
@@ -39,6 +39,11 @@ impl<'a, W: Write> RecordWriter<'a, W> {
     /// Refuses records of more than `longest` bytes.
     pub(crate) fn to(output: &'a mut W, longest: usize) -> RecordWriter<'a, W> {
         RecordWriter { output, hasher: XxHash3_64::new(), scratch: Vec::new(), longest }
+    }
+
+    /// Allows the following records to have this length.
+    pub(crate) fn allow(&mut self, longest: usize) {
+        self.longest = self.longest.max(longest);
     }
 
     pub(crate) fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -76,11 +81,18 @@ pub(crate) struct RecordReader<'a, R> {
     input: &'a mut R,
     hasher: XxHash3_64,
     scratch: Vec<u8>,
+    /// Maximum length of a record.
+    longest: usize,
 }
 
 impl<'a, R: Read> RecordReader<'a, R> {
     pub(crate) fn of(input: &'a mut R) -> RecordReader<'a, R> {
-        RecordReader { input, hasher: XxHash3_64::new(), scratch: Vec::new() }
+        RecordReader { input, hasher: XxHash3_64::new(), scratch: Vec::new(), longest: MAX_RECORD_BYTES }
+    }
+
+    /// Allows the following records to have this length.
+    pub(crate) fn allow(&mut self, longest: usize) {
+        self.longest = longest;
     }
 
     pub(crate) fn raw<const LENGTH: usize>(&mut self) -> io::Result<[u8; LENGTH]> {
@@ -103,8 +115,8 @@ impl<'a, R: Read> RecordReader<'a, R> {
     pub(crate) fn read(&mut self, what: &'static str, index: u64) -> Result<(), SnapshotError> {
         let bad = |why: String| SnapshotError::BadRecord { what, index, why };
         let length = u32::from_le_bytes(self.raw()?) as usize;
-        if length > MAX_RECORD_BYTES {
-            return Err(bad(format!("claims to have {length} bytes, but the maximum is {MAX_RECORD_BYTES}")));
+        if length > self.longest {
+            return Err(bad(format!("claims to have {length} bytes, but the maximum is {}", self.longest)));
         }
         self.scratch.resize(length, 0);
         self.input.read_exact(&mut self.scratch)?;

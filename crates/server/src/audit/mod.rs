@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-pub(crate) use self::record::{Change, Record, Sender};
+pub(crate) use self::record::{Change, KeyspaceChange, Record, Sender};
 use self::rotating_file::RotatingFile;
 use self::writer::{Sink, StandardOutput};
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bramah_machine::keyspace::KeyRange;
 use bramah_machine::{Path, Principal};
 use serde::Serialize;
 
@@ -34,6 +35,30 @@ pub(crate) struct Change {
     pub(crate) members: Vec<u64>,
     /// The operations of a transaction.
     pub(crate) parts: Vec<(&'static str, Path)>,
+    pub(crate) keyspace: Option<Box<KeyspaceChange>>,
+}
+
+/// What a change of the keyspace concerns. The names of these fields are public (docs/logging.md).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct KeyspaceChange {
+    /// The user of etcd's Auth who made it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
+    /// The revision of the keyspace after it.
+    pub(crate) revision: i64,
+    /// What was done to which keys.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_ranges")]
+    pub(crate) keys: Vec<(&'static str, KeyRange)>,
+    /// The lease, the user or the role.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) names: Vec<String>,
+}
+
+impl KeyspaceChange {
+    fn bytes(&self) -> usize {
+        let keys = self.keys.iter().map(|(_, range)| 96 + range.start.len() + range.end.len());
+        keys.chain(self.names.iter().chain(&self.user).map(String::len)).sum()
+    }
 }
 
 /// An acknowledged change.
@@ -56,11 +81,12 @@ impl Record {
             + path
             + self.change.parts.iter().map(part).sum::<usize>()
             + 8 * self.change.members.len()
+            + self.change.keyspace.as_deref().map_or(0, KeyspaceChange::bytes)
     }
 
     /// Adds the line for this record.
     pub(super) fn encode(&self, origin: &Origin, lines: &mut Vec<u8>) {
-        let Change { operation, path, handle, members, parts } = &self.change;
+        let Change { operation, path, handle, members, parts, keyspace } = &self.change;
         let part = |(operation, path): &(&'static str, Path)| Part { operation, path: path.clone() };
         let principal = self.sender.principal.name();
         push_line(
@@ -79,6 +105,7 @@ impl Record {
                 members: members.clone(),
                 operations: parts.iter().map(part).collect(),
                 revision: self.revision,
+                etcd: keyspace.as_deref(),
                 records: None,
             },
         );
@@ -131,6 +158,8 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    etcd: Option<&'a KeyspaceChange>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     records: Option<u64>,
 }
 
@@ -139,6 +168,24 @@ struct Part {
     operation: &'static str,
     #[serde(serialize_with = "as_text")]
     path: Path,
+}
+
+fn as_ranges<S: serde::Serializer>(
+    keys: &[(&'static str, KeyRange)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(keys.iter().map(|(operation, range)| {
+        let mut part = serde_json::json!({ "operation": operation, "key": key_text(&range.start) });
+        if !range.is_key() {
+            part["range_end"] = key_text(&range.end).into();
+        }
+        part
+    }))
+}
+
+/// A key as it is, but with `\xNN` for each byte that is not UTF-8.
+fn key_text(key: &[u8]) -> String {
+    key.utf8_chunks().map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii())).collect()
 }
 
 fn as_text<S: serde::Serializer>(path: &Path, serializer: S) -> Result<S::Ok, S::Error> {

@@ -71,7 +71,7 @@ impl Observer {
         Arrival::now(&self.requests)
     }
 
-    pub(super) fn note_grpc_call(&self) {
+    pub(crate) fn note_grpc_call(&self) {
         *self.last_grpc_call.lock() = Some(Instant::now());
     }
 
@@ -82,6 +82,11 @@ impl Observer {
 
     fn logs() -> bool {
         tracing::enabled!(target: CHANGES, Level::DEBUG)
+    }
+
+    /// Whether anybody wants to be told of changes.
+    pub(crate) fn wants_changes(&self) -> bool {
+        self.audit.is_some() || Self::logs()
     }
 
     /// The span of a read, which ends when it is dropped. `None` if the call is not traced.
@@ -101,7 +106,7 @@ impl Observer {
         command: &Command,
     ) -> Option<Observed> {
         let span = self.spans.begin_call(traceparent, "write");
-        if span.is_none() && self.audit.is_none() && !Self::logs() {
+        if span.is_none() && !self.wants_changes() {
             return None;
         }
         let path_of = |handle: HandleId| {
@@ -134,7 +139,7 @@ impl Observer {
 
     /// Reports a change that has no command, and was done.
     pub(crate) fn done(&self, sender: &Arc<Sender>, change: Change) {
-        if self.audit.is_some() || Self::logs() {
+        if self.wants_changes() {
             log(sender, &change, None, "OK");
             self.audit([self.record(sender, None, change, None)]);
         }
@@ -310,6 +315,7 @@ fn describe(command: &Command, path_of: impl Fn(HandleId) -> Option<Path>) -> Ch
         Command::PassTime => alone("pass_time"),
         Command::RaiseVersion(_) => alone("raise_version"),
         Command::ConfirmAnswers(_) => alone("confirm_answers"),
+        Command::Keyspace(_) => alone("keyspace"),
     }
 }
 

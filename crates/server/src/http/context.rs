@@ -11,6 +11,7 @@ use super::body::Bodies;
 use super::browser::BrowserPolicy;
 use super::metrics::Metrics;
 use super::pacing::Pacing;
+use crate::etcd::Etcd;
 use crate::front::calls::Front;
 use crate::metrics::Traffic;
 use crate::overview::Overview;
@@ -31,6 +32,7 @@ pub(crate) struct HttpOptions {
 /// What the handlers need.
 pub(crate) struct Context {
     pub(super) front: Arc<Front>,
+    pub(super) etcd: Arc<Etcd>,
     pub(super) overview: Arc<Overview>,
     pub(super) metrics: Metrics,
     pub(super) browsers: BrowserPolicy,
@@ -48,12 +50,14 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(
         front: Arc<Front>,
+        etcd: Arc<Etcd>,
         overview: Arc<Overview>,
         traffic: Arc<Traffic>,
         is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
         options: HttpOptions,
     ) -> Context {
         Context {
+            etcd,
             overview,
             metrics: Metrics::new(traffic, options.max_connections),
             browsers: BrowserPolicy::new(front.cell.clone(), options.tls),

@@ -13,6 +13,7 @@ mod metrics;
 mod health;
 mod assets;
 mod dashboard;
+mod etcd_gateway;
 mod context;
 mod call;
 mod route;

@@ -28,7 +28,7 @@ use super::pacing::Admission;
 use super::problem::{Problem, Result};
 use super::response::{JSON, Response, respond, with_header};
 use super::route::{Route, decode_path};
-use super::{body, dashboard, health, openapi};
+use super::{body, dashboard, etcd_gateway, health, openapi};
 use crate::front::authenticator::{Identity, bearer_token};
 
 /// Answers all requests that are not for a gRPC service of this replica.
@@ -63,6 +63,9 @@ where
 /// What a request is for.
 enum Target<'a> {
     Api(&'static Route, &'a str),
+    Etcd(bramah_etcd::Method),
+    EtcdVersion,
+    EtcdHealth,
     Dashboard(dashboard::Asset),
     OpenApi,
     Metrics,
@@ -76,7 +79,10 @@ impl Target<'_> {
         let method = if method == Method::HEAD { &Method::GET } else { method };
         let mut routes = ROUTES.iter().filter(|route| route.method == method);
         routes.find_map(|route| Some(Target::Api(route, route.matches(path)?))).or_else(|| match path {
+            _ if method == Method::POST => bramah_etcd::Method::in_gateway(path).map(Target::Etcd),
             _ if method != Method::GET => None,
+            "/version" => Some(Target::EtcdVersion),
+            "/health" => Some(Target::EtcdHealth),
             "/openapi.json" => Some(Target::OpenApi),
             "/metrics" => Some(Target::Metrics),
             "/livez" => Some(Target::Live),
@@ -109,8 +115,10 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
     let (front, everybody) = (&context.front, Principal::anonymous());
     let response = match Target::find(&head.method, head.uri.path()) {
         Some(Target::Api(route, path)) => return call(context, head, route, path, body).await,
+        Some(Target::Etcd(method)) => return call_etcd(context, head, method, body).await,
+        Some(Target::EtcdVersion) => etcd_gateway::version(),
         // Monitoring needs no token and is never delayed.
-        Some(Target::Metrics | Target::Live | Target::Ready)
+        Some(Target::Metrics | Target::Live | Target::Ready | Target::EtcdHealth)
             if !front.cell.read(|state| state.permissions(&everybody).may_monitor()) =>
         {
             return Err(Problem::new(
@@ -121,6 +129,7 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
         Some(Target::Metrics) => return Ok(context.metrics.serve(front).await),
         Some(Target::Live) => return Ok(health::live(front, head)),
         Some(Target::Ready) => return Ok(health::ready(front, head).await),
+        Some(Target::EtcdHealth) => return Ok(etcd_gateway::health(&context.etcd, head).await),
         Some(Target::OpenApi) => respond(StatusCode::OK, JSON, openapi::DOCUMENT.as_str()),
         Some(Target::Dashboard(asset)) => dashboard::serve(&context.browsers, asset),
         None => no_target(head.uri.path()),
@@ -160,6 +169,23 @@ async fn call(
     let body = context.bodies.read(&head.headers, body, route.max_body_bytes).await?;
     admission.charge(body.len() as u64);
     let response = (route.handler)(call, body)?.await?;
+    Ok(charged(response, head, admission))
+}
+
+/// etcd's gateway has only POST, so every call counts as a change.
+async fn call_etcd(
+    context: &Context,
+    head: &Parts,
+    method: bramah_etcd::Method,
+    body: &mut Body,
+) -> Result<Response> {
+    let is_urgent = method == bramah_etcd::Method::LeaseKeepAlive;
+    let admission = admit(context, head, Principal::anonymous(), is_urgent).await?;
+    context.browsers.permit_change(head, false)?;
+    let body = context.bodies.read(&head.headers, body, etcd_gateway::MAX_BODY_BYTES).await?;
+    admission.charge(body.len() as u64);
+    // Boxed, so that the future of all other requests stays small.
+    let response = Box::pin(etcd_gateway::call(&context.etcd, method, head, body)).await;
     Ok(charged(response, head, admission))
 }
 

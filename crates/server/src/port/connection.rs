@@ -14,7 +14,6 @@ use std::time::Duration;
 use http::Version;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
-use tonic::transport::server::Connected;
 
 use super::places::{Place, Places, Silent};
 use crate::metrics::Traffic;
@@ -137,14 +136,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientConnection<S> {
 
 fn count(total: &AtomicU64, bytes: usize) {
     total.fetch_add(bytes as u64, Relaxed);
-}
-
-impl<S: Connected> Connected for ClientConnection<S> {
-    type ConnectInfo = S::ConnectInfo;
-
-    fn connect_info(&self) -> Self::ConnectInfo {
-        self.stream.connect_info()
-    }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {

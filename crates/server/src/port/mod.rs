@@ -3,6 +3,7 @@
 mod places;
 mod connection;
 mod services;
+mod protocols;
 mod serve;
 
 pub(crate) use serve::{ServeOptions, serve};

@@ -1,50 +1,47 @@
-//! Separates the calls of gRPC from all other requests.
+//! Separates the calls of gRPC, those of Bramah and those of etcd, from all other requests.
 //!
 //! A web browser sends a request with a plain media type, such as `text/plain`, to any address that a page names, and
 //! asks nobody whether the page may do that. The services for gRPC do not look at the media type. So any page could
 //! change the data of a replica on the same machine, if they got its requests.
 
 use std::convert::Infallible;
-use std::task::{Context, Poll};
+use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, Either};
-use tonic::body::Body;
+use bramah_etcd::Method;
+use bramah_wire::transport::Caller;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
 use tonic::service::Routes;
-use tower::Service;
+use tower::{Service, ServiceExt};
 
+use crate::etcd::{self, Etcd};
 use crate::http::{Response, Router, is_grpc};
 
 /// What the port for clients serves.
-#[derive(Clone)]
-pub(crate) struct Services {
+pub(super) struct Services {
     grpc: Routes,
+    etcd: Arc<Etcd>,
     others: Router,
 }
 
 impl Services {
     /// `grpc` gets only calls of gRPC, and `router` everything else, also calls of unknown services.
-    pub(crate) fn new(grpc: Routes, router: Router) -> Services {
+    pub(super) fn new(grpc: Routes, etcd: Arc<Etcd>, router: Router) -> Services {
         let grpc = grpc.into_axum_router().fallback_service(router.clone());
-        Services { grpc: Routes::from(grpc).prepare(), others: router }
-    }
-}
-
-impl Service<http::Request<Body>> for Services {
-    type Response = Response;
-    type Error = Infallible;
-    type Future = Either<
-        <Routes as Service<http::Request<Body>>>::Future,
-        BoxFuture<'static, Result<Response, Infallible>>,
-    >;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Service::<http::Request<Body>>::poll_ready(&mut self.grpc, context)
+        Services { grpc: Routes::from(grpc).prepare(), etcd, others: router }
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        match is_grpc(request.version(), request.headers()) {
-            true => Either::Left(self.grpc.call(request)),
-            false => Either::Right(self.others.call(request)),
+    pub(super) fn call(
+        &self,
+        mut request: http::Request<Incoming>,
+        caller: Caller,
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
+        let is_grpc = is_grpc(request.version(), request.headers());
+        if is_grpc && let Some(method) = Method::at(request.uri().path()) {
+            return Box::pin(etcd::grpc::serve(Arc::clone(&self.etcd), method, request, caller).map(Ok));
         }
+        request.extensions_mut().insert(caller);
+        if is_grpc { Box::pin(self.grpc.clone().oneshot(request)) } else { self.others.clone().call(request) }
     }
 }

@@ -1,0 +1,76 @@
+//! The settings of the front for etcd's protocol.
+
+use std::time::Duration;
+
+use bramah_server::EtcdOptions;
+
+use super::source::{SettingError, Values, describe};
+use super::value;
+
+/// Parses and checks these settings.
+pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
+    let duration = |key| values.parse(key, |text| at_least(text, Duration::from_secs(1)));
+    let mut options = EtcdOptions::default();
+    options.history_age = duration("etcd.history_age")?;
+    options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?;
+    options.progress_interval = values.parse("etcd.progress_interval", progress_interval)?;
+    options.token_lifetime = duration("etcd.token_lifetime")?;
+    if options.history_bytes < 1 << 20 {
+        let why = "that is too little for watches to resume; it must be at least 1MiB";
+        return Err(describe(&values.require("etcd.history_bytes")?, why));
+    }
+    if let Some(given) = values.get("etcd.listen") {
+        let is_taken = |key| values.get(key).is_some_and(|other| other.value == given.value);
+        if !given.value.ends_with(":0") && (is_taken("clients.listen") || is_taken("peers.listen")) {
+            let why = "the replica listens there already; the port for clients serves etcd's protocol without this setting";
+            return Err(describe(&given, why));
+        }
+        options.listen = Some(given.value);
+    }
+    Ok(options)
+}
+
+/// Parses how often idle watches hear of progress.
+pub fn progress_interval(text: &str) -> Result<Duration, String> {
+    at_least(text, Duration::from_millis(100))
+}
+
+fn at_least(text: &str, least: Duration) -> Result<Duration, String> {
+    let duration = value::duration(text)?;
+    if duration < least {
+        Err(format!("{text:?} is too short; it must be at least {least:?}"))
+    } else {
+        Ok(duration)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::file;
+
+    fn of(text: &str) -> Result<EtcdOptions, String> {
+        let mut values = Values::default();
+        values.override_with(file::parse(text, "test").expect("TOML")).expect("values of their kinds");
+        options(&values).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_defaults_are_those_of_the_library() {
+        assert_eq!(format!("{:?}", of("").unwrap()), format!("{:?}", EtcdOptions::default()));
+    }
+
+    #[test]
+    fn values_that_would_do_harm_are_refused() {
+        assert_eq!(of("[etcd]\nlisten = '0.0.0.0:2379'").unwrap().listen.unwrap(), "0.0.0.0:2379");
+        for (line, why) in [
+            ("history_age = '0s'", "at least 1s"),
+            ("history_bytes = '1KiB'", "at least 1MiB"),
+            ("progress_interval = '1ms'", "at least 100ms"),
+            ("listen = '127.0.0.1:7501'", "listens there already"),
+        ] {
+            let error = of(&format!("[etcd]\n{line}")).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! A client for one connection to a cell or to etcd. It neither retries nor connects again, and sets no time limits.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bramah_wire::transport::Transport;
+use bytes::Bytes;
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::header::{CONTENT_TYPE, TE};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderValue, Uri};
+use prost::Message;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::framing::{Deframer, decode, frame};
+use crate::methods::{Method, Typed};
+use crate::status::{Code, Status};
+
+/// How much the server may send ahead on one stream, and on the connection.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = 1 << 30;
+
+/// A connection. Clones share it, and it ends with the last of them and of their streams.
+#[derive(Clone, Debug)]
+pub struct Client {
+    calls: SendRequest<Bytes>,
+    authority: Authority,
+    token: Option<HeaderValue>,
+    connection: Arc<AbortOnDropHandle<()>>,
+}
+
+/// The sending half of a call. Requests wait in memory until the server takes them.
+#[derive(Debug)]
+pub struct Requests<M>(SendStream<Bytes>, PhantomData<fn(M)>);
+
+/// The receiving half of a call. Dropping both halves cancels it.
+#[derive(Debug)]
+pub struct Responses<M> {
+    head: ResponseFuture,
+    body: Option<RecvStream>,
+    has_ended: bool,
+    deframer: Deframer,
+    _connection: Arc<AbortOnDropHandle<()>>,
+    message: PhantomData<fn() -> M>,
+}
+
+/// What the transport reports. A call that fails so may have been done.
+fn broken(error: impl fmt::Display) -> Status {
+    Status::new(Code::Unavailable, error)
+}
+
+impl Client {
+    /// Connects to `host:port`.
+    ///
+    /// # Errors
+    /// If the address is invalid, or nobody accepts the connection.
+    pub async fn connect(transport: &dyn Transport, address: &str) -> Result<Client, Status> {
+        let authority = address.parse().map_err(|error| Status::new(Code::InvalidArgument, error))?;
+        let stream = transport.connect(address).await.map_err(broken)?;
+        let mut settings = h2::client::Builder::new();
+        settings.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+        let (calls, connection) = settings.enable_push(false).handshake(stream).await.map_err(broken)?;
+        // Each call reports the error of the connection.
+        let connection = Arc::new(AbortOnDropHandle::new(tokio::spawn(async { drop(connection.await) })));
+        Ok(Client { calls, authority, token: None, connection })
+    }
+
+    /// The same connection for calls with a token of etcd's Auth, or of a cell.
+    ///
+    /// # Errors
+    /// If the token cannot be sent in a header.
+    pub fn with_token(&self, token: &str) -> Result<Client, Status> {
+        let mut token =
+            HeaderValue::try_from(token).map_err(|error| Status::new(Code::InvalidArgument, error))?;
+        token.set_sensitive(true);
+        Ok(Client { token: Some(token), ..self.clone() })
+    }
+
+    /// Makes a call with one request and one response.
+    ///
+    /// # Errors
+    /// That of the server, or [`Code::Unavailable`] if the connection fails.
+    pub async fn call<Q: Message, R: Message + Default>(
+        &self,
+        method: Typed<Q, R>,
+        request: &Q,
+    ) -> Result<R, Status> {
+        let mut responses = self.download(method, request).await?;
+        let response =
+            responses.next().await?.ok_or(Status::of(Code::Internal, "the call has no response"))?;
+        responses.next().await.map(|_| response)
+    }
+
+    /// Begins a call with one request and any number of responses.
+    ///
+    /// # Errors
+    /// If the connection has failed.
+    pub async fn download<Q: Message, R>(
+        &self,
+        method: Typed<Q, R>,
+        request: &Q,
+    ) -> Result<Responses<R>, Status> {
+        let (mut requests, responses) = self.open(method).await?;
+        // If the server has refused the call already, the responses say why.
+        let _ = requests.0.send_data(frame(request), true);
+        Ok(responses)
+    }
+
+    /// Begins a call with any number of requests and responses.
+    ///
+    /// # Errors
+    /// If the connection has failed.
+    pub async fn open<Q, R>(&self, method: Typed<Q, R>) -> Result<(Requests<Q>, Responses<R>), Status> {
+        let mut calls = self.calls.clone().ready().await.map_err(broken)?;
+        let (head, requests) = calls.send_request(self.head(method.0)?, false).map_err(broken)?;
+        let responses = Responses {
+            head,
+            body: None,
+            has_ended: false,
+            deframer: Deframer::new(i32::MAX as usize),
+            _connection: Arc::clone(&self.connection),
+            message: PhantomData,
+        };
+        Ok((Requests(requests, PhantomData), responses))
+    }
+
+    fn head(&self, method: Method) -> Result<http::Request<()>, Status> {
+        let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.authority.clone());
+        let mut head = http::Request::new(());
+        *head.method_mut() = http::Method::POST;
+        *head.uri_mut() =
+            uri.path_and_query(PathAndQuery::from_static(method.path())).build().map_err(broken)?;
+        let headers = head.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
+        }
+        Ok(head)
+    }
+}
+
+impl<M: Message> Requests<M> {
+    /// Sends a request.
+    ///
+    /// # Errors
+    /// If the call has ended.
+    pub fn send(&mut self, request: &M) -> Result<(), Status> {
+        self.0.send_data(frame(request), false).map_err(broken)
+    }
+}
+
+impl<M: Message + Default> Responses<M> {
+    /// The next response; `None` at the end of a call that succeeded. Cancel-safe.
+    ///
+    /// # Errors
+    /// That of the server, or [`Code::Unavailable`] if the connection fails.
+    pub async fn next(&mut self) -> Result<Option<M>, Status> {
+        self.next_encoded().await?.map(decode).transpose()
+    }
+
+    /// The same without decoding the response.
+    ///
+    /// # Errors
+    /// As [`Responses::next`].
+    pub async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
+        while !self.has_ended {
+            if let Some(message) = self.deframer.pop()? {
+                return Ok(Some(message));
+            }
+            if let Some(result) = self.receive().await? {
+                self.has_ended = true;
+                result?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for the next part of the response. Returns the result of the call if that was its end.
+    async fn receive(&mut self) -> Result<Option<Result<(), Status>>, Status> {
+        let Some(body) = &mut self.body else {
+            let (head, body) = (&mut self.head).await.map_err(broken)?.into_parts();
+            self.body = Some(body);
+            return Ok(Status::in_headers(&head.headers));
+        };
+        if let Some(piece) = body.data().await.transpose().map_err(broken)? {
+            let _ = body.flow_control().release_capacity(piece.len());
+            self.deframer.push(piece);
+            return Ok(None);
+        }
+        let result =
+            body.trailers().await.map_err(broken)?.and_then(|trailers| Status::in_headers(&trailers));
+        Ok(Some(result.unwrap_or_else(|| Err(broken("the call ended without a status")))))
+    }
+}

@@ -1,0 +1,126 @@
+//! The messages as etcd's gateway writes them: bytes in base64, 64-bit numbers as strings, and no field that is zero.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use http::StatusCode;
+use prost::Message;
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
+};
+use serde_json::{Value, json};
+
+use crate::methods::Method;
+use crate::status::{Code, Status};
+
+static MESSAGES: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(&include_bytes!("generated/etcd.binpb")[..]).expect("the file is generated")
+});
+
+fn descriptor(name: &str) -> MessageDescriptor {
+    MESSAGES.get_message_by_name(name).expect("methods name generated messages")
+}
+
+/// The encoded requests in a body, which has one object after the other. An empty body is one empty request.
+///
+/// # Errors
+/// If an object is not such a request. Unknown fields are ignored.
+pub fn requests(method: Method, body: &[u8]) -> Result<Vec<Bytes>, Status> {
+    let invalid = |error: serde_json::Error| Status::new(Code::InvalidArgument, error);
+    let (request, options) =
+        (descriptor(method.messages()[0]), DeserializeOptions::new().deny_unknown_fields(false));
+    let objects = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
+    let mut requests = Vec::new();
+    for object in objects {
+        let message =
+            DynamicMessage::deserialize_with_options(request.clone(), object.map_err(invalid)?, &options);
+        requests.push(message.map_err(invalid)?.encode_to_vec().into());
+    }
+    requests.extend(requests.is_empty().then(Bytes::new));
+    Ok(requests)
+}
+
+/// Appends an encoded response. That of a stream is a line of its own.
+///
+/// # Errors
+/// If the bytes are not a response of this call.
+pub fn put_response(method: Method, response: Bytes, output: &mut Vec<u8>) -> Result<(), Status> {
+    let message = DynamicMessage::decode(descriptor(method.messages()[1]), response);
+    let message = message.map_err(|error| Status::new(Code::Internal, error))?;
+    let [before, after] = if method.streams() { [r#"{"result":"#, "}\n"] } else { ["", ""] };
+    output.extend_from_slice(before.as_bytes());
+    let options = SerializeOptions::new().use_proto_field_name(true);
+    let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut *output), &options);
+    output.extend_from_slice(after.as_bytes());
+    written.map_err(|error| Status::new(Code::Internal, error))
+}
+
+/// An error with the fields of etcd 3.5 and those of later versions, because clients read either.
+pub fn error(method: Method, status: &Status) -> String {
+    let (code, message) = (status.code as i32, &status.message);
+    if !method.streams() {
+        return json!({ "error": message, "code": code, "message": message }).to_string();
+    }
+    let http_code = http_status(status).as_u16();
+    format!(
+        "{}\n",
+        json!({ "error": { "code": code, "grpc_code": code, "http_code": http_code, "message": message } })
+    )
+}
+
+/// The status of HTTP that the gateway has for an error.
+pub fn http_status(status: &Status) -> StatusCode {
+    match status.code {
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::framing::decode;
+    use crate::pb;
+
+    #[test]
+    fn every_call_has_its_messages() {
+        for method in Method::ALL {
+            assert_eq!(requests(*method, b" {} ").unwrap(), [Bytes::new()]);
+            put_response(*method, Bytes::new(), &mut Vec::new()).unwrap();
+            assert_eq!(Method::at(method.path()), Some(*method));
+        }
+    }
+
+    #[test]
+    fn requests_are_read_in_every_spelling_of_the_gateway() {
+        let body = br#"{"key":"YQ==","range_end":"Yg","limit":"3","sort_order":2,"other":[1]}
+                       {"key":"YQ==","rangeEnd":"Yg==","limit":3,"sortOrder":"DESCEND","revision":null}"#;
+        let expected = pb::RangeRequest {
+            key: "a".into(),
+            range_end: "b".into(),
+            limit: 3,
+            sort_order: 2,
+            ..Default::default()
+        };
+        let read = requests(Method::Range, body).unwrap().into_iter().map(|bytes| decode(bytes).unwrap());
+        assert_eq!(read.collect::<Vec<pb::RangeRequest>>(), [expected.clone(), expected]);
+        for bad in [&br#"{"key":"not base64!"}"#[..], b"{", b"[]", br#"{"limit":"many"}"#] {
+            assert_eq!(requests(Method::Range, bad).unwrap_err().code, Code::InvalidArgument);
+        }
+    }
+
+    #[test]
+    fn a_stream_has_a_line_for_each_response() {
+        let (response, mut output) = (pb::LeaseResponse { header: None, id: 7, ttl: 0 }, Vec::new());
+        put_response(Method::LeaseKeepAlive, response.encode_to_vec().into(), &mut output).unwrap();
+        assert_eq!(output, b"{\"result\":{\"ID\":\"7\"}}\n");
+    }
+}

@@ -1,0 +1,288 @@
+//! The command that changes the keyspace, and what it does.
+
+use serde::{Deserialize, Serialize};
+
+use super::access::{Access, Token};
+use super::auth::AuthChange;
+use super::error::Error;
+use super::leases::{LEASE_BYTES, MAX_TTL};
+use super::records::{Record, Totals};
+use super::txn::{Applied, Context, Reply, Step, Txn};
+use super::version::KeyEvent;
+use super::{Alarm, Import, Keyspace};
+use crate::acl::Principal;
+use crate::planted::{self, Bug};
+
+/// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
+const SWEPT_AT_ONCE: usize = 2_000;
+const EXPIRED_AT_ONCE: usize = 250;
+
+/// An import without a step for this long is abandoned.
+const IMPORT_SILENCE_MS: u64 = 30_000;
+
+/// An operation on the keyspace, as a replica sends it for a client or for itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    /// Tells a copy from a new call, and says who wants the reply.
+    pub origin: Origin,
+    /// The token that the client has shown.
+    pub token: Option<Token>,
+    /// What to do.
+    pub operation: Operation,
+}
+
+/// Which call of which replica this is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// A random number that the replica has chosen when it started.
+    pub sender: u64,
+    /// The number of the call, from 1.
+    pub number: u64,
+    /// The replica no longer waits for calls up to this number. Those that were not done yet never are.
+    pub settled: u64,
+}
+
+/// Everything that changes the keyspace. The order of the variants is part of the durable format, as in all types that
+/// a call contains (docs/formats.md).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operation {
+    /// A put or a deletion.
+    Step(Step),
+    /// A transaction.
+    Txn(Txn),
+    /// Forgets the history before a revision.
+    Compact(i64),
+    /// Grants a lease.
+    Grant {
+        /// Its id, which is not 0.
+        id: i64,
+        /// Its time to live in seconds.
+        ttl: i64,
+    },
+    /// Ends a lease, and deletes its keys.
+    Revoke(i64),
+    /// Gives a lease its whole time to live again.
+    Renew(i64),
+    /// Changes users or roles.
+    Auth(AuthChange),
+    /// Raises an alarm, or disarms it.
+    Alarm(Alarm, bool),
+    /// A step of the import with this id.
+    Import(u64, ImportStep),
+    /// Sets the key that signs tokens, if Auth is enabled and has none. Only replicas send it.
+    SetTokenKey([u8; 32]),
+    /// Lets the time pass, sweeps compacted versions, and abandons a silent import. Only replicas send it.
+    Upkeep {
+        /// Also end some of the leases that are over.
+        ends_leases: bool,
+        /// First compact up to this revision, unless that was done.
+        compacts_to: Option<i64>,
+    },
+}
+
+/// The steps that fill an unused keyspace. If one is refused, the keyspace is empty again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImportStep {
+    /// Closes the keyspace to everybody else.
+    Begin,
+    /// Adds the next records.
+    Add(Vec<Record>),
+    /// Opens the keyspace.
+    Finish(Totals),
+    /// Gives up.
+    Abandon,
+}
+
+/// What applying calls leaves for the replica itself.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// The [`Origin::sender`] of this replica.
+    pub sender: Option<u64>,
+    /// The result of each of its calls, by number.
+    pub replies: Vec<(u64, Result<Applied, Error>)>,
+    /// All changes of keys, in their order.
+    pub events: Vec<KeyEvent>,
+}
+
+/// What the rest of the state means for a call.
+pub(crate) struct Surroundings<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) acls_allow: bool,
+    pub(crate) now_ms: u64,
+    /// Maximum of [`Keyspace::bytes`].
+    pub(crate) quota_bytes: u64,
+    /// How many more keys the comparisons of this entry may look at.
+    pub(crate) work_left: &'a mut usize,
+}
+
+impl Keyspace {
+    pub(crate) fn apply(&mut self, call: Call, around: Surroundings<'_>, effects: &mut Effects) {
+        let Call { origin: Origin { sender, number, settled }, token, operation } = call;
+        if !self.senders.admit(sender, number, settled) && !planted::is(Bug::KeyspaceCallRepeated) {
+            return;
+        }
+        let is_full = self.alarms.iter().any(|alarm| !alarm.is_corruption);
+        let mut context = Context {
+            replies: effects.sender == Some(sender),
+            room: if is_full { 0 } else { around.quota_bytes.saturating_sub(self.bytes()) },
+            work_left: *around.work_left,
+            events: &mut effects.events,
+        };
+        self.store.begin();
+        let permitted = self.permit(&operation, token.as_ref(), &around);
+        let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
+        *around.work_left = context.work_left;
+        if context.replies {
+            effects.replies.push((number, result));
+        }
+    }
+
+    fn permit(
+        &self,
+        operation: &Operation,
+        token: Option<&Token>,
+        around: &Surroundings<'_>,
+    ) -> Result<(), Error> {
+        let caller = || Access::of(self, around.principal, token, || around.acls_allow);
+        let is_corrupt = self.alarms.iter().any(|alarm| alarm.is_corruption);
+        match operation {
+            Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
+            Operation::Import(..) => caller()?.permit_administration(),
+            _ if self.is_importing() => Err(Error::Importing),
+            Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),
+            Operation::Renew(id) => caller()?.permit_using_lease(*id),
+            _ if is_corrupt => Err(Error::Corrupt),
+            Operation::Step(step) => step.permit(&caller()?),
+            Operation::Txn(txn) => txn.permit(&caller()?),
+            Operation::Compact(_) => caller()?.permit_administration(),
+            Operation::Grant { .. } => caller().map(drop),
+            Operation::Revoke(id) => caller()?.permit_using_lease(*id),
+        }
+    }
+
+    fn perform(
+        &mut self,
+        operation: Operation,
+        now_ms: u64,
+        context: &mut Context<'_>,
+    ) -> Result<Applied, Error> {
+        let mut reply = Reply::Done;
+        match operation {
+            Operation::Step(step) => return self.check(&step, context).map(|()| self.step(step, context)),
+            Operation::Txn(txn) => return self.txn(txn, context),
+            Operation::Compact(revision) => {
+                self.store.compact(revision)?;
+                self.store.sweep(SWEPT_AT_ONCE);
+            }
+            Operation::Grant { ttl, .. } if ttl > MAX_TTL => return Err(Error::TtlTooLarge),
+            Operation::Grant { .. } if context.room < LEASE_BYTES => return Err(Error::NoSpace),
+            Operation::Grant { id, ttl } => reply = Reply::Lease(self.leases.grant(id, ttl, now_ms)?),
+            Operation::Revoke(id) => self.revoke(id, context.events)?,
+            Operation::Renew(id) if planted::is(Bug::RenewalIgnored) => {
+                reply = Reply::Lease(self.leases.get(id).ok_or(Error::LeaseNotFound)?.ttl);
+            }
+            Operation::Renew(id) => reply = Reply::Lease(self.leases.renew(id, now_ms)?),
+            Operation::Auth(change) => self.auth.change(change)?,
+            Operation::Alarm(alarm, true) if self.alarms.len() < MAX_ALARMS => {
+                self.alarms.insert(alarm);
+            }
+            Operation::Alarm(_, true) => return Err(Error::TooManyRequests),
+            Operation::Alarm(alarm, false) => _ = self.alarms.remove(&alarm),
+            Operation::Import(id, step) => self.import(id, step, now_ms, context.room)?,
+            Operation::SetTokenKey(key) if self.auth.is_enabled => {
+                self.auth.token_key.get_or_insert(key);
+            }
+            Operation::SetTokenKey(_) => {}
+            Operation::Upkeep { ends_leases, compacts_to } => {
+                self.upkeep(ends_leases, compacts_to, now_ms, context.events);
+            }
+        }
+        Ok(Applied { revision: self.store.revision, reply })
+    }
+
+    /// The keys of a lease share one revision.
+    fn revoke(&mut self, id: i64, events: &mut Vec<KeyEvent>) -> Result<(), Error> {
+        self.leases.remove(id)?;
+        self.store.begin();
+        let keys: Vec<_> = self.store.keys_of_lease(id).cloned().collect();
+        events.extend(keys.into_iter().map(|key| self.store.delete(key)));
+        Ok(())
+    }
+
+    fn upkeep(
+        &mut self,
+        ends_leases: bool,
+        compacts_to: Option<i64>,
+        now_ms: u64,
+        events: &mut Vec<KeyEvent>,
+    ) {
+        if let Some(import) = self.import {
+            if now_ms.saturating_sub(import.last_step_ms) >= IMPORT_SILENCE_MS {
+                self.clear();
+            }
+            return;
+        }
+        compacts_to.map(|revision| self.store.compact(revision));
+        self.store.sweep(SWEPT_AT_ONCE);
+        let before = events.len();
+        for _ in 0..EXPIRED_AT_ONCE {
+            // Times are whole milliseconds, so a lease is over only in the one after its end.
+            let over = self.leases.next_end().filter(|(ends_ms, _)| ends_leases && *ends_ms < now_ms);
+            if over.is_none_or(|(_, id)| self.revoke(id, events).is_err())
+                || events.len() - before > SWEPT_AT_ONCE
+            {
+                break;
+            }
+        }
+    }
+
+    fn import(&mut self, id: u64, step: ImportStep, now_ms: u64, room: u64) -> Result<(), Error> {
+        let has_users = self.auth.users().next().is_some() || self.auth.roles().next().is_some();
+        match (self.import, &step) {
+            (Some(import), _) if import.id == id => {}
+            (Some(_), ImportStep::Begin) => return Err(Error::Importing),
+            (None, ImportStep::Begin) if self.store.revision == 1 && self.bytes() == 0 && !has_users => {}
+            (None, ImportStep::Begin) => return Err(Error::NotEmpty),
+            _ => return Err(Error::ImportAbandoned),
+        }
+        self.import = Some(Import { id, last_step_ms: now_ms });
+        let limit = self.bytes() + room;
+        let result = match step {
+            ImportStep::Begin => Ok(()),
+            ImportStep::Add(records) => records.into_iter().try_for_each(|record| {
+                self.add_record(record, now_ms)?;
+                if self.bytes() > limit { Err(Error::NoSpace) } else { Ok(()) }
+            }),
+            ImportStep::Finish(totals) => self.set_totals(totals).map(|()| {
+                self.import = None;
+                self.leases.renew_all(now_ms);
+            }),
+            ImportStep::Abandon => {
+                self.clear();
+                Ok(())
+            }
+        };
+        result.inspect_err(|_| self.clear())
+    }
+
+    fn clear(&mut self) {
+        *self = Keyspace { senders: std::mem::take(&mut self.senders), ..Keyspace::default() };
+    }
+
+    /// Makes this the keyspace of a new cell, although the old one may have had up to `gap` further revisions. Clients
+    /// that remember one of those find it compacted, and read everything again.
+    pub(crate) fn begin_new_cell(&mut self, gap: u64, now_ms: u64) {
+        if self.is_importing() {
+            self.clear();
+        }
+        if self.store.revision > 1 {
+            self.store.revision += gap as i64;
+            self.store.compacted = self.store.revision;
+        }
+        self.auth.token_key = None;
+        self.leases.renew_all(now_ms);
+    }
+}
+
+/// Maximum number of alarms.
+const MAX_ALARMS: usize = 64;

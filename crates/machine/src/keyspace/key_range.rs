@@ -1,0 +1,71 @@
+//! Ranges of keys, in the notation of etcd.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The keys from `start` up to, but without, `end`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct KeyRange {
+    /// The first key.
+    pub start: Bytes,
+    /// Empty: only the key `start`. A single zero byte: all keys from `start` on.
+    pub end: Bytes,
+}
+
+impl KeyRange {
+    /// One key.
+    pub fn key(key: Bytes) -> KeyRange {
+        KeyRange { start: key, end: Bytes::new() }
+    }
+
+    /// All keys that begin with these bytes.
+    pub fn prefix(prefix: Bytes) -> KeyRange {
+        let end = match prefix.iter().rposition(|byte| *byte < 0xff) {
+            Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+            None => vec![0],
+        };
+        KeyRange { start: prefix, end: end.into() }
+    }
+
+    /// Whether this is one key.
+    pub fn is_key(&self) -> bool {
+        self.end.is_empty()
+    }
+
+    /// Whether it has no end.
+    pub fn is_open(&self) -> bool {
+        *self.end == [0]
+    }
+
+    /// Whether no key can be in it.
+    pub fn is_empty(&self) -> bool {
+        !self.is_key() && !self.is_open() && self.start >= self.end
+    }
+
+    /// Whether a key is in it.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self.is_key() {
+            true => *self.start == *key,
+            false => *self.start <= *key && (self.is_open() || *key < *self.end),
+        }
+    }
+
+    /// The first key after the range; `None` if it has no end.
+    pub(super) fn successor(&self) -> Option<Bytes> {
+        match self.is_key() {
+            true => Some([&self.start[..], &[0]].concat().into()),
+            false => (!self.is_open()).then(|| self.end.clone()),
+        }
+    }
+
+    pub(super) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        let end = match () {
+            () if self.is_key() => Bound::Included(&*self.start),
+            () if self.is_open() => Bound::Unbounded,
+            () => Bound::Excluded(&**(&self.end).max(&self.start)),
+        };
+        (Bound::Included(&*self.start), end)
+    }
+}

@@ -1,0 +1,68 @@
+//! The keyspace as a part of the state: it shares the ACLs, the quota and the time of the cell.
+
+use super::State;
+use crate::acl::Principal;
+use crate::keyspace::{
+    ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, Keyspace, SINCE_VERSION, Surroundings, Token,
+};
+use crate::{Answer, Outcome, Path, Refusal};
+
+impl State {
+    /// The keyspace, whoever asks. Fronts use [`State::keyspace_access`] first.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// What a caller may do with the keyspace.
+    ///
+    /// # Errors
+    /// If it may not use it at all.
+    pub fn keyspace_access<'a>(
+        &'a self,
+        principal: &'a Principal,
+        token: Option<&'a Token>,
+    ) -> Result<Access<'a>, Error> {
+        if self.keyspace.is_importing() {
+            return Err(Error::Importing);
+        }
+        Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))
+    }
+
+    /// Whether every caller may do everything with the keyspace.
+    pub fn keyspace_is_open(&self) -> bool {
+        self.keyspace_access(&Principal::anonymous(), None).is_ok()
+    }
+
+    /// Maximum of [`Keyspace::bytes`]: what the tree leaves of the quota of the root.
+    pub fn keyspace_quota(&self) -> u64 {
+        let quotas = &self.tree.quotas;
+        let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();
+        of_root.map_or(DEFAULT_QUOTA_BYTES, |bytes| bytes.saturating_sub(quotas.cell.bytes))
+    }
+
+    fn acls_open_keyspace(&self, principal: &Principal) -> bool {
+        !self.uses_acls() || self.tree.acls.allows(principal, ACL, self.version)
+    }
+
+    /// The outcome says only that the call has arrived. Its reply goes into the effects.
+    pub(crate) fn call_keyspace(
+        &mut self,
+        call: Call,
+        principal: &Principal,
+        effects: &mut Effects,
+    ) -> Outcome {
+        if self.version < SINCE_VERSION {
+            return Err(Refusal::invalid("the cell has no keyspace before version 3; upgrade all replicas"));
+        }
+        let around = Surroundings {
+            principal,
+            acls_allow: self.acls_open_keyspace(principal),
+            now_ms: self.time_ms,
+            quota_bytes: self.keyspace_quota(),
+            work_left: &mut self.compares_left,
+        };
+        self.keyspace.apply(call, around, effects);
+        self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
+        Ok(Answer::Done)
+    }
+}

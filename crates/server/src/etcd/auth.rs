@@ -1,0 +1,142 @@
+//! The service Auth: users, roles, passwords and tokens.
+
+use bramah_etcd::pb::permission::Type;
+use bramah_etcd::{Code, Status, pb};
+use bramah_machine::keyspace::{Access, Auth, AuthChange, Error, Grant, KeyRange, Operation, ROOT, Token};
+use bytes::Bytes;
+
+use super::caller::Caller;
+use super::service::Etcd;
+use super::tokens;
+
+/// The cost of bcrypt, as in etcd.
+const COST: u32 = 10;
+
+/// bcrypt would ignore further bytes.
+const MAX_PASSWORD_BYTES: usize = 72;
+
+impl Etcd {
+    pub(super) async fn change_auth(&self, caller: &Caller, change: AuthChange) -> Result<pb::Done, Status> {
+        self.write_plain(caller, Operation::Auth(change)).await
+    }
+
+    pub(super) async fn add_user(
+        &self,
+        caller: &Caller,
+        request: pb::UserAddRequest,
+    ) -> Result<pb::Done, Status> {
+        let password = match request.options.is_some_and(|options| options.no_password) {
+            true => None,
+            false => Some(self.hash(caller, request.password).await?),
+        };
+        self.change_auth(caller, AuthChange::AddUser { name: request.name, password }).await
+    }
+
+    pub(super) async fn change_password(
+        &self,
+        caller: &Caller,
+        request: pb::Password,
+    ) -> Result<pb::Done, Status> {
+        let password = self.hash(caller, request.password).await?;
+        self.change_auth(caller, AuthChange::ChangePassword { name: request.name, password }).await
+    }
+
+    async fn hash(&self, caller: &Caller, password: String) -> Result<Bytes, Status> {
+        if password.len() > MAX_PASSWORD_BYTES {
+            return Err(Status::of(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
+        }
+        self.administered(caller).await?;
+        let salt = rand::random();
+        let hash = self.in_turn(&self.hashing, move || bcrypt::hash_with_salt(password, COST, salt)).await?;
+        Ok(hash.map_err(|error| Status::new(Code::Internal, error))?.to_string().into())
+    }
+
+    pub(super) async fn grant_permission(
+        &self,
+        caller: &Caller,
+        request: pb::GrantPermissionRequest,
+    ) -> Result<pb::Done, Status> {
+        let permission = request.perm.ok_or(Status::NO_PERMISSION_GIVEN)?;
+        let kind = Type::try_from(permission.perm_type).map_err(|_| Error::InvalidAuthChange)?;
+        let range = KeyRange { start: permission.key, end: permission.range_end };
+        let grant = Grant { range, read: kind != Type::Write, write: kind != Type::Read };
+        self.change_auth(caller, AuthChange::GrantPermission { role: request.name, grant }).await
+    }
+
+    pub(super) async fn authenticate(
+        &self,
+        caller: &Caller,
+        pb::Password { name, password, .. }: pb::Password,
+    ) -> Result<pb::AuthenticateResponse, Status> {
+        self.barrier().await?;
+        let auth = self.front.cell.read(|state| state.keyspace().auth().clone());
+        if !auth.is_enabled() {
+            return Err(Status::AUTH_NOT_ENABLED);
+        }
+        let hash = auth.user(&name).ok().and_then(|user| user.password.clone()).ok_or(Status::AUTH_FAILED)?;
+        let verify =
+            move || str::from_utf8(&hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
+        if !self.in_turn(&self.hashing, verify).await? {
+            return Err(Status::AUTH_FAILED);
+        }
+        if auth.token_key().is_none() {
+            self.write(caller, Operation::SetTokenKey(rand::random())).await?;
+        }
+        let key = self.front.cell.read(|state| state.keyspace().auth().token_key().copied());
+        let ends =
+            (self.front.sources.clock.now_ms() / 1_000).saturating_add(self.options.token_lifetime.as_secs());
+        // With the revision at which the password was read: if it has changed since, the token is invalid.
+        let token = Token { user: name, revision: auth.revision() };
+        let token = tokens::sign(&key.ok_or(Status::AUTH_NOT_ENABLED)?, token, ends);
+        Ok(pb::AuthenticateResponse { header: Some(self.current_header()), token })
+    }
+
+    /// Everybody may ask, so that a client can find out whether it has to sign in.
+    pub(super) async fn auth_status(&self) -> Result<pb::AuthStatusResponse, Status> {
+        self.barrier().await?;
+        let totals = self.front.cell.read(|state| state.keyspace().totals());
+        let header = Some(self.header(totals.revision));
+        Ok(pb::AuthStatusResponse {
+            header,
+            enabled: totals.auth_is_enabled,
+            auth_revision: totals.auth_revision,
+        })
+    }
+
+    async fn read_auth(
+        &self,
+        caller: &Caller,
+        permit: impl FnOnce(Access<'_>) -> Result<(), Error>,
+    ) -> Result<(Auth, Option<pb::Header>), Status> {
+        self.barrier().await?;
+        let auth = self.look(caller, |keyspace, access| permit(access).map(|()| keyspace.auth().clone()))?;
+        Ok((auth, Some(self.current_header())))
+    }
+
+    pub(super) async fn user(&self, caller: &Caller, request: pb::Name) -> Result<pb::RolesResponse, Status> {
+        let (auth, header) = self.read_auth(caller, |access| access.permit_user(&request.name)).await?;
+        Ok(pb::RolesResponse { header, roles: auth.user(&request.name)?.roles.clone() })
+    }
+
+    pub(super) async fn users(&self, caller: &Caller) -> Result<pb::UsersResponse, Status> {
+        let (auth, header) = self.read_auth(caller, |access| access.permit_administration()).await?;
+        Ok(pb::UsersResponse { header, users: auth.users().map(|(name, _)| name.to_owned()).collect() })
+    }
+
+    pub(super) async fn role(
+        &self,
+        caller: &Caller,
+        request: pb::RoleName,
+    ) -> Result<pb::PermissionsResponse, Status> {
+        let (auth, header) = self.read_auth(caller, |access| access.permit_role(&request.role)).await?;
+        let grants = &auth.role(&request.role)?.grants;
+        let everything = [Grant { range: KeyRange::prefix(Bytes::new()), read: true, write: true }];
+        let grants = if request.role == ROOT { &everything[..] } else { grants };
+        Ok(pb::PermissionsResponse { header, perm: grants.iter().map(Into::into).collect() })
+    }
+
+    pub(super) async fn roles(&self, caller: &Caller) -> Result<pb::RolesResponse, Status> {
+        let (auth, header) = self.read_auth(caller, |access| access.permit_administration()).await?;
+        Ok(pb::RolesResponse { header, roles: auth.roles().map(|(name, _)| name.to_owned()).collect() })
+    }
+}

@@ -1,0 +1,163 @@
+//! The service Cluster. The id of a member is the number of its replica.
+
+use bramah_cell::{Change, ChangeError, Member, ReplicaId};
+use bramah_etcd::{Code, Status, pb};
+use bramah_machine::keyspace::Error;
+use http::Uri;
+use tokio::time::Instant;
+
+use super::audit::sender;
+use super::caller::Caller;
+use super::failures;
+use super::service::Etcd;
+use super::writer::CALL_LIMIT;
+use crate::audit;
+
+/// How many numbers a new member tries, because those of removed members are never used again.
+const NUMBERS_TRIED: u64 = 100;
+
+impl Etcd {
+    /// Everybody may list the members, as in the status of a replica.
+    pub(super) async fn members(
+        &self,
+        request: pb::MemberListRequest,
+    ) -> Result<pb::MembersResponse, Status> {
+        if request.linearizable {
+            self.barrier().await?;
+        }
+        let scheme = if self.tls { "https" } else { "http" };
+        let members = self.front.cell.members().into_iter().map(|(id, member, votes)| pb::Member {
+            id,
+            name: format!("replica-{id}"),
+            peer_ur_ls: vec![format!("{scheme}://{}", member.peer_address)],
+            client_ur_ls: vec![format!("{scheme}://{}", member.client_address)],
+            is_learner: !votes,
+        });
+        Ok(pb::MembersResponse { header: Some(self.header(0)), members: members.collect() })
+    }
+
+    /// A new member is always a learner. Its port for clients is taken to be the one below that for peers, as both etcd
+    /// and Bramah have it by default.
+    pub(super) async fn add_member(
+        &self,
+        caller: &Caller,
+        request: pb::MemberAddRequest,
+    ) -> Result<pb::MemberAddResponse, Status> {
+        let (host, port) = peer_address(&request.peer_ur_ls)?;
+        let member =
+            Member { peer_address: format!("{host}:{port}"), client_address: format!("{host}:{}", port - 1) };
+        self.permit_changing_members(caller).await?;
+        let highest = self.front.cell.members().iter().map(|(id, ..)| *id).max().unwrap_or(0);
+        for id in (1..=NUMBERS_TRIED).map(|step| highest.saturating_add(step)) {
+            match self
+                .change_members(caller, "add_member", id, Change::Add { id, member: member.clone() })
+                .await
+            {
+                Err(error)
+                    if matches!(error.cause(), ChangeError::Removed { .. } | ChangeError::Exists { .. }) =>
+                {
+                    continue;
+                }
+                changed => changed.map_err(|error| failures::of_change(&error))?,
+            }
+            let pb::MembersResponse { header, members } = self.members_after_change().await?;
+            return Ok(pb::MemberAddResponse {
+                header,
+                member: members.iter().find(|new| new.id == id).cloned(),
+                members,
+            });
+        }
+        Err(Status::of(
+            Code::FailedPrecondition,
+            "no free number was found; choose one with `bramah member add`",
+        ))
+    }
+
+    pub(super) async fn remove_member(
+        &self,
+        caller: &Caller,
+        request: pb::MemberId,
+    ) -> Result<pb::MembersResponse, Status> {
+        let id = request.id;
+        self.change_member(caller, "remove_members", id, |_, _| Ok(Change::Remove { ids: [id].into() })).await
+    }
+
+    pub(super) async fn promote_member(
+        &self,
+        caller: &Caller,
+        request: pb::MemberId,
+    ) -> Result<pb::MembersResponse, Status> {
+        let id = request.id;
+        let promote = |_, votes| {
+            if votes { Err(Status::NOT_A_LEARNER) } else { Ok(Change::Promote { ids: [id].into() }) }
+        };
+        self.change_member(caller, "promote_members", id, promote).await
+    }
+
+    pub(super) async fn update_member(
+        &self,
+        caller: &Caller,
+        request: pb::MemberUpdateRequest,
+    ) -> Result<pb::MembersResponse, Status> {
+        let (id, (host, port)) = (request.id, peer_address(&request.peer_ur_ls)?);
+        let update = |old, _| {
+            Ok(Change::SetAddress { id, member: Member { peer_address: format!("{host}:{port}"), ..old } })
+        };
+        self.change_member(caller, "set_member_address", id, update).await
+    }
+
+    /// Makes the change for an existing member, which depends on its addresses and whether it votes.
+    async fn change_member(
+        &self,
+        caller: &Caller,
+        operation: &'static str,
+        id: ReplicaId,
+        change: impl FnOnce(Member, bool) -> Result<Change, Status>,
+    ) -> Result<pb::MembersResponse, Status> {
+        self.permit_changing_members(caller).await?;
+        let found = self.front.cell.members().into_iter().find(|(other, ..)| *other == id);
+        let (_, member, votes) = found.ok_or(Status::MEMBER_NOT_FOUND)?;
+        let changed = self.change_members(caller, operation, id, change(member, votes)?).await;
+        changed.map_err(|error| failures::of_change(&error))?;
+        self.members_after_change().await
+    }
+
+    async fn change_members(
+        &self,
+        caller: &Caller,
+        operation: &'static str,
+        id: ReplicaId,
+        change: Change,
+    ) -> Result<(), ChangeError> {
+        Box::pin(self.front.cell.change_members(change, Instant::now() + CALL_LIMIT)).await?;
+        self.front
+            .observer
+            .done(&sender(caller), audit::Change { operation, members: vec![id], ..Default::default() });
+        Ok(())
+    }
+
+    async fn members_after_change(&self) -> Result<pb::MembersResponse, Status> {
+        // A replica that was itself removed never sees the change.
+        let _ = self.front.read_barrier(Instant::now() + CALL_LIMIT / 10).await;
+        self.members(pb::MemberListRequest::default()).await
+    }
+
+    /// The members concern the whole cell, so the caller must administer both the keyspace and the tree.
+    pub(super) async fn permit_changing_members(&self, caller: &Caller) -> Result<(), Status> {
+        self.administered(caller).await?;
+        let may = self
+            .front
+            .cell
+            .read(|state| state.permissions(&caller.identity.principal).permit_administration());
+        may.map_err(|_| Error::PermissionDenied.into())
+    }
+}
+
+/// The host and the port of the only URL.
+fn peer_address(urls: &[String]) -> Result<(String, u16), Status> {
+    let [url] = urls else { return Err(Status::BAD_MEMBER_URLS) };
+    let url = url.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+    let address =
+        url.and_then(|url| Some((url.host()?.to_owned(), url.port_u16().filter(|port| *port > 1)?)));
+    address.ok_or(Status::BAD_MEMBER_URLS)
+}

@@ -1,0 +1,150 @@
+//! Takes a call to its service, and counts it.
+
+use std::sync::Arc;
+
+use bramah_etcd::framing::decode;
+use bramah_etcd::{Method, Status, pb};
+use bramah_machine::keyspace::{AuthChange, KeyRange, Operation};
+use bramah_wire::transport;
+use bytes::Bytes;
+use http::HeaderMap;
+
+use super::caller::Caller;
+use super::exchange::{Answer, Requests};
+use super::service::Etcd;
+use super::{failures, translate};
+use crate::metrics::{RequestKind, RequestOutcome};
+
+impl Etcd {
+    /// Answers a call that came with these headers on this connection.
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        method: Method,
+        headers: &HeaderMap,
+        connection: Option<&transport::Caller>,
+        requests: Requests,
+    ) -> Result<Answer, Status> {
+        let arrival = self.front.observer.arrival();
+        let answer = async {
+            let caller = &Caller::of(&self.front, headers, connection).await?;
+            self.require_leader(caller).await?;
+            let request = match method {
+                Method::Watch => return Ok(self.watch(caller, requests)),
+                Method::LeaseKeepAlive => return Ok(self.keep_alive(caller, requests)),
+                _ => requests.only().await?,
+            };
+            match method {
+                Method::Range => self.range(caller, decode(request)?).await,
+                Method::Put => self.step(caller, translate::put(decode(request)?)?).await,
+                Method::DeleteRange => self.step(caller, translate::delete(decode(request)?)?).await,
+                Method::Txn => self.txn(caller, decode(request)?).await,
+                // Boxed, so that the future of the frequent calls stays small.
+                _ => Box::pin(self.rare_call(method, caller, request)).await,
+            }
+        };
+        let answer = answer.await;
+        if let Some(kind) = kind_of(method) {
+            arrival.count_now(kind, answer.as_ref().err().map_or(RequestOutcome::Ok, failures::outcome));
+        }
+        answer
+    }
+
+    async fn rare_call(
+        self: &Arc<Self>,
+        method: Method,
+        caller: &Caller,
+        request: Bytes,
+    ) -> Result<Answer, Status> {
+        Ok(match method {
+            Method::RangeStream => self.range_stream(caller, decode(request)?).await?,
+            Method::Compact => Answer::of(&self.compact(caller, decode(request)?).await?),
+            Method::LeaseGrant => Answer::of(&self.grant(caller, decode(request)?).await?),
+            Method::LeaseRevoke => Answer::of(
+                &self.write_plain(caller, Operation::Revoke(decode::<pb::LeaseId>(request)?.id)).await?,
+            ),
+            Method::LeaseTimeToLive => Answer::of(&self.time_to_live(caller, decode(request)?).await?),
+            Method::LeaseLeases => Answer::of(&self.leases(caller).await?),
+            Method::MemberAdd => Answer::of(&self.add_member(caller, decode(request)?).await?),
+            Method::MemberRemove => Answer::of(&self.remove_member(caller, decode(request)?).await?),
+            Method::MemberUpdate => Answer::of(&self.update_member(caller, decode(request)?).await?),
+            Method::MemberList => Answer::of(&self.members(decode(request)?).await?),
+            Method::MemberPromote => Answer::of(&self.promote_member(caller, decode(request)?).await?),
+            Method::Alarm => Answer::of(&self.alarm(caller, decode(request)?).await?),
+            Method::Status => Answer::of(&self.status(caller)?),
+            Method::Defragment => Answer::of(&self.defragment(caller).await?),
+            Method::Hash => {
+                let pb::HashResponse { header, hash, .. } = self.hash_kv(caller, Default::default()).await?;
+                Answer::of(&pb::HashResponse { header, hash, ..Default::default() })
+            }
+            Method::HashKv => Answer::of(&self.hash_kv(caller, decode(request)?).await?),
+            Method::Snapshot => self.snapshot(caller).await?,
+            Method::MoveLeader => Answer::of(&self.move_leader(caller, decode(request)?).await?),
+            Method::Import => Answer::of(&self.import(caller, decode(request)?).await?),
+            Method::AuthStatus => Answer::of(&self.auth_status().await?),
+            Method::Authenticate => Answer::of(&self.authenticate(caller, decode(request)?).await?),
+            Method::UserAdd => Answer::of(&self.add_user(caller, decode(request)?).await?),
+            Method::UserGet => Answer::of(&self.user(caller, decode(request)?).await?),
+            Method::UserList => Answer::of(&self.users(caller).await?),
+            Method::UserChangePassword => Answer::of(&self.change_password(caller, decode(request)?).await?),
+            Method::RoleGet => Answer::of(&self.role(caller, decode(request)?).await?),
+            Method::RoleList => Answer::of(&self.roles(caller).await?),
+            Method::RoleGrantPermission => {
+                Answer::of(&self.grant_permission(caller, decode(request)?).await?)
+            }
+            Method::Lock => Answer::of(&self.lock(caller, decode(request)?).await?),
+            Method::Unlock => Answer::of(&self.unlock(caller, decode(request)?).await?),
+            Method::Campaign => Answer::of(&self.campaign(caller, decode(request)?).await?),
+            Method::Proclaim => Answer::of(&self.proclaim(caller, decode(request)?).await?),
+            Method::Leader => Answer::of(&self.leader(caller, decode(request)?).await?),
+            Method::Observe => self.observe(caller, decode(request)?).await?,
+            Method::Resign => Answer::of(&self.resign(caller, decode(request)?).await?),
+            _ => Answer::of(&self.change_auth(caller, plain_auth_change(method, request)?).await?),
+        })
+    }
+}
+
+/// The calls of Auth that need nothing but the state machine.
+fn plain_auth_change(method: Method, request: Bytes) -> Result<AuthChange, Status> {
+    Ok(match method {
+        Method::AuthEnable => AuthChange::Enable,
+        Method::AuthDisable => AuthChange::Disable,
+        Method::UserDelete => AuthChange::DeleteUser { name: decode::<pb::Name>(request)?.name },
+        Method::UserGrantRole => {
+            let pb::GrantRoleRequest { user, role } = decode(request)?;
+            AuthChange::GrantRole { user, role }
+        }
+        Method::UserRevokeRole => {
+            let pb::RevokeRoleRequest { name, role } = decode(request)?;
+            AuthChange::RevokeRole { user: name, role }
+        }
+        Method::RoleAdd => AuthChange::AddRole { name: decode::<pb::Name>(request)?.name },
+        Method::RoleDelete => AuthChange::DeleteRole { name: decode::<pb::RoleName>(request)?.role },
+        Method::RoleRevokePermission => {
+            let pb::RevokePermissionRequest { role, key, range_end } = decode(request)?;
+            AuthChange::RevokePermission { role, range: KeyRange { start: key, end: range_end } }
+        }
+        _ => {
+            return Err(Status::new(
+                bramah_etcd::Code::Unimplemented,
+                format_args!("unknown method {}", method.path()),
+            ));
+        }
+    })
+}
+
+/// How the metrics count a call. Calls that wait for other clients are left out, because they say nothing of speed.
+fn kind_of(method: Method) -> Option<RequestKind> {
+    match method {
+        Method::Watch | Method::LeaseKeepAlive | Method::Lock | Method::Campaign | Method::Observe => None,
+        Method::Range | Method::LeaseTimeToLive | Method::Leader | Method::Status | Method::MemberList => {
+            Some(RequestKind::Read)
+        }
+        Method::RangeStream | Method::LeaseLeases => Some(RequestKind::List),
+        Method::Put | Method::DeleteRange | Method::LeaseGrant | Method::LeaseRevoke => {
+            Some(RequestKind::Write)
+        }
+        Method::Txn => Some(RequestKind::Transaction),
+        Method::Unlock | Method::Proclaim | Method::Resign => Some(RequestKind::Lock),
+        _ => Some(RequestKind::Administration),
+    }
+}

@@ -1,0 +1,290 @@
+//! The services Lock and Election. They use the same keys as the recipes of etcd's clients, so both work together.
+//!
+//! Each candidate has the key `NAME/LEASE`, with the lease in hexadecimal. The one that was created first has won. Each
+//! of the others waits for the deletion of the one before it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bramah_etcd::framing::frame;
+use bramah_etcd::{Code, Status, pb};
+use bramah_machine::keyspace::{
+    Branches, Compare, Delete, Error, KeyRange, Operation, Put, Query, Reply, SortTarget, Step, Target, Txn,
+    Version,
+};
+use bytes::Bytes;
+use futures_util::stream;
+
+use super::caller::Caller;
+use super::exchange::Answer;
+use super::service::Etcd;
+use super::watch::{Content, WatchOptions, Watcher};
+
+/// The time to live of the lease that a candidate without one gets.
+const DEFAULT_TTL: i64 = 60;
+
+const NOT_LEADER: Status = Status::of(Code::Unknown, "election: not leader");
+const NO_LEADER: Status = Status::of(Code::Unknown, "election: no leader");
+const NO_LEADER_KEY: Status = Status::of(Code::Unknown, "\"leader\" field must be provided");
+const EXPIRED: Status = Status::of(Code::Unknown, "mutex: session is expired");
+
+/// Deletes the key of a candidate that stops waiting, unless a newer call has written it since.
+struct Waiting<'a> {
+    etcd: &'a Etcd,
+    caller: &'a Caller,
+    key: Option<(Bytes, i64)>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some((key, revision)) = self.key.take() {
+            // If this fails, the key ends with its lease.
+            let _ =
+                self.etcd.writer.send(self.caller, provided(&key, Target::Revision(revision), delete(&key)));
+        }
+    }
+}
+
+/// A transaction that does a step if a key has this property.
+fn provided(key: &Bytes, target: Target, step: Step) -> Operation {
+    let compare = Compare { range: KeyRange::key(key.clone()), target, holds_if: [false, true, false] };
+    Operation::Txn(Txn(vec![Branches { compares: vec![compare], then: vec![step], otherwise: Vec::new() }]))
+}
+
+fn put(key: &Bytes, value: &Bytes, lease: i64) -> Step {
+    Step::Put(Put {
+        key: key.clone(),
+        value: Some(value.clone()),
+        lease: Some(lease),
+        returns_previous: false,
+    })
+}
+
+fn delete(key: &Bytes) -> Step {
+    Step::Delete(Delete { range: KeyRange::key(key.clone()), returns_previous: false })
+}
+
+fn candidates(name: &[u8]) -> KeyRange {
+    KeyRange::prefix([name, b"/"].concat().into())
+}
+
+impl Etcd {
+    pub(super) async fn lock(
+        &self,
+        caller: &Caller,
+        request: pb::LockRequest,
+    ) -> Result<pb::LockResponse, Status> {
+        let request = pb::CampaignRequest { name: request.name, lease: request.lease, value: Bytes::new() };
+        let pb::CampaignResponse { header, leader } = self.campaign(caller, request).await?;
+        Ok(pb::LockResponse { header, key: leader.unwrap_or_default().key })
+    }
+
+    pub(super) async fn unlock(
+        &self,
+        caller: &Caller,
+        request: pb::UnlockRequest,
+    ) -> Result<pb::Done, Status> {
+        if request.key.is_empty() {
+            return Err(Error::EmptyKey.into());
+        }
+        self.write_plain(caller, Operation::Step(delete(&request.key))).await
+    }
+
+    pub(super) async fn campaign(
+        &self,
+        caller: &Caller,
+        pb::CampaignRequest { name, mut lease, value }: pb::CampaignRequest,
+    ) -> Result<pb::CampaignResponse, Status> {
+        self.permit_candidate(caller, &candidates(&name)).await?;
+        if lease == 0 {
+            lease = self.grant(caller, pb::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+        }
+        let sign = if lease < 0 { "-" } else { "" };
+        let key = Bytes::from([&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
+        let created =
+            self.write(caller, provided(&key, Target::Created(0), put(&key, &value, lease))).await?;
+        let own = self.version_of(caller, &key)?.ok_or(EXPIRED)?;
+        let (mut before, mut revision) = self.candidate_before(caller, &name, &own).await?;
+        let mut written = own.revision;
+        // An earlier call with this lease may still wait, or be cancelled soon. Writing the key takes it from that call.
+        if matches!(created.reply, Reply::Txn(false, _)) && (own.value != value || before.is_some()) {
+            let taken = self
+                .write(caller, provided(&key, Target::Created(own.created), put(&key, &value, lease)))
+                .await?;
+            written = taken.revision;
+        }
+        if before.is_some() {
+            let caller = &caller.continuing();
+            let mut waiting = Waiting { etcd: self, caller, key: Some((key.clone(), written)) };
+            while let Some(other) = before {
+                self.await_deletion(caller, [other.key.clone(), key.clone()], revision).await?;
+                (before, revision) = self.candidate_before(caller, &name, &own).await?;
+            }
+            // The lease may have ended, and this replica may not know yet.
+            self.barrier().await?;
+            revision = self.candidate_before(caller, &name, &own).await?.1;
+            waiting.key = None;
+        }
+        let leader = pb::LeaderKey { name, key, rev: own.created, lease };
+        Ok(pb::CampaignResponse { header: Some(self.header(revision)), leader: Some(leader) })
+    }
+
+    /// Refuses a caller that may not read the candidates, before it leaves a key among them.
+    async fn permit_candidate(&self, caller: &Caller, range: &KeyRange) -> Result<(), Status> {
+        let permit = || self.look(caller, |_, access| access.permit_read(range));
+        match permit() {
+            Ok(()) => Ok(()),
+            // This replica may not have the permission yet.
+            Err(_) => self.barrier().await.and_then(|()| permit()),
+        }
+    }
+
+    fn version_of(&self, caller: &Caller, key: &[u8]) -> Result<Option<Arc<Version>>, Status> {
+        self.look(caller, |keyspace, _| Ok(keyspace.store().get(key).cloned()))
+    }
+
+    /// The candidate before one that still exists, and the revision at which this holds.
+    async fn candidate_before(
+        &self,
+        caller: &Caller,
+        name: &[u8],
+        own: &Version,
+    ) -> Result<(Option<Arc<Version>>, i64), Status> {
+        let last_two =
+            Query { limit: 2, descending: true, created: (0, own.created), ..first_candidate(name) };
+        let (found, revision) = self.read(caller, &last_two).await?;
+        let (own, others): (Vec<_>, Vec<_>) =
+            found.versions.into_iter().partition(|version| version.key == own.key);
+        if own.is_empty() { Err(EXPIRED) } else { Ok((others.into_iter().next(), revision)) }
+    }
+
+    /// Waits until one of these keys may have been deleted after a revision.
+    async fn await_deletion(&self, caller: &Caller, keys: [Bytes; 2], revision: i64) -> Result<(), Status> {
+        let watcher = self.hub.watcher(caller);
+        for range in keys.map(KeyRange::key) {
+            watcher.create(
+                0,
+                WatchOptions { range, start: revision + 1, without_puts: true, ..Default::default() },
+            );
+        }
+        tokio::select! {
+            revisions = next_revisions(&watcher) => revisions.map(drop),
+            status = self.interruption(caller) => Err(status),
+        }
+    }
+
+    pub(super) async fn proclaim(
+        &self,
+        caller: &Caller,
+        request: pb::ProclaimRequest,
+    ) -> Result<pb::Done, Status> {
+        let pb::LeaderKey { key, rev, lease, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
+        // No key was created at revision 0, which a missing one compares as.
+        let created = Target::Created(if rev == 0 { -1 } else { rev });
+        let applied = self.write(caller, provided(&key, created, put(&key, &request.value, lease))).await?;
+        let Reply::Txn(true, _) = applied.reply else { return Err(NOT_LEADER) };
+        Ok(pb::Done { header: Some(self.header(applied.revision)) })
+    }
+
+    pub(super) async fn resign(
+        &self,
+        caller: &Caller,
+        request: pb::ProclaimRequest,
+    ) -> Result<pb::Done, Status> {
+        let pb::LeaderKey { key, rev, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
+        self.write_plain(caller, provided(&key, Target::Created(rev), delete(&key))).await
+    }
+
+    pub(super) async fn leader(
+        &self,
+        caller: &Caller,
+        request: pb::LeaderRequest,
+    ) -> Result<pb::LeaderResponse, Status> {
+        self.barrier().await?;
+        let (found, revision) = self.read(caller, &first_candidate(&request.name)).await?;
+        Ok(self.leader_response(found.versions.first().ok_or(NO_LEADER)?, revision))
+    }
+
+    fn leader_response(&self, leader: &Version, revision: i64) -> pb::LeaderResponse {
+        pb::LeaderResponse { header: Some(self.header(revision)), kv: Some(leader.into()) }
+    }
+
+    pub(super) async fn observe(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::LeaderRequest,
+    ) -> Result<Answer, Status> {
+        self.barrier().await?;
+        let query = first_candidate(&request.name);
+        let (_, revision) = self.read(caller, &query).await?;
+        let watcher = self.hub.watcher(caller);
+        watcher.create(
+            0,
+            WatchOptions { range: query.range.clone(), start: revision + 1, ..Default::default() },
+        );
+        let (etcd, revisions) = (Arc::clone(self), VecDeque::from([revision]));
+        let observation =
+            Observation { etcd, caller: caller.continuing(), query, watcher, revisions, told: None };
+        let responses = stream::unfold(observation, async |mut observation| {
+            Some((observation.next().await, observation))
+        });
+        Ok(self.streaming(caller, responses))
+    }
+}
+
+fn first_candidate(name: &[u8]) -> Query {
+    Query { range: candidates(name), limit: 1, sort_by: SortTarget::Created, ..Query::default() }
+}
+
+/// Waits for events, and returns their revisions; none if the watch has ended because they are compacted.
+async fn next_revisions(watcher: &Watcher) -> Result<VecDeque<i64>, Status> {
+    loop {
+        match watcher.next().await.content {
+            Content::Created | Content::Progress => {}
+            Content::Refused(reason) | Content::Cancelled(reason) => {
+                return Err(Status::new(Code::Unknown, reason));
+            }
+            Content::Compacted(_) => return Ok(VecDeque::new()),
+            Content::Events { events, .. } => {
+                return Ok(events.iter().map(|event| event.version().revision).collect());
+            }
+        }
+    }
+}
+
+/// Follows the leader of an election, and each value that it proclaims.
+struct Observation {
+    etcd: Arc<Etcd>,
+    caller: Caller,
+    query: Query,
+    watcher: Watcher,
+    /// The revisions at which the leader may have changed.
+    revisions: VecDeque<i64>,
+    told: Option<Arc<Version>>,
+}
+
+impl Observation {
+    async fn next(&mut self) -> Result<Bytes, Status> {
+        loop {
+            if self.revisions.is_empty() {
+                self.revisions = next_revisions(&self.watcher).await?;
+            }
+            self.query.revision = self.revisions.pop_front().ok_or(Error::Compacted)?;
+            let leader = match self.etcd.read(&self.caller, &self.query).await {
+                Err(status) if status == Error::Compacted.into() => {
+                    self.query.revision = 0;
+                    self.etcd.read(&self.caller, &self.query).await
+                }
+                read => read,
+            };
+            let (found, current) = leader?;
+            let revision = if self.query.revision == 0 { current } else { self.query.revision };
+            self.revisions.retain(|later| *later > revision);
+            if let Some(leader) =
+                found.versions.into_iter().next().filter(|leader| self.told.as_ref() != Some(leader))
+            {
+                return Ok(frame(&self.etcd.leader_response(self.told.insert(leader), revision)));
+            }
+        }
+    }
+}

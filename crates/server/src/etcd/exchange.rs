@@ -1,0 +1,121 @@
+//! The requests and the responses of one call, whether it came by gRPC or through the gateway.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bramah_etcd::framing::{Deframer, decode, frame};
+use bramah_etcd::{Code, Status};
+use bramah_machine::keyspace::Error;
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
+use http_body::Body;
+use hyper::body::Incoming;
+use prost::Message;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Maximum size of a request, as in etcd. gRPC accepts half a MiB more, so that the error is that of etcd.
+const MAX_REQUEST_BYTES: usize = 1536 << 10;
+const MAX_MESSAGE_BYTES: usize = 2 << 20;
+
+/// How much of a request is kept whatever other clients send.
+const OWN_BYTES: usize = 16 << 10;
+
+/// How long a client may take to send the request of a call that has only one.
+const READ_LIMIT: Duration = Duration::from_secs(30);
+
+/// Streams put responses together until they have this size.
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
+
+/// The encoded requests of a call.
+pub(crate) struct Requests(Source);
+
+enum Source {
+    Complete(std::vec::IntoIter<Bytes>),
+    Arriving {
+        body: Incoming,
+        deframer: Deframer,
+        memory: Arc<Semaphore>,
+        reserved: Option<OwnedSemaphorePermit>,
+    },
+}
+
+/// The responses of a call, with the framing of gRPC.
+pub(crate) enum Answer {
+    One(Bytes),
+    /// The pieces may end anywhere, also within a response.
+    Pieces(BoxStream<'static, Result<Bytes, Status>>),
+}
+
+impl Answer {
+    pub(super) fn of(response: &impl Message) -> Answer {
+        Answer::One(frame(response))
+    }
+}
+
+impl Requests {
+    pub(crate) fn complete(requests: Vec<Bytes>) -> Requests {
+        Requests(Source::Complete(requests.into_iter()))
+    }
+
+    /// Those in the body of a gRPC call. Large ones take their bytes from `memory` while they are incomplete.
+    pub(super) fn arriving(body: Incoming, memory: Arc<Semaphore>) -> Requests {
+        Requests(Source::Arriving {
+            body,
+            deframer: Deframer::new(MAX_MESSAGE_BYTES),
+            memory,
+            reserved: None,
+        })
+    }
+
+    /// The request of a call that has one.
+    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+        let request = tokio::time::timeout(READ_LIMIT, self.next()).await;
+        let request = request
+            .map_err(|_| Status::of(Code::DeadlineExceeded, "the request did not arrive within 30 s"))?;
+        request.unwrap_or(Err(Status::of(Code::Internal, "grpc: the call has no request")))
+    }
+
+    pub(super) fn decoded<M: Message + Default>(self) -> impl Stream<Item = Result<M, Status>> {
+        self.map(|request| decode(request?))
+    }
+
+    fn poll_request(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        let (body, deframer, memory, reserved) = match &mut self.0 {
+            Source::Complete(requests) => return Poll::Ready(Ok(requests.next())),
+            Source::Arriving { body, deframer, memory, reserved } => (body, deframer, memory, reserved),
+        };
+        loop {
+            if let Some(request) = deframer.pop()? {
+                *reserved = None;
+                return Poll::Ready(Ok(Some(request)));
+            }
+            let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(context)) else {
+                return Poll::Ready(Ok(None));
+            };
+            let Ok(piece) = frame.map_err(|error| Status::new(Code::Cancelled, error))?.into_data() else {
+                continue;
+            };
+            if deframer.buffered() + piece.len() > OWN_BYTES {
+                let more = Arc::clone(memory).try_acquire_many_owned(piece.len() as u32);
+                let mut more = more.map_err(|_| Error::TooManyRequests)?;
+                reserved.take().into_iter().for_each(|earlier| more.merge(earlier));
+                *reserved = Some(more);
+            }
+            deframer.push(piece);
+        }
+    }
+}
+
+impl Stream for Requests {
+    type Item = Result<Bytes, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        Poll::Ready(match ready!(self.get_mut().poll_request(context)) {
+            Ok(Some(request)) if request.len() > MAX_REQUEST_BYTES => Some(Err(Error::TooLarge.into())),
+            request => request.transpose(),
+        })
+    }
+}

@@ -1,0 +1,52 @@
+//! Translates the failures of the cell to the errors of etcd.
+//!
+//! etcd has no way to say whether a write may have been done. Here only *request timed out* means that.
+
+use bramah_cell::{ChangeError, ProposeError};
+use bramah_etcd::{Code, Status};
+use bramah_machine::keyspace::Error;
+use bramah_wire::v1::{self, failure};
+
+use crate::metrics::RequestOutcome;
+
+pub(super) fn of_proposal(error: &ProposeError) -> Status {
+    match error {
+        _ if error.may_have_been_done() => Status::TIMED_OUT,
+        ProposeError::Overloaded { .. } => Error::TooManyRequests.into(),
+        ProposeError::TooLarge { .. } => Error::TooLarge.into(),
+        ProposeError::NoSpace { .. } => Error::NoSpace.into(),
+        ProposeError::NoLeader { .. } | ProposeError::NotLeader => Status::NO_LEADER,
+        ProposeError::Stopping { .. } => Status::STOPPED,
+        _ => Status::new(Code::Internal, error),
+    }
+}
+
+pub(super) fn of_barrier(failure: &v1::Failure) -> Status {
+    match failure.code() {
+        failure::Code::Overloaded => Error::TooManyRequests.into(),
+        _ => Status::NO_LEADER,
+    }
+}
+
+pub(super) fn of_change(error: &ChangeError) -> Status {
+    match error.cause() {
+        ChangeError::NotCaughtUp { .. } => Status::LEARNER_NOT_READY,
+        _ if error.may_have_been_done() => Status::TIMED_OUT,
+        ChangeError::NotLeader | ChangeError::NoLeader { .. } => Status::NO_LEADER,
+        ChangeError::Stopping => Status::STOPPED,
+        ChangeError::Unknown { .. } | ChangeError::Removed { .. } => Status::MEMBER_NOT_FOUND,
+        ChangeError::AddressTaken { .. } => Status::PEER_URL_EXISTS,
+        ChangeError::BadAddress { .. } => Status::BAD_MEMBER_URLS,
+        _ => Status::new(Code::FailedPrecondition, error),
+    }
+}
+
+/// How the metrics count a call that failed so.
+pub(super) fn outcome(status: &Status) -> RequestOutcome {
+    match status.code {
+        _ if *status == Status::TIMED_OUT => RequestOutcome::Deadline,
+        Code::Unavailable => RequestOutcome::Unavailable,
+        Code::ResourceExhausted => RequestOutcome::Overloaded,
+        _ => RequestOutcome::Refused,
+    }
+}

@@ -1,0 +1,94 @@
+//! The service Lease.
+
+use std::sync::Arc;
+
+use bramah_etcd::framing::frame;
+use bramah_etcd::{Status, pb};
+use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
+use futures_util::StreamExt;
+
+use super::caller::Caller;
+use super::exchange::{Answer, Requests};
+use super::service::Etcd;
+
+/// How many keep-alives of one stream may be under way.
+const RENEWALS_AT_ONCE: usize = 512;
+
+impl Etcd {
+    pub(super) async fn grant(
+        &self,
+        caller: &Caller,
+        request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseResponse, Status> {
+        let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
+        Ok(self.lease_response(id, &self.write(caller, Operation::Grant { id, ttl: request.ttl }).await?))
+    }
+
+    fn lease_response(&self, id: i64, applied: &Applied) -> pb::LeaseResponse {
+        let ttl = if let Reply::Lease(ttl) = applied.reply { ttl } else { 0 };
+        pb::LeaseResponse { header: Some(self.header(applied.revision)), id, ttl }
+    }
+
+    pub(super) fn keep_alive(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
+        let shared = Arc::new((Arc::clone(self), caller.clone()));
+        let renewals = requests.decoded().map(move |request: Result<pb::LeaseId, Status>| {
+            let shared = Arc::clone(&shared);
+            async move { shared.0.renew(&shared.1, request?.id).await.map(|response| frame(&response)) }
+        });
+        self.streaming(caller, renewals.buffered(RENEWALS_AT_ONCE))
+    }
+
+    /// A lease that does not exist is no error: it has no time to live.
+    async fn renew(&self, caller: &Caller, id: i64) -> Result<pb::LeaseResponse, Status> {
+        match self.write(caller, Operation::Renew(id)).await {
+            Ok(applied) => Ok(self.lease_response(id, &applied)),
+            Err(status) if status == Error::LeaseNotFound.into() => {
+                Ok(pb::LeaseResponse { header: Some(self.current_header()), id, ttl: 0 })
+            }
+            Err(status) => Err(status),
+        }
+    }
+
+    pub(super) async fn time_to_live(
+        &self,
+        caller: &Caller,
+        pb::LeaseTimeToLiveRequest { id, keys: with_keys }: pb::LeaseTimeToLiveRequest,
+    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+        self.barrier().await?;
+        let (lease, store) = self.look(caller, |keyspace, access| {
+            if with_keys {
+                access.permit_reading_lease(id)?;
+            }
+            Ok((keyspace.leases().get(id), keyspace.store().clone()))
+        })?;
+        let header = Some(self.header(store.revision()));
+        let Some(lease) = lease else {
+            return Ok(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
+        };
+        // Rounded down, and less than the whole time even in the first millisecond.
+        let ttl = (lease.ends_ms.saturating_sub(self.front.cell.estimated_time_ms() + 1) / 1_000) as i64;
+        let keys = match with_keys {
+            true => self.long(move || store.keys_of_lease(id).cloned().collect()).await?,
+            false => Vec::new(),
+        };
+        Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys })
+    }
+
+    pub(super) async fn leases(&self, caller: &Caller) -> Result<pb::LeaseLeasesResponse, Status> {
+        self.barrier().await?;
+        let (state, caller, header) = (self.front.cell.view(), caller.clone(), self.header(0));
+        let list = move || {
+            let (keyspace, access) = (state.keyspace(), caller.access(&state)?);
+            let mut leases: Vec<_> =
+                keyspace.leases().iter().map(|(id, lease)| (lease.ends_ms, id)).collect();
+            leases.iter().try_for_each(|(_, id)| access.permit_reading_lease(*id))?;
+            leases.sort_unstable();
+            let header = Some(pb::Header { revision: keyspace.store().revision(), ..header });
+            Ok(pb::LeaseLeasesResponse {
+                header,
+                leases: leases.into_iter().map(|(_, id)| pb::LeaseId { id }).collect(),
+            })
+        };
+        self.long(list).await?
+    }
+}

@@ -1,0 +1,29 @@
+//! The front for etcd's protocol (docs/etcd.md).
+//!
+//! `grpc` and the gateway in `http` turn a request into a method and encoded messages, and `dispatch` takes these to the
+//! file of the service. All services use the keyspace through [`Etcd`]: `writer` sends their calls to the cell, and
+//! `watch` passes its events on.
+
+mod tokens;
+mod caller;
+mod failures;
+mod audit;
+mod writer;
+mod exchange;
+mod watch;
+mod service;
+mod upkeep;
+mod translate;
+mod kv;
+mod watches;
+mod leases;
+mod elections;
+mod auth;
+mod cluster;
+mod snapshot;
+mod maintenance;
+mod dispatch;
+pub(crate) mod grpc;
+
+pub(crate) use exchange::{Answer, Requests};
+pub(crate) use service::Etcd;

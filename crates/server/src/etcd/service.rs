@@ -1,0 +1,231 @@
+//! What the services of etcd share: how they write, read, and end their streams.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use bramah_cell::{KeyspaceFeed, Leadership};
+use bramah_etcd::{Code, Status, pb};
+use bramah_machine::State;
+use bramah_machine::keyspace::{Access, Applied, Error, Found, Keyspace, Operation, Query, SINCE_VERSION};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::caller::Caller;
+use super::exchange::Answer;
+use super::failures;
+use super::watch::Hub;
+use super::writer::{CALL_LIMIT, Writer};
+use crate::etcd_options::EtcdOptions;
+use crate::front::calls::Front;
+
+/// How many long reads run at the same time. Others wait for their turn.
+const LONG_READS: usize = 4;
+
+/// How many bytes of incomplete requests a replica keeps for all clients together.
+const INCOMPLETE_BYTES: usize = 256 << 20;
+
+/// How long a caller that needs a leader waits for one when its call begins, and later. Most elections take less.
+const FIRST_LEADER_LIMIT: Duration = Duration::from_secs(1);
+const LEADER_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a write waits for the version of a new cell.
+const VERSION_LIMIT: Duration = Duration::from_secs(3);
+
+/// The front for etcd's protocol.
+pub(crate) struct Etcd {
+    pub(super) front: Arc<Front>,
+    pub(super) options: EtcdOptions,
+    /// Whether the port for clients speaks TLS.
+    pub(super) tls: bool,
+    pub(super) writer: Arc<Writer>,
+    pub(super) hub: Arc<Hub>,
+    pub(super) leadership: watch::Receiver<Leadership>,
+    /// Limits the memory of requests that have not arrived completely.
+    pub(super) incomplete: Arc<Semaphore>,
+    /// One password is hashed at a time, because that takes a core for a twentieth of a second.
+    pub(super) hashing: Arc<Semaphore>,
+    long_reads: Arc<Semaphore>,
+    has_keyspace: AtomicBool,
+}
+
+impl Etcd {
+    pub(super) fn new(front: Arc<Front>, options: EtcdOptions, tls: bool, sender: u64) -> Etcd {
+        Etcd {
+            writer: Writer::new(front.cell.clone(), front.observer.clone(), sender),
+            hub: Hub::new(front.cell.clone()),
+            leadership: front.cell.leadership(),
+            incomplete: Arc::new(Semaphore::new(INCOMPLETE_BYTES)),
+            hashing: Arc::new(Semaphore::new(1)),
+            long_reads: Arc::new(Semaphore::new(LONG_READS)),
+            has_keyspace: AtomicBool::new(false),
+            front,
+            options,
+            tls,
+        }
+    }
+
+    /// Passes what happens in the keyspace to the watches, and then to the writers.
+    pub(super) async fn follow(self: Arc<Self>, mut feed: KeyspaceFeed) {
+        loop {
+            let news = feed.next().await;
+            self.hub.publish(news.events, news.has_gap, news.revision, news.is_restricted);
+            self.writer.deliver(news.replies);
+        }
+    }
+
+    /// The number of watches of the keyspace at this replica.
+    pub(crate) fn watch_count(&self) -> usize {
+        self.hub.count()
+    }
+
+    pub(super) fn header(&self, revision: i64) -> pb::Header {
+        let (cell, raft_term) = (&self.front.cell, self.leadership.borrow().term);
+        pb::Header { cluster_id: cell.id(), member_id: cell.replica(), revision, raft_term }
+    }
+
+    /// The header with the revision that this replica has now.
+    pub(super) fn current_header(&self) -> pb::Header {
+        self.header(self.front.cell.read(|state| state.keyspace().store().revision()))
+    }
+
+    pub(super) async fn write(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
+        if !self.has_keyspace.load(Relaxed) {
+            Box::pin(self.await_keyspace()).await?;
+        }
+        self.writer.send(caller, operation)?.await.unwrap_or(Err(Status::TIMED_OUT))
+    }
+
+    /// Does an operation whose response is only a header.
+    pub(super) async fn write_plain(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+    ) -> Result<pb::Done, Status> {
+        let applied = self.write(caller, operation).await?;
+        Ok(pb::Done { header: Some(self.header(applied.revision)) })
+    }
+
+    /// An older program would stop at a call, so none is sent before the cell has the version for it.
+    async fn await_keyspace(&self) -> Result<(), Status> {
+        let has_version = || self.front.cell.read(State::version) >= SINCE_VERSION;
+        if !has_version() {
+            self.barrier().await?;
+        }
+        let deadline = Instant::now() + VERSION_LIMIT;
+        while !has_version() {
+            if Instant::now() > deadline {
+                let why = "the cell has no keyspace before version 3: upgrade all replicas, and remove `hold_version`";
+                return Err(Status::of(Code::FailedPrecondition, why));
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        self.has_keyspace.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// Waits until this replica has everything that was acknowledged.
+    pub(super) async fn barrier(&self) -> Result<(), Status> {
+        self.front
+            .read_barrier(Instant::now() + CALL_LIMIT)
+            .await
+            .map_err(|failure| failures::of_barrier(&failure))
+    }
+
+    /// Looks briefly at the keyspace of this replica, if the caller may use it.
+    pub(super) fn look<R>(
+        &self,
+        caller: &Caller,
+        look: impl FnOnce(&Keyspace, Access<'_>) -> Result<R, Error>,
+    ) -> Result<R, Status> {
+        Ok(self.front.cell.read(|state| look(state.keyspace(), caller.access(state)?))?)
+    }
+
+    /// The keyspace with everything that was acknowledged, for a caller that administers it.
+    pub(super) async fn administered(&self, caller: &Caller) -> Result<Keyspace, Status> {
+        self.barrier().await?;
+        self.look(caller, |keyspace, access| access.permit_administration().map(|()| keyspace.clone()))
+    }
+
+    /// Reads a range from the state of this replica. Also returns the revision of that state.
+    pub(super) async fn read(&self, caller: &Caller, query: &Query) -> Result<(Found, i64), Status> {
+        let (found, revision) = self.look(caller, |keyspace, access| {
+            let store = keyspace.store();
+            access.permit_read(&query.range)?;
+            Ok((store.read_short(query)?.ok_or_else(|| store.clone()), store.revision()))
+        })?;
+        match found {
+            Ok(found) => Ok((found, revision)),
+            Err(store) => {
+                let query = query.clone();
+                Ok((Box::pin(self.long(move || store.read(&query))).await??, revision))
+            }
+        }
+    }
+
+    /// Does long work on another thread.
+    pub(crate) async fn long<R: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, Status> {
+        self.in_turn(&self.long_reads, work).await
+    }
+
+    /// Does work on another thread, once one of these places is free.
+    pub(super) async fn in_turn<R: Send + 'static>(
+        &self,
+        places: &Arc<Semaphore>,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, Status> {
+        let Ok(Ok(place)) = timeout(CALL_LIMIT, Arc::clone(places).acquire_owned()).await else {
+            return Err(Error::TooManyRequests.into());
+        };
+        let done = self.front.cell.read_long(move |_| (work(), drop(place)).0).await;
+        done.map_err(|_| Status::STOPPED)
+    }
+
+    /// Refuses a caller that needs a leader while there is none.
+    pub(super) async fn require_leader(&self, caller: &Caller) -> Result<(), Status> {
+        let has_leader = !caller.needs_leader || self.leadership.borrow().leader.is_some();
+        match has_leader || Box::pin(self.finds_leader(FIRST_LEADER_LIMIT)).await {
+            true => Ok(()),
+            false => Err(Status::NO_LEADER),
+        }
+    }
+
+    async fn finds_leader(&self, limit: Duration) -> bool {
+        let mut leadership = self.leadership.clone();
+        timeout(limit, leadership.wait_for(|now| now.leader.is_some())).await.is_ok_and(|found| found.is_ok())
+    }
+
+    /// Completes when a call that waits or streams has to end, with the reason.
+    pub(super) async fn interruption(&self, caller: &Caller) -> Status {
+        let without_leader = async {
+            while self.leadership.clone().wait_for(|now| now.leader.is_none()).await.is_ok()
+                && self.finds_leader(LEADER_LIMIT).await
+            {}
+        };
+        tokio::select! {
+            biased;
+            () = self.front.stopped() => Status::STOPPED,
+            () = without_leader, if caller.needs_leader => Status::NO_LEADER,
+            () = self.front.authenticator.clone().until_revoked(Some(caller.identity.clone())) => Error::InvalidToken.into(),
+        }
+    }
+
+    /// An answer that goes on until its responses end, or until an [interruption](Etcd::interruption).
+    pub(super) fn streaming(
+        self: &Arc<Self>,
+        caller: &Caller,
+        responses: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+    ) -> Answer {
+        let (etcd, caller) = (Arc::clone(self), caller.clone());
+        let mut responses =
+            responses.boxed().take_until(Box::pin(async move { etcd.interruption(&caller).await }));
+        Answer::Pieces(Box::pin(stream::poll_fn(move |context| {
+            responses.poll_next_unpin(context).map(|next| next.or_else(|| responses.take_result().map(Err)))
+        })))
+    }
+}

@@ -1,0 +1,255 @@
+//! All watches of a replica, and the handle by which a call uses its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bramah_cell::Cell;
+use bramah_etcd::Status;
+use bramah_machine::State;
+use bramah_machine::keyspace::{Error, KeyEvent, KeyRange};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::index::Index;
+use super::message::{Content, Event, Message, NO_WATCH};
+use super::stream::{Due, Stream, WatchOptions};
+use crate::etcd::caller::Caller;
+
+/// Maximum number of watches of one stream, and of all.
+const MAX_OF_STREAM: usize = 100_000;
+const MAX_WATCHES: usize = 1_000_000;
+
+/// Maximum size of the ranges of all watches.
+const MAX_RANGES_BYTES: usize = 256 << 20;
+
+/// The watches of a replica.
+pub(in crate::etcd) struct Hub {
+    cell: Cell,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// Live watches have got all events up to here. The state of the replica may be further.
+    revision: i64,
+    /// Whether the permissions of a watch have to be checked before it sends events. Once true, it stays so.
+    is_restricted: bool,
+    streams: BTreeMap<u64, Stream>,
+    streams_opened: u64,
+    index: Index,
+    watches: usize,
+    ranges_bytes: usize,
+    /// The streams that wait for a revision, in order to tell of progress.
+    awaiting: BTreeSet<u64>,
+}
+
+impl Hub {
+    pub(in crate::etcd) fn new(cell: Cell) -> Arc<Hub> {
+        Arc::new(Hub { cell, table: Mutex::default() })
+    }
+
+    /// The number of watches.
+    pub(in crate::etcd) fn count(&self) -> usize {
+        self.table.lock().watches
+    }
+
+    /// Takes the events up to a revision. With a gap, watches read them from the history.
+    pub(in crate::etcd) fn publish(
+        &self,
+        events: Vec<KeyEvent>,
+        has_gap: bool,
+        revision: i64,
+        is_restricted: bool,
+    ) {
+        let table = &mut *self.table.lock();
+        if has_gap {
+            table.streams.values_mut().for_each(|stream| stream.fall_behind(table.revision + 1));
+        } else if table.watches > 0 {
+            for change in events {
+                let mut event = None;
+                for (stream, id) in table.index.watches_of(&change.version.key) {
+                    if let Some(stream) = table.streams.get_mut(&stream) {
+                        stream.offer(id, event.get_or_insert_with(|| Event::of(change.clone())));
+                    }
+                }
+            }
+        }
+        table.revision = revision;
+        table.is_restricted |= is_restricted;
+        for stream in std::mem::take(&mut table.awaiting) {
+            table.streams.get_mut(&stream).into_iter().for_each(Stream::wake);
+        }
+    }
+
+    /// Opens a stream without watches.
+    pub(in crate::etcd) fn watcher(self: &Arc<Self>, caller: &Caller) -> Watcher {
+        let mut table = self.table.lock();
+        table.streams_opened += 1;
+        let stream = table.streams_opened;
+        table.streams.insert(stream, Stream::default());
+        Watcher { hub: Arc::clone(self), stream, caller: caller.clone(), continuing: caller.continuing() }
+    }
+}
+
+impl Table {
+    fn stream(&mut self, stream: u64) -> &mut Stream {
+        self.streams.get_mut(&stream).expect("a stream exists as long as its watcher")
+    }
+
+    fn forget(&mut self, stream: u64, id: i64, range: &KeyRange) {
+        self.index.remove(range, (stream, id));
+        self.watches -= 1;
+        self.ranges_bytes -= bytes_of(range);
+    }
+
+    /// Returns whether the watch existed.
+    fn remove(&mut self, stream: u64, id: i64) -> bool {
+        let watch = self.stream(stream).watches.remove(&id);
+        watch.map(|watch| self.forget(stream, id, &watch.options.range)).is_some()
+    }
+}
+
+fn bytes_of(range: &KeyRange) -> usize {
+    range.start.len() + range.end.len()
+}
+
+/// A refusal in the words of etcd's Go client, which compares the reason with these.
+fn reason(error: Error) -> String {
+    let Status { code, message } = error.into();
+    format!("rpc error: code = {code:?} desc = {message}")
+}
+
+/// One stream of watches, which end when this is dropped. Only the task that polls it may use it.
+pub(in crate::etcd) struct Watcher {
+    hub: Arc<Hub>,
+    stream: u64,
+    caller: Caller,
+    continuing: Caller,
+}
+
+impl Watcher {
+    /// Creates a watch, with the id that the client has chosen unless that is 0. A message tells the result.
+    pub(in crate::etcd) fn create(&self, id: i64, mut options: WatchOptions) {
+        // Copies, so that the watch does not keep the buffer of its connection.
+        let start = if options.range.start.is_empty() { &[0] } else { &*options.range.start };
+        options.range =
+            KeyRange { start: Bytes::copy_from_slice(start), end: options.range.end.to_vec().into() };
+        let (revision, compacted, permitted) = self.hub.cell.read(|state| {
+            let store = state.keyspace().store();
+            (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
+        });
+        let table = &mut *self.hub.table.lock();
+        let is_full = table.watches >= MAX_WATCHES || table.ranges_bytes > MAX_RANGES_BYTES;
+        let reached = table.revision;
+        let stream = table.stream(self.stream);
+        let refusal = match permitted {
+            _ if options.start < 0 => Some(Status::from(Error::Compacted).to_string()),
+            Err(error) => Some(reason(error)),
+            _ if options.range.is_empty() => Some("mvcc: watcher range is empty".to_owned()),
+            _ if id != 0 && stream.watches.contains_key(&id) => {
+                Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
+            }
+            _ if is_full || stream.watches.len() >= MAX_OF_STREAM => Some(reason(Error::TooManyRequests)),
+            Ok(()) => None,
+        };
+        if let Some(reason) = refusal {
+            return stream.notices.push_back(Message {
+                watch: NO_WATCH,
+                revision,
+                content: Content::Refused(reason),
+            });
+        }
+        let id = if id == 0 { stream.free_id() } else { id };
+        let (range, next) =
+            (options.range.clone(), if options.start == 0 { revision + 1 } else { options.start });
+        stream.add(id, options, next, next > reached && next >= compacted);
+        stream.notices.push_back(Message { watch: id, revision, content: Content::Created });
+        table.index.insert(&range, (self.stream, id));
+        table.watches += 1;
+        table.ranges_bytes += bytes_of(&range);
+    }
+
+    pub(in crate::etcd) fn cancel(&self, id: i64) {
+        let (revision, mut table) = (self.revision_of_state(), self.hub.table.lock());
+        if table.remove(self.stream, id) {
+            let notice = Message { watch: id, revision, content: Content::Cancelled(String::new()) };
+            table.stream(self.stream).notices.push_back(notice);
+        }
+    }
+
+    /// Tells of progress once all watches have sent the events that the state has now.
+    pub(in crate::etcd) fn request_progress(&self) {
+        let revision = self.revision_of_state();
+        self.hub.table.lock().stream(self.stream).progress_wanted = Some(revision);
+    }
+
+    /// Tells the idle watches that asked for it of progress.
+    pub(in crate::etcd) fn note_progress(&self) {
+        let mut table = self.hub.table.lock();
+        let revision = table.revision;
+        table.stream(self.stream).note_progress(revision);
+    }
+
+    fn revision_of_state(&self) -> i64 {
+        self.hub.cell.read(|state| state.keyspace().store().revision())
+    }
+
+    pub(in crate::etcd) async fn next(&self) -> Message {
+        std::future::poll_fn(|context| self.poll_next(context)).await
+    }
+
+    pub(in crate::etcd) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Message> {
+        let table = &mut *self.hub.table.lock();
+        let (reached, is_restricted) = (table.revision, table.is_restricted);
+        let stream = table.stream(self.stream);
+        let message = match stream.next_due(reached) {
+            Some(Due::Notice(notice)) => return Poll::Ready(notice),
+            Some(Due::Queued(id)) if !is_restricted => stream.take_queued(id),
+            Some(Due::Queued(id)) => {
+                self.hub.cell.read(|state| self.refusal(stream, id, state)).or_else(|| stream.take_queued(id))
+            }
+            Some(Due::History(id)) => {
+                let state = self.hub.cell.view();
+                self.refusal(stream, id, &state)
+                    .or_else(|| stream.take_history(id, state.keyspace().store(), reached))
+            }
+            None => {
+                stream.waker = Some(context.waker().clone());
+                if stream.progress_wanted.is_some() {
+                    table.awaiting.insert(self.stream);
+                }
+                return Poll::Pending;
+            }
+        };
+        let Some(message) = message else {
+            // Other calls get their turn before this one searches on.
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        };
+        if !matches!(message.content, Content::Events { .. }) {
+            table.remove(self.stream, message.watch);
+        }
+        Poll::Ready(message)
+    }
+
+    /// The end of a watch whose caller may no longer read its range.
+    fn refusal(&self, stream: &Stream, id: i64, state: &State) -> Option<Message> {
+        let error = permit(&self.continuing, state, &stream.watches.get(&id)?.options.range).err()?;
+        Some(Message { watch: id, revision: 0, content: Content::Cancelled(reason(error)) })
+    }
+}
+
+fn permit(caller: &Caller, state: &State, range: &KeyRange) -> Result<(), Error> {
+    caller.access(state)?.permit_read(range)
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let mut table = self.hub.table.lock();
+        table.awaiting.remove(&self.stream);
+        for (id, watch) in table.streams.remove(&self.stream).into_iter().flat_map(|stream| stream.watches) {
+            table.forget(self.stream, id, &watch.options.range);
+        }
+    }
+}

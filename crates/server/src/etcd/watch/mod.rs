@@ -1,0 +1,15 @@
+//! Passes the events of the keyspace to watches (guarantee K-3).
+//!
+//! A watch is *live* or *behind*. The hub puts each new event into the queues of the live watches that want it, and all
+//! of them share its encoding. A watch that begins in the past, or whose client does not read, is behind. It then reads
+//! the history at the speed of its client until it is live again. Only a compaction can take events from it, and that
+//! cancels it.
+
+mod message;
+mod index;
+mod stream;
+mod hub;
+
+pub(super) use hub::{Hub, Watcher};
+pub(super) use message::Content;
+pub(super) use stream::WatchOptions;

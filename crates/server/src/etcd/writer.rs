@@ -1,0 +1,170 @@
+//! Sends calls of the keyspace to the cell, and finds their replies.
+//!
+//! Calls are numbered, so the cell sends them again when the leader changes, and the state does each once. The reply is
+//! not the outcome that the leader returns: this replica computes it when it applies the call. So a client that has its
+//! reply finds its write here even by a serializable read, as with etcd.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::{Cell, Requests};
+use bramah_etcd::Status;
+use bramah_machine::keyspace::{Applied, Call, Error, Operation, Origin};
+use bramah_machine::{Command, Identity, MAX_BATCH_REQUESTS, Request};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use super::audit::Audited;
+use super::caller::Caller;
+use super::failures;
+use crate::front::observer::Observer;
+
+/// How long a call may take, as in etcd.
+pub(super) const CALL_LIMIT: Duration = Duration::from_secs(7);
+
+/// How many calls may wait for their replies, and how many more if they keep leases alive or end them. Together they
+/// leave room in the queue of the cell for its other clients.
+const MAX_WAITING: usize = 32_768;
+const MORE_FOR_LEASES: usize = 16_384;
+
+/// A submission takes further calls until it has this size. A larger call has one of its own.
+const SUBMISSION_BYTES: usize = 256 << 10;
+
+/// Where the reply to a call arrives.
+pub(super) type Awaited = oneshot::Receiver<Result<Applied, Status>>;
+
+pub(super) struct Writer {
+    cell: Cell,
+    observer: Observer,
+    sender: u64,
+    calls: Mutex<Calls>,
+    /// Tells the task that sends calls that there are some.
+    unsent: Notify,
+}
+
+struct Calls {
+    /// The calls from the oldest one without a reply on, whose number is `first`.
+    waiting: VecDeque<Option<Waiting>>,
+    first: u64,
+    count: usize,
+    /// The newest calls, which are not submitted yet.
+    unsent: Requests,
+}
+
+struct Waiting {
+    reply: oneshot::Sender<Result<Applied, Status>>,
+    deadline: Instant,
+    audited: Option<Box<Audited>>,
+}
+
+impl Calls {
+    fn next_number(&self) -> u64 {
+        self.first + self.waiting.len() as u64
+    }
+
+    fn take(&mut self, number: u64) -> Option<Waiting> {
+        let waiting = self.waiting.get_mut(number.checked_sub(self.first)? as usize)?.take()?;
+        self.count -= 1;
+        while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
+            self.first += 1;
+        }
+        Some(waiting)
+    }
+
+    /// The calls that are not submitted, with their numbers.
+    fn take_unsent(&mut self) -> (Requests, Range<u64>) {
+        let (requests, next) = (std::mem::take(&mut self.unsent), self.next_number());
+        let numbers = next - requests.len() as u64..next;
+        (requests, numbers)
+    }
+}
+
+impl Writer {
+    pub(super) fn new(cell: Cell, observer: Observer, sender: u64) -> Arc<Writer> {
+        let calls = Calls { waiting: VecDeque::new(), first: 1, count: 0, unsent: Requests::default() };
+        Arc::new(Writer { cell, observer, sender, calls: Mutex::new(calls), unsent: Notify::new() })
+    }
+
+    /// Has the cell do an operation, whether or not anybody waits for the reply. The cell must have a keyspace.
+    pub(super) fn send(self: &Arc<Self>, caller: &Caller, operation: Operation) -> Result<Awaited, Status> {
+        let is_urgent = matches!(operation, Operation::Renew(_) | Operation::Upkeep { .. });
+        let audited = if is_urgent { None } else { Audited::of(&self.observer, caller, &operation) };
+        let mut calls = self.calls.lock();
+        if calls.count >= MAX_WAITING + if is_urgent { MORE_FOR_LEASES } else { 0 } {
+            return Err(Error::TooManyRequests.into());
+        }
+        let origin = Origin { sender: self.sender, number: calls.next_number(), settled: calls.first - 1 };
+        let command = Command::Keyspace(Box::new(Call { origin, token: caller.token.clone(), operation }));
+        let request =
+            Request { identity: Identity::sessionless(caller.identity.principal.clone(), None), command };
+        let encoded = request.encode().map_err(|_| Error::TooLarge)?;
+        let is_full = calls.unsent.bytes() + encoded.len() > SUBMISSION_BYTES
+            || calls.unsent.len() >= MAX_BATCH_REQUESTS;
+        let full = is_full.then(|| calls.take_unsent());
+        if calls.unsent.is_empty() {
+            self.unsent.notify_one();
+        }
+        let pushed = calls.unsent.push_encoded(&request, &encoded).map(|()| {
+            let (reply, awaited) = oneshot::channel();
+            calls.waiting.push_back(Some(Waiting { reply, deadline: Instant::now() + CALL_LIMIT, audited }));
+            calls.count += 1;
+            awaited
+        });
+        drop(calls);
+        if let Some(full) = full {
+            self.submit(full);
+        }
+        pushed.map_err(|_| Error::TooLarge.into())
+    }
+
+    /// Submits the calls that arrive together, once all connections that are ready have had their turn.
+    pub(super) async fn submit_calls(self: Arc<Self>) {
+        loop {
+            self.unsent.notified().await;
+            tokio::task::yield_now().await;
+            let unsent = self.calls.lock().take_unsent();
+            self.submit(unsent);
+        }
+    }
+
+    fn submit(self: &Arc<Self>, (requests, numbers): (Requests, Range<u64>)) {
+        if requests.is_empty() {
+            return;
+        }
+        let writer = Arc::clone(self);
+        // Shortly before the calls time out, so that the cell can still say that it has done nothing.
+        let deadline = Instant::now() + CALL_LIMIT - Duration::from_millis(250);
+        let done = move |outcomes: Result<_, _>| {
+            let Err(error) = outcomes else { return };
+            let (status, mut calls) = (failures::of_proposal(&error), writer.calls.lock());
+            for waiting in numbers.filter_map(|number| calls.take(number)) {
+                let _ = waiting.reply.send(Err(status.clone()));
+            }
+        };
+        self.cell.submit(requests, deadline, Box::new(done));
+    }
+
+    pub(super) fn deliver(&self, replies: Vec<(u64, Result<Applied, Error>)>) {
+        let mut calls = self.calls.lock();
+        for (number, result) in replies {
+            let Some(Waiting { reply, audited, .. }) = calls.take(number) else { continue };
+            if let (Some(audited), Ok(applied)) = (audited, &result) {
+                audited.report(&self.observer, applied);
+            }
+            let _ = reply.send(result.map_err(Status::from));
+        }
+    }
+
+    /// Fails the calls that are overdue. The leader may have done one whose entry never arrives here, or arrives within a
+    /// snapshot.
+    pub(super) fn expire(&self) {
+        let (now, mut calls) = (Instant::now(), self.calls.lock());
+        while calls.waiting.front().and_then(Option::as_ref).is_some_and(|oldest| oldest.deadline <= now) {
+            let first = calls.first;
+            calls.take(first).map(|waiting| waiting.reply.send(Err(Status::TIMED_OUT)));
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The options of the front for etcd's protocol.
+
+use std::time::Duration;
+
+/// How a replica serves etcd's protocol. It always does so on the port for clients. Use the same limits of the history at
+/// all replicas, because those of the leader apply.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct EtcdOptions {
+    /// A further `host:port` to listen on, which serves the same as the port for clients.
+    pub listen: Option<String>,
+    /// How often an idle watch that asks for it hears of progress.
+    pub progress_interval: Duration,
+    /// History older than this is compacted.
+    pub history_age: Duration,
+    /// The oldest history is compacted when all of it takes more than this.
+    pub history_bytes: u64,
+    /// For how long a token of etcd's Auth is valid.
+    pub token_lifetime: Duration,
+}
+
+impl Default for EtcdOptions {
+    fn default() -> Self {
+        Self {
+            listen: None,
+            progress_interval: Duration::from_secs(10 * 60),
+            history_age: Duration::from_secs(60 * 60),
+            history_bytes: 512 << 20,
+            token_lifetime: Duration::from_secs(24 * 60 * 60),
+        }
+    }
+}
