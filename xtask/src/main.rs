@@ -5,6 +5,7 @@
 
 mod workspace;
 mod processes;
+mod go_programs;
 mod licences;
 mod features;
 mod bench;
