@@ -12,6 +12,7 @@ mod bench;
 mod monitoring;
 mod dashboard;
 mod openapi;
+mod conformance;
 mod tidy;
 mod storm;
 mod test_output;
@@ -33,6 +34,11 @@ Usage: cargo xtask COMMAND [OPTIONS]
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
   licences             check licences, banned crates and sources of all dependencies against deny.toml
+  conformance          let programs that were written for etcd, and their tests, use Bramah; installs what they need
+                         --only SUITE    one suite, named as in the summary; may be repeated
+                         --quick         without Kubernetes and Patroni, and with fewer random calls
+                         --program PATH  test an existing program, instead of building one
+                         --on-etcd       test etcd instead, to see whether a failure is Bramah's
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
                          --suite NAME files (the default), locks or http
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
@@ -98,6 +104,7 @@ fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         Some("tidy") => tidy::run(arguments),
         Some("licences") => licences::run(arguments),
         Some("monitoring") => monitoring::run(arguments),
+        Some("conformance") => conformance::run(arguments),
         Some("bench") => bench::run(arguments),
         Some("soak") => bench::soak::run(arguments),
         Some("storm") => storm::run(arguments),

@@ -13,7 +13,7 @@ use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
 use crate::test_output::TestOutput;
-use crate::{dashboard, features, licences, monitoring, openapi, storm, tidy, workspace};
+use crate::{conformance, dashboard, features, licences, monitoring, openapi, storm, tidy, workspace};
 
 /// How long cargo may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
@@ -100,6 +100,7 @@ fn waiting_steps(root: &Path, program: &Path, quick: bool) -> Vec<Step> {
         slow_step("openapi", quick, || {
             optional("openapi", openapi::problems(root, program), openapi::NOT_INSTALLED)
         }),
+        slow_step("etcd3gw", quick, || etcd_client(root, program)),
     ]
 }
 
@@ -181,6 +182,18 @@ fn the_storm(root: &Path, simulator: &Path) -> Outcome {
             say(&format!("storm: {error:#}"));
             Outcome::of_one("storm", false)
         }
+    }
+}
+
+/// The test suite of one client of etcd; `cargo xtask conformance` runs the others.
+fn etcd_client(root: &Path, program: &Path) -> Outcome {
+    let tally = conformance::fixed_share(root, program);
+    let named = |all: &[String]| all.iter().map(|one| format!("etcd3gw: {one}")).collect();
+    Outcome {
+        passed: tally.passed,
+        skipped: tally.left_out.len() as u64,
+        failures: named(&tally.failures),
+        left_out: named(&tally.left_out),
     }
 }
 

@@ -1,0 +1,190 @@
+//! Tests that Kubernetes has for itself: those of the storage of its API server, and integration tests.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::programs::{self, isolated, new_folder};
+use super::setting::{Setting, command};
+use super::stores::Member;
+use super::tally::Tally;
+use crate::go_programs;
+
+const LIMIT: Duration = Duration::from_secs(60 * 60);
+
+const STORAGE: &str = "k8s.io/apiserver/pkg/storage";
+
+/// The packages below `STORAGE` that start an etcd inside the test, or use one that does.
+const REPLACED: [&str; 2] = ["etcd3/testserver", "etcd3/testing"];
+
+/// Packages below `test/integration`, and those of their tests that depend most on the store.
+const INTEGRATION: &[(&str, &[&str])] = &[
+    (
+        "apiserver",
+        &[
+            "TestListOptions",
+            "TestListResourceVersion0",
+            "TestAPIListChunking",
+            "TestAPIListChunkingWithLabelSelector",
+            "TestDefaultStorageEncoding",
+            "TestMaxResourceSize",
+            "TestPatchConflicts",
+            "TestShardedList",
+            "TestShardedWatch",
+            "TestWatchTransformCaching",
+        ],
+    ),
+    (
+        "etcd",
+        &[
+            "TestCrossGroupStorage",
+            "TestOverlappingBuiltInResources",
+            "TestOverlappingCustomResourceAPIService",
+            "TestOverlappingCustomResourceCustomResourceDefinition",
+        ],
+    ),
+    (
+        "garbagecollector",
+        &[
+            "TestCascadingDeletion",
+            "TestCrossNamespaceReferencesWithoutWatchCache",
+            "TestOrphaning",
+            "TestStressingCascadingDeletion",
+        ],
+    ),
+];
+
+pub(super) fn storage(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let module = setting.with_go(go_programs::kubernetes_module)?;
+    let original = folder_of(setting, &module, STORAGE)?;
+    // Go lets nothing replace a file of a module, so the packages are copied into ours.
+    let copy = module.join("storage");
+    new_folder(&copy)?;
+    for package in ["etcd3", "etcd3/testing", "cacher"] {
+        copy_package(&original.join(package), &copy.join(package))?;
+    }
+    copy_package(&setting.source("testserver"), &copy.join("etcd3/testserver"))?;
+
+    // The other tests of the watch cache use no store.
+    let with_store = ["cacher_test.go", "lister_watcher_test.go"];
+    let with_store: Result<String, _> =
+        with_store.iter().map(|file| fs::read_to_string(copy.join("cacher").join(file))).collect();
+    let with_store = with_store?;
+    for (package, tests) in [("etcd3", vec![".*"]), ("cacher", test_names(&with_store))] {
+        let mut test = build(setting, &module, &format!("./storage/{package}"))?;
+        let one = [Member { clients: "{clients}".to_owned(), peers: "{peers}".to_owned() }];
+        let arguments = setting.store.arguments(&one, 0);
+        test.env("STORE_PROGRAM", setting.store.program());
+        test.env("STORE_ARGUMENTS", format!("{arguments} {} {{progress}}", setting.store.progress_option()));
+        test.current_dir(original.join(package));
+        run_tests(test, setting, package, &tests, tally)?;
+    }
+    Ok(())
+}
+
+pub(super) fn integration(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let module = setting.with_go(go_programs::kubernetes_module)?;
+    for (name, tests) in INTEGRATION {
+        let package = format!("k8s.io/kubernetes/test/integration/{name}");
+        let mut test = build(setting, &module, &package)?;
+        let cluster = setting.cluster(1)?;
+        test.current_dir(folder_of(setting, &module, &package)?);
+        // Without a PATH, a test cannot start an etcd instead.
+        test.env("KUBE_INTEGRATION_ETCD_URL", cluster.urls()).env_remove("PATH");
+        let ran = run_tests(test, setting, name, tests, tally)?;
+        ensure!(ran == tests.len(), "{name}: only {ran} of {} tests ran", tests.len());
+        ensure!(cluster.revision(0)? > 1, "{name}: the tests did not use the store");
+    }
+    Ok(())
+}
+
+fn folder_of(setting: &Setting, module: &Path, package: &str) -> Result<PathBuf> {
+    let mut list = command("go", &["list", "-mod=mod", "-find", "-f", "{{.Dir}}", package]);
+    list.current_dir(module);
+    Ok(PathBuf::from(setting.install(list)?.trim()))
+}
+
+/// Copies the Go files of a folder, and lets them import the copies of `REPLACED`.
+fn copy_package(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from).with_context(|| format!("cannot list {}", from.display()))? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "go") {
+            let text = REPLACED.iter().fold(fs::read_to_string(entry.path())?, |text, package| {
+                text.replace(&format!("\"{STORAGE}/{package}\""), &format!("\"peers/storage/{package}\""))
+            });
+            fs::write(to.join(entry.file_name()), text)?;
+        }
+    }
+    Ok(())
+}
+
+fn test_names(source: &str) -> Vec<&str> {
+    let functions = source.lines().filter_map(|line| line.strip_prefix("func ")?.split_once('('));
+    functions.map(|(name, _)| name).filter(|name| name.starts_with("Test")).collect()
+}
+
+/// Returns the command that runs the tests of a package. Go links them again only if something changed.
+fn build(setting: &Setting, module: &Path, package: &str) -> Result<Command> {
+    eprintln!("xtask: building the tests of {package}");
+    let program = format!("{}.test", package.rsplit('/').next().unwrap_or(package));
+    // Without symbols, linking takes half as long.
+    go_programs::go(module, &["test", "-c", "-mod=mod", "-vet=off", "-ldflags=-s", "-o", &program, package])?;
+    Ok(isolated(module.join(program), &setting.folder))
+}
+
+/// Returns how many tests ran, without their subtests.
+fn run_tests(
+    mut test: Command,
+    setting: &Setting,
+    name: &str,
+    tests: &[&str],
+    tally: &mut Tally,
+) -> Result<usize> {
+    test.args(["-test.v", &format!("-test.run=^({})$", tests.join("|"))]);
+    let log = setting.folder.join(format!("{name}.log"));
+    let ended = programs::run(test, &log, LIMIT)?;
+    let (mut all, mut subtests, failures) = (0, 0, tally.failures.len());
+    for (verdict, test) in ended.text.lines().filter_map(verdict) {
+        let is_subtest = test.contains('/');
+        all += usize::from(!is_subtest);
+        match verdict {
+            "PASS" if is_subtest => subtests += 1,
+            "PASS" => tally.passed += 1,
+            "SKIP" => tally.left_out.push(format!("{name}: {test}: the suite skips it")),
+            _ => tally.failures.push(format!("{name}: {test}")),
+        }
+    }
+    tally.notes.push(format!("{name}: {all} tests, in which {subtests} subtests passed"));
+    ensure!(ended.succeeded || tally.failures.len() > failures, "{name} failed: see {}", log.display());
+    Ok(all)
+}
+
+/// Parses a line such as `--- PASS: TestGet (0.1s)`.
+fn verdict(line: &str) -> Option<(&str, &str)> {
+    let (verdict, rest) = line.trim_start().strip_prefix("--- ")?.split_once(": ")?;
+    ["PASS", "FAIL", "SKIP"].contains(&verdict).then_some((verdict, rest.split(' ').next()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verdicts_are_read() {
+        assert_eq!(verdict("    --- FAIL: TestWatch/a_b (0.10s)"), Some(("FAIL", "TestWatch/a_b")));
+        assert_eq!(verdict("--- Expected: a"), None);
+        assert_eq!(verdict("=== RUN   TestWatch"), None);
+    }
+
+    #[test]
+    fn only_tests_are_named() {
+        assert_eq!(
+            test_names("func TestA(t *testing.T) {\nfunc helper() {\nfunc (a b) TestC() {"),
+            ["TestA"]
+        );
+    }
+}

@@ -1,0 +1,92 @@
+//! The way from etcd to Bramah with `bramah etcd import`, and the way back with a snapshot and etcdutl.
+
+use anyhow::{Context, Result, ensure};
+
+use super::control::{Control, contains};
+use super::programs::isolated;
+use super::setting::Setting;
+use super::stores::{Cluster, Store};
+use super::tally::Tally;
+
+pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let etcd = setting.etcd()?;
+    let back = snapshot(setting, &etcd, tally);
+    tally.failures.extend(back.err().map(|error| format!("{error:#}")));
+    match &setting.store {
+        Store::Bramah(_) => import(setting, &etcd, tally),
+        Store::Etcd(_) => {
+            tally.leave_out(&[("import", "it is a command of Bramah")]);
+            Ok(())
+        }
+    }
+}
+
+fn snapshot(setting: &Setting, etcd: &Store, tally: &mut Tally) -> Result<()> {
+    let ours = setting.cluster(3)?;
+    let control = Control::new(setting, ours.address(0))?;
+    let lease = fill(&control)?;
+    tally.step("etcdctl snapshot save", || control.prints("snapshot save saved.db", "Snapshot saved"))?;
+    tally.step("etcdutl snapshot status", || {
+        let status = control.etcdutl("snapshot status saved.db --write-out json")?;
+        contains(&status, &format!("\"revision\":{},", ours.revision(0)?))
+    })?;
+    tally.step("etcdutl hashkv", || {
+        let (hash, _) = ours.hash(0, ours.revision(0)?)?;
+        contains(&control.etcdutl("hashkv saved.db")?, &format!("{hash}, "))
+    })?;
+    let restored = Cluster::new(etcd, &setting.folder.join("restored"), 1, "")?;
+    let peers = format!("http://{}", restored.members[0].peers);
+    tally.step("etcdutl snapshot restore", || {
+        control.etcdutl(&format!(
+            "snapshot restore saved.db --data-dir restored/data-1 --name m1 --initial-cluster m1={peers} \
+             --initial-advertise-peer-urls {peers}"
+        ))
+    })?;
+    tally.step("etcd serves the same from it", || same(setting, &ours, &restored.started()?, &lease))
+}
+
+fn import(setting: &Setting, etcd: &Store, tally: &mut Tally) -> Result<()> {
+    let theirs = Cluster::start(etcd, &setting.folder.join("source"), 1)?;
+    let control = Control::new(setting, theirs.address(0))?;
+    let lease = fill(&control)?;
+    let ours = Cluster::start(&setting.store, &setting.folder.join("imported"), 3)?;
+    tally.step("bramah etcd import", || {
+        let mut import = isolated(setting.store.program(), &setting.folder);
+        import.args(["etcd", "import", "--from", &theirs.urls(), "--addresses", ours.address(0)]);
+        control.finish(import, true)
+    })?;
+    tally.step("Bramah serves the same from it", || {
+        ours.same_history()?;
+        same(setting, &theirs, &ours, &lease)
+    })
+}
+
+/// Writes a history with a compaction at revision 6, and returns the id of a lease.
+fn fill(control: &Control) -> Result<String> {
+    let granted = control.run("lease grant 3600")?;
+    let lease = granted.split(' ').nth(1).context("no lease")?;
+    for line in ["put old 1", "put gone 1", "put old 2", "del gone", "put a 1", "put a 2", "put b 1"] {
+        control.run(line)?;
+    }
+    control.txn("\nput c 1\ndel b\nput d 1\n\n\n")?;
+    control.run(&format!("put large {}", "x".repeat(100_000)))?;
+    control.run(&format!("put leased 1 --lease {lease}"))?;
+    control.run("compaction 6 --physical")?;
+    control.run("put b 2")?;
+    Ok(lease.to_owned())
+}
+
+fn same(setting: &Setting, original: &Cluster, copy: &Cluster, lease: &str) -> Result<()> {
+    let facts = |cluster: &Cluster| {
+        let revision = cluster.revision(0)?;
+        anyhow::Ok((revision, cluster.hash(0, revision)?))
+    };
+    let (expected, got) = (facts(original)?, facts(copy)?);
+    ensure!(expected == got, "revision, HashKV and compaction are {got:?} instead of {expected:?}");
+    let control = Control::new(setting, copy.address(0))?;
+    control.prints("get a --rev 6", "a\n1\n")?;
+    control.prints("get old", "old\n2\n")?;
+    control.fails("get a --rev 5", "compacted")?;
+    control.prints(&format!("lease timetolive {lease} --keys"), "attached keys([leased])")?;
+    control.prints("put a 3 --write-out fields", &format!("\"Revision\" : {}\n", expected.0 + 1))
+}

@@ -1,0 +1,198 @@
+//! Runs Bramah or etcd on loopback, and asks either for its state through etcd's JSON gateway.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::http;
+use super::programs::{free_addresses, isolated, within};
+use crate::processes::{Output, Process};
+
+/// A program that serves etcd's protocol.
+#[derive(Debug, Clone)]
+pub(super) enum Store {
+    Bramah(PathBuf),
+    Etcd(PathBuf),
+}
+
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) clients: String,
+    pub(super) peers: String,
+}
+
+impl Store {
+    pub(super) fn program(&self) -> &Path {
+        let (Store::Bramah(program) | Store::Etcd(program)) = self;
+        program
+    }
+
+    /// The arguments that start or restart a member. They contain no spaces.
+    pub(super) fn arguments(&self, members: &[Member], index: usize) -> String {
+        let (Member { clients, peers }, number) = (&members[index], index + 1);
+        let all =
+            |name: fn((usize, &Member)) -> String| Vec::from_iter((1..).zip(members).map(name)).join(",");
+        match self {
+            Store::Bramah(_) => format!(
+                "server --cell conformance --bootstrap --replica {number} --data data-{number} \
+                 --clients-listen {clients} --peers-listen {peers} --members {}",
+                all(|(number, member)| format!("{number}={}/{}", member.peers, member.clients))
+            ),
+            Store::Etcd(_) => format!(
+                "--name m{number} --data-dir data-{number} --log-level warn \
+                 --listen-client-urls http://{clients} --advertise-client-urls http://{clients} \
+                 --listen-peer-urls http://{peers} --initial-advertise-peer-urls http://{peers} \
+                 --initial-cluster {}",
+                all(|(number, member)| format!("m{number}=http://{}", member.peers))
+            ),
+        }
+    }
+
+    /// The option that says how often an idle watch hears of progress.
+    pub(super) fn progress_option(&self) -> &'static str {
+        match self {
+            Store::Bramah(_) => "--etcd-progress-interval",
+            Store::Etcd(_) => "--watch-progress-notify-interval",
+        }
+    }
+}
+
+/// Running members. Dropping it ends them and removes their data; their logs stay.
+pub(super) struct Cluster {
+    store: Store,
+    folder: PathBuf,
+    options: String,
+    pub(super) members: Vec<Member>,
+    processes: Vec<Option<Process>>,
+}
+
+impl Cluster {
+    /// Starts a new cluster with default settings, and waits until it serves.
+    pub(super) fn start(store: &Store, folder: &Path, size: usize) -> Result<Self> {
+        Self::new(store, folder, size, "")?.started()
+    }
+
+    /// Chooses the addresses. Member N finds its data in `data-N` below `folder`.
+    pub(super) fn new(store: &Store, folder: &Path, size: usize, options: &str) -> Result<Self> {
+        fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        let addresses = free_addresses(2 * size)?;
+        let members =
+            addresses.chunks(2).map(|two| Member { clients: two[0].clone(), peers: two[1].clone() });
+        Ok(Cluster {
+            store: store.clone(),
+            folder: folder.to_owned(),
+            options: options.to_owned(),
+            members: members.collect(),
+            processes: (0..size).map(|_| None).collect(),
+        })
+    }
+
+    pub(super) fn started(mut self) -> Result<Self> {
+        self.revive()?;
+        Ok(self)
+    }
+
+    /// Starts the members that do not run, and waits until all serve.
+    pub(super) fn revive(&mut self) -> Result<()> {
+        for (index, process) in self.processes.iter_mut().enumerate().filter(|(_, process)| process.is_none())
+        {
+            let mut command = isolated(self.store.program(), &self.folder);
+            command.args(self.store.arguments(&self.members, index).split(' '));
+            command.args(self.options.split_whitespace());
+            let log = self.folder.join(format!("member-{}.log", index + 1));
+            *process = Some(Process::start(command, &log, Output::Log)?);
+        }
+        // An error inside of `Ok` ends the wait at once.
+        let serves = within(60, || match self.all_alive() {
+            Ok(()) => (0..self.members.len()).try_for_each(|index| self.revision(index).map(drop)).map(Ok),
+            ended => Ok(ended),
+        });
+        serves
+            .with_context(|| format!("the store does not serve: see the logs in {}", self.folder.display()))?
+    }
+
+    pub(super) fn all_alive(&self) -> Result<()> {
+        for (index, process) in self.running() {
+            ensure!(
+                process.is_alive()?,
+                "member {} ended: see its log in {}",
+                index + 1,
+                self.folder.display()
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
+        self.processes.iter().enumerate().filter_map(|(index, process)| Some((index, process.as_ref()?)))
+    }
+
+    pub(super) fn address(&self, index: usize) -> &str {
+        &self.members[index].clients
+    }
+
+    /// The URLs for clients, separated by commas.
+    pub(super) fn urls(&self) -> String {
+        Vec::from_iter(self.members.iter().map(|member| format!("http://{}", member.clients))).join(",")
+    }
+
+    pub(super) fn status(&self, index: usize) -> Result<Value> {
+        http::post(self.address(index), "/v3/maintenance/status", &json!({}))
+    }
+
+    /// The newest revision, by a linearizable read.
+    pub(super) fn revision(&self, index: usize) -> Result<u64> {
+        let answer = http::post(self.address(index), "/v3/kv/range", &json!({ "key": "AA==" }))?;
+        let revision = answer["header"]["revision"].as_str().and_then(|revision| revision.parse().ok());
+        revision.with_context(|| format!("no revision in {answer}"))
+    }
+
+    /// HashKV, and the revision of the last compaction.
+    pub(super) fn hash(&self, index: usize, revision: u64) -> Result<(Value, Value)> {
+        let answer =
+            http::post(self.address(index), "/v3/maintenance/hashkv", &json!({ "revision": revision }))?;
+        ensure!(answer["hash"].is_number(), "no hash in {answer}");
+        Ok((answer["hash"].clone(), answer["compact_revision"].clone()))
+    }
+
+    /// Checks that all members hold the same history. It asks again if a compaction comes between.
+    pub(super) fn same_history(&self) -> Result<()> {
+        within(30, || {
+            let revision = self.revision(0)?;
+            let hashes =
+                self.running().map(|(index, _)| self.revision(index).and(self.hash(index, revision)));
+            let hashes = hashes.collect::<Result<Vec<_>>>()?;
+            ensure!(hashes.iter().all(|hash| *hash == hashes[0]), "at revision {revision}: {hashes:?}");
+            Ok(())
+        })
+    }
+
+    pub(super) fn leader(&self) -> Result<usize> {
+        let leads =
+            |status: Value| status["leader"].is_string() && status["leader"] == status["header"]["member_id"];
+        within(60, || {
+            let mut running = self.running().map(|(index, _)| index);
+            running.find(|index| self.status(*index).is_ok_and(leads)).context("nobody leads")
+        })
+    }
+
+    /// Kills the leader with SIGKILL.
+    pub(super) fn kill_leader(&mut self) -> Result<()> {
+        self.all_alive()?;
+        let leader = self.leader()?;
+        self.processes[leader] = None;
+        Ok(())
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.processes.clear();
+        for number in 1..=self.members.len() {
+            // It is missing if the member never started.
+            let _ = fs::remove_dir_all(self.folder.join(format!("data-{number}")));
+        }
+    }
+}
