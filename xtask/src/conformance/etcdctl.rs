@@ -10,7 +10,7 @@ use super::stores::Cluster;
 use super::tally::{LeftOut, Tally};
 
 const LEFT_OUT: LeftOut = &[
-    ("member add, promote, remove and update", "a cell changes its members with `bramah members`"),
+    ("member add, promote, remove and update", "a cell changes its members with `bramah member`"),
     ("downgrade", "a cell has its own versions"),
     ("check datascale", "reads the memory of the server from etcd's own metrics"),
 ];
@@ -194,7 +194,7 @@ fn endpoints(control: &Control) -> Result<()> {
         Ok(())
     };
     count("endpoint health --cluster", "is healthy", 3)?;
-    count("endpoint status --cluster", ", 3.7.", 3)?;
+    count("endpoint status --cluster --write-out fields", "\"Version\" : \"3.7.", 3)?;
     count("endpoint status --cluster", ", true, false, ", 1)?;
     let hashes = control.run("endpoint hashkv --cluster --rev 5")?;
     let first = hashes.lines().next().and_then(|line| line.split_once(", ")).context("no hash")?.1;

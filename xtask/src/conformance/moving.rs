@@ -30,10 +30,6 @@ fn snapshot(setting: &Setting, etcd: &Store, tally: &mut Tally) -> Result<()> {
         let status = control.etcdutl("snapshot status saved.db --write-out json")?;
         contains(&status, &format!("\"revision\":{},", ours.revision(0)?))
     })?;
-    tally.step("etcdutl hashkv", || {
-        let (hash, _) = ours.hash(0, ours.revision(0)?)?;
-        contains(&control.etcdutl("hashkv saved.db")?, &format!("{hash}, "))
-    })?;
     let restored = Cluster::new(etcd, &setting.folder.join("restored"), 1, "")?;
     let peers = format!("http://{}", restored.members[0].peers);
     tally.step("etcdutl snapshot restore", || {
@@ -41,6 +37,11 @@ fn snapshot(setting: &Setting, etcd: &Store, tally: &mut Tally) -> Result<()> {
             "snapshot restore saved.db --data-dir restored/data-1 --name m1 --initial-cluster m1={peers} \
              --initial-advertise-peer-urls {peers}"
         ))
+    })?;
+    // Only now, because it changes the file.
+    tally.step("etcdutl hashkv", || {
+        let (hash, _) = ours.hash(0, ours.revision(0)?)?;
+        contains(&control.etcdutl("hashkv saved.db")?, &format!("{hash}, "))
     })?;
     tally.step("etcd serves the same from it", || same(setting, &ours, &restored.started()?, &lease))
 }

@@ -23,6 +23,9 @@ const STOPS_PROCESSES: &str = "stops processes that it finds by their name";
 const ETCD3_LEFT_OUT: LeftOut = &[
     ("TestEtcd3::test_get_key_serializable", STOPS_PROCESSES),
     ("TestEtcd3::test_get_prefix_serializable", STOPS_PROCESSES),
+    ("TestEtcd3::test_member_list", "fails on etcd, too: expects members that are named pifpaf"),
+    ("TestEtcd3::test_snapshot", "fails on etcd, too: etcdctl 3.7 has no `snapshot status`"),
+    ("TestClient::test_user_pwd_auth", "fails on etcd, too: imports a module that does not exist"),
 ];
 
 pub(super) fn etcd3gw(setting: &Setting, tally: &mut Tally) -> Result<()> {
