@@ -25,6 +25,9 @@ const LEFT_OUT: LeftOut = &[
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let protoc = setting.debian("protobuf-compiler", || on_path("protoc"))?;
+    let imported =
+        || Some(protoc.parent()?.with_file_name("include").join("google/protobuf/descriptor.proto"));
+    setting.debian("libprotobuf-dev", || imported().filter(|file| file.exists()))?;
     let sources = sources(setting)?;
     let cluster = setting.cluster(1)?;
     // The tests switch Auth on, and expect this user.
