@@ -40,7 +40,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --program PATH  test an existing program, instead of building one
                          --on-etcd       test etcd instead, to see whether a failure is Bramah's
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
-                         --suite NAME files (the default), locks or http
+                         --suite NAME files (the default), locks, http, or etcd for its protocol at both
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated
                          --seconds S  duration of each measurement (10; with --quick 5)

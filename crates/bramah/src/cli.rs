@@ -463,6 +463,8 @@ pub enum Workload {
     Idle,
     /// One caller writes without pause and prints a line for each acknowledged write
     Probe,
+    /// With --protocol etcd: overwrite a random key by the transaction that Kubernetes uses
+    Update,
 }
 
 /// Which replicas the connections of a benchmark go to.
@@ -526,6 +528,9 @@ pub struct BenchArgs {
     /// With `--workload probe` and etcd: timeout of a try, after which the next address is tried
     #[arg(long, default_value = "200ms", value_parser = input::duration)]
     pub try_timeout: Duration,
+    /// Calls a second of all callers together [default: as many as possible]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: Option<u32>,
 }
 
 fn parse_count(text: &str) -> Result<usize, String> {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use bramah_wire::transport::Transport;
+use bramah_wire::transport::{Tcp, Transport};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
@@ -65,6 +65,14 @@ impl Client {
         // Each call reports the error of the connection.
         let connection = Arc::new(AbortOnDropHandle::new(tokio::spawn(async { drop(connection.await) })));
         Ok(Client { calls, authority, token: None, connection })
+    }
+
+    /// The same over TCP, without TLS.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub async fn connect_in_plain_text(address: &str) -> Result<Client, Status> {
+        Client::connect(&Tcp, address).await
     }
 
     /// The same connection for calls with a token of etcd's Auth, or of a cell.

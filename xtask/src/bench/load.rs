@@ -38,6 +38,8 @@ pub(super) enum Suite {
     Locks,
     /// Files over HTTP/1.1.
     Http,
+    /// Keys through etcd's protocol, at both systems.
+    Etcd,
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
@@ -47,6 +49,14 @@ const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bo
 const fn lock_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
     Load { key, workload, clients, suite: Suite::Locks, quick: true }
 }
+
+const fn etcd_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
+    Load { key, workload, clients, suite: Suite::Etcd, quick: true }
+}
+
+pub(super) const ETCD_PUT: &str = "etcd_put";
+/// The same again. etcd goes as fast as it can, and Bramah gets the best rate that etcd has had in either.
+pub(super) const ETCD_PACED: &str = "etcd_paced";
 
 /// One caller writes without watches, for comparison with [`WATCHED`].
 pub(super) const UNWATCHED: &str = "unwatched";
@@ -70,6 +80,11 @@ pub(super) const LOADS: &[Load] = &[
     lock_load(WATCHED, "watch", 1_000),
     Load { key: "http_write", suite: Suite::Http, ..WRITE_256 },
     Load { key: "http_read", suite: Suite::Http, ..READ_256 },
+    etcd_load(ETCD_PUT, "write", 256),
+    etcd_load("etcd_range", "read", 256),
+    etcd_load("etcd_txn", "update", 256),
+    etcd_load("etcd_watch", "watch", 1_000),
+    etcd_load(ETCD_PACED, "write", 256),
 ];
 
 /// The results of a run.
@@ -95,19 +110,32 @@ pub(super) struct Times {
 
 /// Puts a load on a cell, and waits for the result.
 pub(super) fn measure(generator: &Path, cell: &Cell<'_>, load: Load, times: Times) -> Result<Measured> {
-    let raw = run(generator, cell, load, times)?;
+    measure_at(None, generator, cell, load, times)
+}
+
+/// The same at a number of calls a second, if one is given.
+pub(super) fn measure_at(
+    rate: Option<f64>,
+    generator: &Path,
+    cell: &Cell<'_>,
+    load: Load,
+    times: Times,
+) -> Result<Measured> {
+    let raw = run(rate, generator, cell, load, times)?;
     cell.all_alive()?;
     read(raw).with_context(|| format!("{} under {}", cell.name(), load.key))
 }
 
-fn run(generator: &Path, cell: &Cell<'_>, load: Load, times: Times) -> Result<Value> {
+fn run(rate: Option<f64>, generator: &Path, cell: &Cell<'_>, load: Load, times: Times) -> Result<Value> {
     let mut command = Command::new(generator);
+    let protocol = if load.suite == Suite::Etcd { "etcd" } else { cell.name() };
     command
-        .args(["bench", "--json", "--protocol", cell.name(), "--workload", load.workload])
+        .args(["bench", "--json", "--protocol", protocol, "--workload", load.workload])
         .args(["--addresses", &cell.addresses(), "--server-pids", &cell.pids()])
         .args(["--clients", &load.clients.to_string(), "--route", "spread"])
         .args(["--seconds", &times.seconds.to_string(), "--warmup", &times.warmup.to_string()])
         .args(["--keys", KEYS, "--value-bytes", VALUE_BYTES, "--counters", "1"])
+        .args(rate.map(|rate| format!("--rate={rate:.0}")))
         .args(cell.client_flags());
     let limit = Duration::from_secs(times.seconds + times.warmup) + PREPARE_WITHIN;
     let text = processes::output(command, &cell.file("generator.log"), limit)

@@ -30,7 +30,7 @@ use serde_json::json;
 use self::bramah::Bramah;
 use self::cell::{Cell, System};
 use self::etcd::Etcd;
-use self::load::{LOADS, Load, Suite, Times};
+use self::load::{ETCD_PACED, LOADS, Load, Suite, Times};
 use self::report::{FAILOVER, OURS, PEER, Results};
 use crate::{processes, workspace};
 
@@ -68,7 +68,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
-    let etcd = Etcd::install(&target)?;
+    let etcd = Etcd::install(&root)?;
     let bramah = Bramah::given_or_built(program, &root, &target)?;
 
     let scratch = Scratch::new(&target)?;
@@ -155,7 +155,10 @@ impl Plan {
                 thread::sleep(PAUSE);
                 let measured = match load.suite {
                     Suite::Http => http::measure(generator, &cell, *load, self.times)?,
-                    Suite::Files | Suite::Locks => load::measure(generator, &cell, *load, self.times)?,
+                    _ => {
+                        let rate = results.best_of_peer().filter(|_| name == OURS && load.key == ETCD_PACED);
+                        load::measure_at(rate, generator, &cell, *load, self.times)?
+                    }
                 };
                 let rate = measured.operations_per_second;
                 eprintln!("xtask: {title}: {} {rate:.0} a second{}", load.key, failures(measured.errors));
@@ -179,7 +182,8 @@ fn read_suite(name: &str) -> Result<Suite> {
         "files" => Ok(Suite::Files),
         "locks" => Ok(Suite::Locks),
         "http" => Ok(Suite::Http),
-        _ => bail!("{name:?} is not a suite; use files, locks or http"),
+        "etcd" => Ok(Suite::Etcd),
+        _ => bail!("{name:?} is not a suite; use files, locks, http or etcd"),
     }
 }
 

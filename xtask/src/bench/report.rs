@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::load::{LOADS, Measured, UNWATCHED, WATCHED, median};
+use super::load::{ETCD_PACED, ETCD_PUT, LOADS, Measured, UNWATCHED, WATCHED, median};
 
 /// The names of the two systems, in the order of their turns.
 pub(super) const PEER: &str = "etcd";
@@ -26,6 +26,12 @@ impl Results {
 
     pub(super) fn add_outages(&mut self, system: &'static str, outages_ms: Vec<f64>) {
         self.outages_ms.entry(system).or_default().extend(outages_ms);
+    }
+
+    /// The most puts a second that the peer has reached so far.
+    pub(super) fn best_of_peer(&self) -> Option<f64> {
+        let turns = [ETCD_PUT, ETCD_PACED].into_iter().flat_map(|key| self.turns(PEER, key));
+        turns.map(|measured| measured.operations_per_second).reduce(f64::max)
     }
 
     fn turns(&self, system: &'static str, key: &'static str) -> &[Measured] {

@@ -1,36 +1,23 @@
-//! Puts load on etcd through its v3 gRPC API, as an efficient client would.
+//! Puts load on etcd, or on a cell, through etcd's gRPC API, as an efficient client would.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bramah_etcd::keyspace::KeyRange;
+use bramah_etcd::methods::{self, Typed};
+use bramah_etcd::pb::compare::{CompareTarget, TargetUnion};
+use bramah_etcd::pb::request_op::Request;
+use bramah_etcd::pb::response_op::Response;
+use bramah_etcd::pb::watch_request::RequestUnion;
+use bramah_etcd::{Client, Code, pb};
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use prost::Message;
 use tokio::sync::mpsc;
-use tonic::transport::{Channel, Endpoint};
 
-use super::target::{Contender, Deliveries, LOCK_FOLDER, Names, Target, WATCHED};
-use crate::output::with_causes;
-
-#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
-pub(crate) mod proto {
-    include!("../generated/etcdserverpb.rs");
-}
-
-#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
-mod lock_proto {
-    include!("../generated/v3lockpb.rs");
-}
-
-use lock_proto::lock_client::LockClient;
-use proto::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::kv_client::KvClient;
-use proto::lease_client::LeaseClient;
-use proto::maintenance_client::MaintenanceClient;
-use proto::request_op::Request;
-use proto::response_op::Response;
-use proto::watch_client::WatchClient;
-use proto::watch_request::RequestUnion;
+use super::target::{Contender, Deliveries, KEY_FOLDER, LOCK_FOLDER, Names, Target, WATCHED};
 
 /// Longer than any benchmark, so that leases need no renewal.
 const LEASE_SECONDS: i64 = 86_400;
@@ -38,112 +25,114 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many responses may wait for a watch, the same as for Bramah.
 const WAITING_RESPONSES: usize = 1_024;
 
-/// A new connection to `address`.
-pub(crate) async fn connect(address: &str) -> Result<Channel, String> {
-    let endpoint = endpoint(address)?;
-    // The text of tonic's own error is only "transport error".
-    let connected = endpoint.connect().await;
-    connected.map_err(|error| format!("cannot reach etcd at {address}: {}", with_causes(&error)))
-}
-
-/// A connection that is made for the first call, and again after each failure.
-pub(crate) fn connect_lazily(address: &str) -> Result<Channel, String> {
-    Ok(endpoint(address)?.connect_lazy())
-}
-
-fn endpoint(address: &str) -> Result<Endpoint, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| format!("{address} is not an address: {error}"))?;
-    Ok(endpoint.tcp_nodelay(true).connect_timeout(CONNECT_TIMEOUT))
-}
-
 /// The address of the leader among `addresses`.
-pub(crate) async fn leader(addresses: &[String]) -> Result<String, String> {
+pub(crate) async fn leader(addresses: &[String], names: &Arc<Names>) -> Result<String, String> {
     for address in addresses {
-        let Ok(channel) = connect(address).await else {
-            continue;
-        };
-        let status = MaintenanceClient::new(channel).status(proto::StatusRequest {}).await;
-        let Ok(status) = status.map(tonic::Response::into_inner) else {
-            continue;
-        };
-        let own_id = status.header.map_or(0, |header| header.member_id);
-        if status.leader != 0 && status.leader == own_id {
+        let status = Etcd::at(address, Arc::clone(names)).call(methods::STATUS, &pb::Empty {}).await;
+        if status.is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader)) {
             return Ok(address.clone());
         }
     }
     Err(format!("no etcd leader among {}", addresses.join(", ")))
 }
 
-/// A connection.
+/// A connection that is made for the first call, and again after it has failed. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Etcd {
-    channel: Channel,
-    kv: KvClient<Channel>,
+    address: Arc<str>,
+    client: Arc<Mutex<Option<Arc<Client>>>>,
     names: Arc<Names>,
 }
 
 impl Etcd {
-    /// Uses `channel`.
-    pub(crate) fn new(channel: Channel, names: Arc<Names>) -> Self {
-        Self { kv: KvClient::new(channel.clone()), channel, names }
+    pub(crate) fn at(address: &str, names: Arc<Names>) -> Self {
+        Self { address: address.into(), client: Arc::default(), names }
     }
 
-    async fn range(&self, key: &Bytes) -> Result<Current, String> {
-        let request = proto::RangeRequest { key: key.clone(), ..Default::default() };
-        let reply = self.kv.clone().range(request).await.map_err(|status| status.to_string())?;
-        Current::of(&reply.into_inner())
+    /// Connects, unless that is done.
+    pub(crate) async fn client(&self) -> Result<Arc<Client>, String> {
+        if let Some(client) = &*self.client.lock() {
+            return Ok(Arc::clone(client));
+        }
+        let failed = |why: String| format!("cannot reach etcd at {}: {why}", self.address);
+        let connected =
+            tokio::time::timeout(CONNECT_TIMEOUT, Client::connect_in_plain_text(&self.address)).await;
+        let client = connected
+            .map_err(|_| failed("no answer".into()))?
+            .map_err(|status| failed(status.to_string()))?;
+        Ok(Arc::clone(self.client.lock().insert(Arc::new(client))))
     }
-}
 
-/// A counter as it is in etcd.
-struct Current {
-    value: i64,
-    mod_revision: i64,
-}
+    async fn call<Q: Message, R: Message + Default>(
+        &self,
+        method: Typed<Q, R>,
+        request: &Q,
+    ) -> Result<R, String> {
+        self.client().await?.call(method, request).await.map_err(|status| {
+            if status.code == Code::Unavailable && !status.message.starts_with("etcdserver: ") {
+                *self.client.lock() = None;
+            }
+            status.to_string()
+        })
+    }
 
-impl Current {
-    fn of(reply: &proto::RangeResponse) -> Result<Self, String> {
-        let Some(pair) = reply.kvs.first() else {
-            return Ok(Self { value: 0, mod_revision: 0 });
+    fn key(&self, key: usize) -> Bytes {
+        Bytes::copy_from_slice(self.names.keys[key].as_bytes())
+    }
+
+    async fn get(&self, key: Bytes) -> Result<Option<pb::KeyValue>, String> {
+        Ok(self.call(methods::RANGE, &pb::RangeRequest { key, ..Default::default() }).await?.kvs.pop())
+    }
+
+    async fn put(&self, key: Bytes, value: Bytes) -> Result<(), String> {
+        self.call(methods::PUT, &pb::PutRequest { key, value, ..Default::default() }).await.map(drop)
+    }
+
+    /// The transaction with which Kubernetes updates an object: writes a key unless it has changed since a revision, and
+    /// otherwise reads it. Returns the new revision, or the key as it is.
+    async fn swap(
+        &self,
+        key: &Bytes,
+        revision: i64,
+        value: Bytes,
+    ) -> Result<Result<i64, pb::KeyValue>, String> {
+        let operation = |request| vec![pb::RequestOp { request: Some(request) }];
+        let request = pb::TxnRequest {
+            compare: vec![pb::Compare {
+                target: CompareTarget::Mod.into(),
+                key: key.clone(),
+                target_union: Some(TargetUnion::ModRevision(revision)),
+                ..Default::default()
+            }],
+            success: operation(Request::RequestPut(pb::PutRequest {
+                key: key.clone(),
+                value,
+                ..Default::default()
+            })),
+            failure: operation(Request::RequestRange(pb::RangeRequest {
+                key: key.clone(),
+                ..Default::default()
+            })),
         };
-        let text = std::str::from_utf8(&pair.value).map_err(|error| error.to_string())?;
-        let value = text.parse().map_err(|_| format!("{text:?} is not a counter"))?;
-        Ok(Self { value, mod_revision: pair.mod_revision })
+        let mut reply = self.call(methods::TXN, &request).await?;
+        match reply.responses.pop().and_then(|operation| operation.response) {
+            Some(Response::ResponsePut(_)) => Ok(Ok(reply.header.unwrap_or_default().revision)),
+            Some(Response::ResponseRange(mut range)) => Ok(Err(range.kvs.pop().unwrap_or_default())),
+            _ => Err("etcd answered a transaction without the requested branch".into()),
+        }
     }
 }
 
-/// Writes `value + 1` if nobody has changed the key since; otherwise reads it in the same round trip.
-fn compare_and_increment(key: &Bytes, current: &Current) -> proto::TxnRequest {
-    let next = Bytes::from((current.value + 1).to_string());
-    let put = proto::PutRequest { key: key.clone(), value: next };
-    let read = proto::RangeRequest { key: key.clone(), ..Default::default() };
-    proto::TxnRequest {
-        compare: vec![proto::Compare {
-            result: CompareResult::Equal as i32,
-            target: CompareTarget::Mod as i32,
-            key: key.clone(),
-            target_union: Some(TargetUnion::ModRevision(current.mod_revision)),
-        }],
-        success: vec![proto::RequestOp { request: Some(Request::RequestPut(put)) }],
-        failure: vec![proto::RequestOp { request: Some(Request::RequestRange(read)) }],
-    }
-}
-
-/// Competes for a lock with its own lease: etcd treats two requests with the same lease as those of one
-/// holder.
+/// Competes for a lock with its own lease: etcd treats two requests with the same lease as those of one holder.
 pub(crate) struct EtcdContender {
-    locks: LockClient<Channel>,
-    name: Bytes,
-    lease: i64,
+    etcd: Etcd,
+    request: pb::LockRequest,
 }
 
 impl Contender for EtcdContender {
     async fn acquire_and_release(&mut self) -> Result<(), String> {
-        let request = lock_proto::LockRequest { name: self.name.clone(), lease: self.lease };
-        let held = self.locks.lock(request).await.map_err(|status| status.to_string())?;
-        let request = lock_proto::UnlockRequest { key: held.into_inner().key };
-        self.locks.unlock(request).await.map(drop).map_err(|status| status.to_string())
+        let key = self.etcd.call(methods::LOCK, &self.request).await?.key;
+        self.etcd.call(methods::UNLOCK, &pb::UnlockRequest { key }).await.map(drop)
     }
 }
 
@@ -151,29 +140,25 @@ impl Target for Etcd {
     type Contender = EtcdContender;
 
     async fn contender(&self, lock: usize) -> Result<EtcdContender, String> {
-        let request = proto::LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 };
-        let granted = LeaseClient::new(self.channel.clone()).lease_grant(request).await;
-        let lease = granted.map_err(|status| status.to_string())?.into_inner().id;
-        let name = format!("{LOCK_FOLDER}/{lock:05}").into();
-        Ok(EtcdContender { locks: LockClient::new(self.channel.clone()), name, lease })
+        let lease =
+            self.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.id;
+        let request = pb::LockRequest { name: format!("{LOCK_FOLDER}/{lock:05}").into(), lease };
+        Ok(EtcdContender { etcd: self.clone(), request })
     }
 
-    /// All watches of a connection share a stream, as in etcd's own client, and each has its own task, as in
-    /// an application.
+    /// All watches of a connection share a stream, as in etcd's own client, and each has its own task, as in an
+    /// application.
     async fn watch(&self, watchers: usize, deliveries: Deliveries) -> Result<(), String> {
-        let create = proto::WatchCreateRequest { key: WATCHED.into(), ..Default::default() };
-        let request = proto::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The request stream must stay open.
-        let requests = stream::iter(vec![request; watchers]).chain(stream::pending());
-        let told = WatchClient::new(self.channel.clone()).watch(requests).await;
-        let mut told = told.map_err(|status| status.to_string())?.into_inner();
+        let create = pb::WatchCreateRequest { key: WATCHED.into(), ..Default::default() };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let opened = self.client().await?.open(methods::WATCH).await;
+        let (mut requests, mut responses) = opened.map_err(|status| status.to_string())?;
         let mut readers = HashMap::new();
         for _ in 0..watchers {
-            let response = told.message().await.map_err(|status| status.to_string())?;
-            let Some(begun) = response.filter(|response| response.created) else {
-                return Err("etcd did not start a watch".into());
-            };
-            let (sender, mut events) = mpsc::channel::<proto::WatchResponse>(WAITING_RESPONSES);
+            requests.send(&request).map_err(|status| status.to_string())?;
+            let response = responses.next().await.map_err(|status| status.to_string())?;
+            let begun = response.filter(|response| response.created).ok_or("etcd did not start a watch")?;
+            let (sender, mut events) = mpsc::channel::<pb::WatchResponse>(WAITING_RESPONSES);
             readers.insert(begun.watch_id, sender);
             let deliveries = deliveries.clone();
             tokio::spawn(async move {
@@ -183,60 +168,73 @@ impl Target for Etcd {
             });
         }
         tokio::spawn(async move {
-            while let Ok(Some(response)) = told.message().await {
+            while let Ok(Some(response)) = responses.next().await {
                 if let Some(reader) = readers.get(&response.watch_id)
                     && reader.send(response).await.is_err()
                 {
-                    return;
+                    break;
                 }
             }
+            drop(requests);
         });
         Ok(())
     }
 
     async fn write_watched(&self, value: Bytes) -> Result<(), String> {
-        let request = proto::PutRequest { key: WATCHED.into(), value };
-        self.kv.clone().put(request).await.map(drop).map_err(|status| status.to_string())
+        self.put(WATCHED.into(), value).await
     }
 
     async fn write(&self, key: usize, value: Bytes) -> Result<(), String> {
-        let request =
-            proto::PutRequest { key: Bytes::copy_from_slice(self.names.keys[key].as_bytes()), value };
-        self.kv.clone().put(request).await.map(drop).map_err(|status| status.to_string())
+        self.put(self.key(key), value).await
     }
 
     async fn read(&self, key: usize) -> Result<(), String> {
-        let key = Bytes::copy_from_slice(self.names.keys[key].as_bytes());
-        let request = proto::RangeRequest { key, ..Default::default() };
-        let reply = self.kv.clone().range(request).await.map_err(|status| status.to_string())?;
-        if reply.into_inner().kvs.is_empty() { Err("the key is missing".into()) } else { Ok(()) }
+        self.get(self.key(key)).await?.map(drop).ok_or_else(|| "the key is missing".into())
     }
 
-    /// A compare-and-swap loop, because etcd has no counters: it reads the value, then sends a transaction
-    /// that requires the same revision and otherwise reads again, until it succeeds. Only the success is
-    /// counted.
+    /// As the cache of Kubernetes' API server does.
+    async fn learn_revisions(&self) -> Result<(), String> {
+        let KeyRange { start: key, end: range_end } = KeyRange::prefix(format!("{KEY_FOLDER}/").into());
+        let request = pb::RangeRequest { key, range_end, keys_only: true, ..Default::default() };
+        for (known, found) in self.names.revisions.iter().zip(self.call(methods::RANGE, &request).await?.kvs)
+        {
+            known.store(found.mod_revision, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Tries again if another caller was first. Only the success is counted.
+    async fn update(&self, key: usize, value: Bytes) -> Result<(), String> {
+        let (known, key) = (&self.names.revisions[key], self.key(key));
+        let mut revision = known.load(Relaxed);
+        loop {
+            match self.swap(&key, revision, value.clone()).await? {
+                Ok(written) => {
+                    known.fetch_max(written, Relaxed);
+                    return Ok(());
+                }
+                Err(current) => revision = current.mod_revision,
+            }
+        }
+    }
+
+    /// A compare-and-swap loop, because etcd has no counters. Only the success is counted.
     async fn increment(&self, counter: usize) -> Result<(), String> {
         let key = Bytes::copy_from_slice(self.names.counters[counter].as_bytes());
-        let mut current = self.range(&key).await?;
+        let mut current = self.get(key.clone()).await?.unwrap_or_default();
         loop {
-            let request = compare_and_increment(&key, &current);
-            let reply = self.kv.clone().txn(request).await.map_err(|status| status.to_string())?.into_inner();
-            if reply.succeeded {
-                return Ok(());
+            let text =
+                if current.value.is_empty() { "0".into() } else { String::from_utf8_lossy(&current.value) };
+            let value: i64 = text.parse().map_err(|_| format!("{text:?} is not a counter"))?;
+            match self.swap(&key, current.mod_revision, (value + 1).to_string().into()).await? {
+                Ok(_) => return Ok(()),
+                Err(newer) => current = newer,
             }
-            let other_branch = reply.responses.into_iter().next().and_then(|response| response.response);
-            let Some(Response::ResponseRange(range)) = other_branch else {
-                return Err("etcd answered a transaction without the requested branch".into());
-            };
-            current = Current::of(&range)?;
         }
     }
 
     async fn exists(&self, key: usize) -> Result<bool, String> {
-        let key = Bytes::copy_from_slice(self.names.keys[key].as_bytes());
-        let request = proto::RangeRequest { key, ..Default::default() };
-        let reply = self.kv.clone().range(request).await.map_err(|status| status.to_string())?;
-        Ok(!reply.into_inner().kvs.is_empty())
+        Ok(self.get(self.key(key)).await?.is_some())
     }
 
     async fn close(self) {}

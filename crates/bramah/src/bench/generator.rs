@@ -33,6 +33,8 @@ pub(crate) struct Plan {
     keys: usize,
     counters: usize,
     values: Arc<[Bytes]>,
+    /// The time between the calls of all callers together, if they keep to a rate.
+    interval: Option<Duration>,
     /// Calls before this time are for warming up.
     pub(crate) begin: Instant,
     /// No call starts after this time.
@@ -47,6 +49,7 @@ impl Plan {
             keys: args.keys,
             counters: args.counters,
             values: values(args.value_bytes as usize),
+            interval: args.rate.map(|rate| Duration::from_secs(1) / rate),
             begin,
             end: begin + Duration::from_secs_f64(args.seconds),
         }
@@ -162,8 +165,10 @@ async fn run_callers<C: Caller>(all: Vec<C>, plan: &Plan) -> Result<Measured, St
         first_error: Mutex::new(None),
     });
     let mut callers = JoinSet::new();
+    let (count, now) = (all.len() as u32, Instant::now());
     for (caller, number) in all.into_iter().zip(0..) {
-        callers.spawn(call_until_end(caller, number, plan.clone(), Arc::clone(&shared)));
+        let schedule = plan.interval.map(|interval| (now + interval * number, interval * count));
+        callers.spawn(call_until_end(caller, number.into(), schedule, plan.clone(), Arc::clone(&shared)));
     }
     while let Some(ended) = callers.join_next().await {
         ended.map_err(|error| format!("a caller failed: {error}"))?;
@@ -174,11 +179,24 @@ async fn run_callers<C: Caller>(all: Vec<C>, plan: &Plan) -> Result<Measured, St
     Ok(Measured { latency, errors, first_error, deliveries: None })
 }
 
-async fn call_until_end<C: Caller>(mut caller: C, number: u64, plan: Plan, shared: Arc<Shared>) {
+/// A schedule is the time of the first call, and the time between two. A latency then counts from when its call was
+/// due, so that a stall shows in all calls that it delays.
+async fn call_until_end<C: Caller>(
+    mut caller: C,
+    number: u64,
+    mut schedule: Option<(Instant, Duration)>,
+    plan: Plan,
+    shared: Arc<Shared>,
+) {
     let mut random = SmallRng::seed_from_u64(number);
     loop {
-        let sent = Instant::now();
-        if sent >= plan.end {
+        let mut sent = Instant::now();
+        if let Some((due, period)) = &mut schedule {
+            tokio::time::sleep_until((*due).min(plan.end).into()).await;
+            sent = *due;
+            *due += *period;
+        }
+        if sent.max(Instant::now()) >= plan.end {
             return;
         }
         let result = caller.call(&mut random).await;
@@ -211,9 +229,13 @@ impl<T: Target> Caller for KeyOperations<T> {
         match plan.workload {
             Workload::Read => self.target.read(random.random_range(0..plan.keys)).await,
             Workload::Increment => self.target.increment(random.random_range(0..plan.counters)).await,
-            _ => {
+            workload => {
                 let value = plan.values[random.random_range(0..plan.values.len())].clone();
-                self.target.write(random.random_range(0..plan.keys), value).await
+                let key = random.random_range(0..plan.keys);
+                match workload {
+                    Workload::Update => self.target.update(key, value).await,
+                    _ => self.target.write(key, value).await,
+                }
             }
         }
     }

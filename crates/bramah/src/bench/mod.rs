@@ -54,6 +54,7 @@ async fn bench(shared: &Shared, args: &BenchArgs) -> Result<(), Failure> {
         (Workload::Idle, Protocol::Etcd) => {
             Err(Failure::usage("--workload idle works only with --protocol bramah"))
         }
+        (Workload::Update, Protocol::Bramah) => Err(Failure::usage(target::ONLY_FOR_ETCD)),
         (Workload::Probe, _) => probe_any(shared, args, names).await,
         (_, Protocol::Bramah) => {
             let access = Access::new(shared, args, names);
@@ -88,7 +89,8 @@ async fn probe_any(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -> Resu
             target.close().await;
         }
         Protocol::Etcd => {
-            let targets = probe::etcd_targets(&shared.addresses, &names).map_err(unavailable)?;
+            let targets =
+                shared.addresses.iter().map(|address| etcd::Etcd::at(address, names.clone())).collect();
             let mut writer = probe::Writer::in_turn(targets, args.try_timeout, args.keys);
             probe::run(&mut writer, length, value).await;
         }
@@ -113,7 +115,7 @@ impl Access {
 
     async fn of_etcd(mut self) -> Result<Self, String> {
         if self.route == BenchRoute::Leader {
-            self.addresses = vec![etcd::leader(&self.addresses).await?];
+            self.addresses = vec![etcd::leader(&self.addresses, &self.names).await?];
         }
         Ok(self)
     }
@@ -124,8 +126,8 @@ impl Access {
     }
 
     async fn etcd(self, index: usize) -> Result<etcd::Etcd, String> {
-        let channel = etcd::connect(&self.addresses[index % self.addresses.len()]).await?;
-        Ok(etcd::Etcd::new(channel, self.names))
+        let etcd = etcd::Etcd::at(&self.addresses[index % self.addresses.len()], self.names);
+        etcd.client().await.map(|_| etcd)
     }
 }
 
@@ -147,8 +149,11 @@ async fn measure<T: Target>(
     connections: Vec<T>,
     another: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> Result<(), Failure> {
-    if matches!(args.workload, Workload::Write | Workload::Read) {
+    if matches!(args.workload, Workload::Write | Workload::Read | Workload::Update) {
         generator::prepare(&connections, args).await.map_err(unavailable)?;
+    }
+    if args.workload == Workload::Update {
+        connections[0].learn_revisions().await.map_err(unavailable)?;
     }
     let plan = Plan::new(args);
     let running = async {

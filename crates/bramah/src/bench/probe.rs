@@ -8,7 +8,6 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::cpu::monotonic_us;
-use super::etcd;
 use super::target::Target;
 
 /// Pause after the next address has failed, too.
@@ -74,15 +73,4 @@ impl<T: Target> Writer<T> {
         }
         Err(last_error)
     }
-}
-
-/// A connection to each address, made when it is needed.
-pub(crate) fn etcd_targets(
-    addresses: &[String],
-    names: &std::sync::Arc<super::target::Names>,
-) -> Result<Vec<etcd::Etcd>, String> {
-    addresses
-        .iter()
-        .map(|address| Ok(etcd::Etcd::new(etcd::connect_lazily(address)?, names.clone())))
-        .collect()
 }

@@ -86,6 +86,7 @@ fn workload(workload: Workload) -> &'static str {
         Workload::Watch => "watch",
         Workload::Idle => "idle",
         Workload::Probe => "probe",
+        Workload::Update => "update",
     }
 }
 
@@ -94,6 +95,7 @@ fn operations_name(workload: Workload) -> &'static str {
     match workload {
         Workload::Write | Workload::Probe => "writes",
         Workload::Read => "reads",
+        Workload::Update => "updates",
         Workload::Increment => "increments",
         Workload::LockOwn | Workload::LockOne => "locks acquired and released",
         Workload::Watch => "events delivered",

@@ -2,9 +2,11 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
+
+pub(crate) const ONLY_FOR_ETCD: &str = "--workload update works only with --protocol etcd";
 
 /// A connection to a system. Clones share it.
 pub(crate) trait Target: Clone + Send + Sync + 'static {
@@ -12,6 +14,14 @@ pub(crate) trait Target: Clone + Send + Sync + 'static {
     fn write(&self, key: usize, value: Bytes) -> impl Future<Output = Result<(), String>> + Send;
     /// Reads a file, linearizably.
     fn read(&self, key: usize) -> impl Future<Output = Result<(), String>> + Send;
+    /// Reads the revisions of all keys, for [`Target::update`].
+    fn learn_revisions(&self) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err(ONLY_FOR_ETCD.into()) }
+    }
+    /// Writes a key by a transaction that requires its last known revision, as Kubernetes does.
+    fn update(&self, _key: usize, _value: Bytes) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err(ONLY_FOR_ETCD.into()) }
+    }
     /// Adds one to a counter, durably.
     fn increment(&self, counter: usize) -> impl Future<Output = Result<(), String>> + Send;
     /// Whether the file exists.
@@ -58,12 +68,15 @@ pub(crate) struct Names {
     pub(crate) keys: Vec<String>,
     /// Names of the counters.
     pub(crate) counters: Vec<String>,
+    /// The last known revision of each file.
+    pub(crate) revisions: Vec<AtomicI64>,
 }
 
 impl Names {
     pub(crate) fn new(keys: usize, counters: usize) -> Self {
         Self {
             keys: (0..keys).map(|key| format!("{KEY_FOLDER}/{key:07}")).collect(),
+            revisions: (0..keys).map(|_| AtomicI64::new(0)).collect(),
             counters: (0..counters).map(|counter| format!("{COUNTER_FOLDER}/{counter:04}")).collect(),
         }
     }

@@ -5,7 +5,6 @@ mod check;
 mod commands;
 mod demo;
 mod docs;
-mod generated;
 mod jobs;
 mod locks;
 mod logs;
