@@ -68,12 +68,24 @@ pub(crate) struct CellTime {
     wall: WallClock,
     term: u64,
     anchor: Option<(u64, Instant)>,
+    /// Since when the leader of `term` has had no majority.
+    paused: Option<Instant>,
 }
 
 impl CellTime {
     /// The wall clock is used only if the cell has no time yet.
     pub(crate) fn new(wall: WallClock) -> Self {
-        Self { wall, term: 0, anchor: None }
+        Self { wall, term: 0, anchor: None, paused: None }
+    }
+
+    /// Notes whether this replica leads. A leader that has lost its majority may get it back in the same term, and the
+    /// time in between does not count, because no client could renew a lease.
+    pub(crate) fn set_leading(&mut self, leads: bool) {
+        let now = Instant::now();
+        if let (Some(paused), Some((_, since))) = (self.paused, &mut self.anchor) {
+            *since += now - paused.max(*since);
+        }
+        self.paused = (!leads).then_some(now);
     }
 
     /// The time in milliseconds for an entry of the leader of `term`. `state_ms` is the time of this
@@ -85,7 +97,8 @@ impl CellTime {
         }
         let start = || if state_ms == 0 { self.wall.now_ms() } else { state_ms };
         let (start_ms, since) = *self.anchor.get_or_insert_with(|| (start(), Instant::now()));
-        let now_ms = start_ms + since.elapsed().as_millis() as u64;
+        let until = self.paused.unwrap_or_else(Instant::now);
+        let now_ms = start_ms + until.saturating_duration_since(since).as_millis() as u64;
         if now_ms < state_ms {
             // Entries of the previous leader may still have been unapplied when this term began.
             self.anchor = Some((state_ms, Instant::now()));
@@ -125,5 +138,16 @@ mod tests {
         tokio::time::advance(Duration::from_millis(30)).await;
         assert_eq!(time.now_ms(4, 1_000), 1_030);
         assert_eq!(time.now_ms(5, 1_000), 1_030);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_stands_still_while_a_leader_has_no_majority() {
+        let mut time = CellTime::new(WallClock::system());
+        assert_eq!(time.now_ms(1, 5_000), 5_000);
+        for (leads, now_ms) in [(true, 6_000), (false, 6_000), (false, 6_000), (true, 7_000)] {
+            time.set_leading(leads);
+            tokio::time::advance(Duration::from_secs(1)).await;
+            assert_eq!(time.now_ms(1, 5_000), now_ms);
+        }
     }
 }

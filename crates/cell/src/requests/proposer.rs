@@ -135,7 +135,10 @@ impl Proposer {
                     arrived.drain(..).for_each(|submission| self.waiting.push_back(submission));
                     self.gather().await;
                 }
-                Ok(()) = self.leadership.changed() => self.leave_old_leader(),
+                Ok(()) = self.leadership.changed() => {
+                    self.time.lock().set_leading(self.leadership.borrow().here);
+                    self.leave_old_leader();
+                }
                 () = self.scheduler.wait_until_due() => {}
                 _ = tick.tick() => self.expire(),
             }

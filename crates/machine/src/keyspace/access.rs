@@ -1,4 +1,4 @@
-//! Who may use which keys (guarantee K-6).
+//! Who may use which keys (guarantee V-5).
 //!
 //! While etcd's Auth is enabled, its users and roles decide. Otherwise the keyspace is open to everybody, unless the
 //! cell has ACLs: then it is open only to the principals in the ACL [`ACL`]. A superuser may always do everything.

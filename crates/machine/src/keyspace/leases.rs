@@ -1,7 +1,7 @@
 //! Leases, and when they end.
 //!
 //! A renewal is a command, and a lease ends by the time of the cell. That time never runs faster than the monotonic
-//! clock of the leader, and stands still without one, so a lease does not end early (guarantee K-4).
+//! clock of the leader, and stands still without one, so a lease does not end early (guarantee V-4).
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};

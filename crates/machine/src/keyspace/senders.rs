@@ -1,4 +1,4 @@
-//! Recognises copies of calls, so that a replica can send a call again when the leader changes (guarantee K-2).
+//! Recognises copies of calls, so that a replica can send a call again when the leader changes (guarantee V-2).
 //!
 //! Clients of etcd do not number their calls, so each running replica numbers those that it sends. The state keeps no
 //! answers for them: the sender applies the first copy itself, and takes the reply from there.

@@ -24,6 +24,8 @@ mod snapshot;
 mod maintenance;
 mod dispatch;
 pub(crate) mod grpc;
+#[cfg(test)]
+mod fuzz;
 
 pub(crate) use exchange::{Answer, Requests};
 pub(crate) use service::Etcd;

@@ -5,6 +5,7 @@ mod audit;
 mod backups;
 mod discovery;
 mod ephemeral_node;
+mod etcd;
 mod handles;
 mod hidden;
 mod holders;

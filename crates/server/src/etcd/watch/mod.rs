@@ -1,4 +1,4 @@
-//! Passes the events of the keyspace to watches (guarantee K-3).
+//! Passes the events of the keyspace to watches (guarantee V-3).
 //!
 //! A watch is *live* or *behind*. The hub puts each new event into the queues of the live watches that want it, and all
 //! of them share its encoding. A watch that begins in the past, or whose client does not read, is behind. It then reads

@@ -1,0 +1,111 @@
+//! Who may use the keyspace (guarantee V-5).
+
+use super::*;
+use crate::principals::{guarded, token};
+use crate::raw::set;
+
+const DENIED: &str = "etcdserver: permission denied";
+
+fn password(name: &str, password: &str) -> pb::Password {
+    pb::Password { name: name.into(), password: password.into(), ..Default::default() }
+}
+
+impl Etcd {
+    fn showing(&self, token: &str) -> Etcd {
+        Etcd(self.0.with_token(token).expect("text"))
+    }
+
+    async fn token_of(&self, name: &str) -> String {
+        self.must(methods::AUTHENTICATE, password(name, "secret")).await.token
+    }
+
+    /// Enables Auth with `root`, and `ann`, who may read the keys that begin with `a`.
+    async fn enable_auth(&self) {
+        for (user, role) in [("root", "root"), ("ann", "readers")] {
+            let add =
+                pb::UserAddRequest { name: user.into(), password: "secret".into(), ..Default::default() };
+            self.must(methods::USER_ADD, add).await;
+            self.must(methods::ROLE_ADD, pb::Name { name: role.into() }).await;
+            self.must(
+                methods::USER_GRANT_ROLE,
+                pb::GrantRoleRequest { user: user.into(), role: role.into() },
+            )
+            .await;
+        }
+        let perm = Some(pb::Permission { perm_type: 0, key: bytes("a"), range_end: bytes("b") });
+        self.must(
+            methods::ROLE_GRANT_PERMISSION,
+            pb::GrantPermissionRequest { name: "readers".into(), perm },
+        )
+        .await;
+        self.must(methods::AUTH_ENABLE, pb::Empty {}).await;
+    }
+}
+
+#[tokio::test]
+async fn a_token_works_at_all_replicas_and_after_a_restart_until_the_password_changes() {
+    let (mut cell, replicas, leader) = three().await;
+    assert_eq!(
+        replicas[0].call(methods::AUTHENTICATE, password("root", "")).await,
+        Err(Status::AUTH_NOT_ENABLED)
+    );
+    replicas[0].enable_auth().await;
+    assert_eq!(
+        replicas[1].call(methods::AUTHENTICATE, password("ann", "wrong")).await,
+        Err(Status::AUTH_FAILED)
+    );
+    let (root, ann) =
+        (replicas[leader].showing(&replicas[0].token_of("root").await), replicas[1].token_of("ann").await);
+    let follower = (leader + 1) % 3;
+    cell.kill(follower as u64 + 1).await;
+    cell.restart(follower as u64 + 1).await.unwrap();
+    let anybody = Etcd::at(&cell.addresses()[follower]).await;
+    root.put("a", "").await;
+    root.must(methods::ROLE_ADD, pb::Name { name: "unrelated".into() }).await;
+    assert_eq!(anybody.showing(&ann).count("a").await, 1);
+    assert_eq!(anybody.showing(&ann).refusal(methods::PUT, put("a", "")).await, DENIED);
+    assert_eq!(anybody.showing(&ann).refusal(methods::RANGE, prefix("b")).await, DENIED);
+    assert_eq!(anybody.showing(&ann).refusal(methods::HASH_KV, pb::HashKvRequest::default()).await, DENIED);
+    assert_eq!(anybody.refusal(methods::RANGE, prefix("a")).await, "etcdserver: user name is empty");
+    root.must(methods::USER_CHANGE_PASSWORD, password("ann", "other")).await;
+    for invalid in [&ann, "made.up.token"] {
+        assert_eq!(
+            anybody.showing(invalid).refusal(methods::RANGE, prefix("a")).await,
+            "etcdserver: invalid auth token"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_stream_of_watches_outlives_its_token_but_a_watch_ends_with_its_permission() {
+    let (_replica, etcd) = alone_with(|options| options.token_lifetime = Duration::from_secs(5)).await;
+    etcd.enable_auth().await;
+    let ann = etcd.showing(&etcd.token_of("ann").await);
+    let mut watches = ann.watch(watch_of("a1", 0)).await;
+    until(async || ann.call(methods::RANGE, prefix("a")).await.is_err()).await;
+    assert!(!watches.create(watch_of("a2", 0)).await.canceled);
+    let reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
+    assert_eq!(watches.create(watch_of("b", 0)).await.cancel_reason, reason);
+    let root = async || etcd.showing(&etcd.token_of("root").await);
+    root().await.put("a2", "").await;
+    assert_eq!(watches.revisions_until(2).await, [2]);
+    root().await.must(methods::ROLE_DELETE, pb::RoleName { role: "readers".into() }).await;
+    root().await.put("a1", "hidden").await;
+    let ended = watches.next().await;
+    assert_eq!((ended.canceled, ended.cancel_reason, ended.events.len()), (true, reason, 0));
+}
+
+#[tokio::test]
+async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller() {
+    let replica = guarded().await;
+    let anybody = Etcd::at(&replica.server.client_address().to_string()).await;
+    let (ann, ben) = (anybody.showing(&token("ann")), anybody.showing(&token("ben")));
+    assert_eq!(ann.refusal(methods::PUT, put("a", "")).await, DENIED);
+    replica.single("", set("/acl/etcd", "ann")).await;
+    ann.put("a", "").await;
+    for other in [anybody, ben] {
+        assert_eq!(other.refusal(methods::RANGE, prefix("a")).await, DENIED);
+        assert_eq!(other.refusal(methods::LOCK, pb::LockRequest::default()).await, DENIED);
+        assert!(other.watches().await.create(watch_of("a", 1)).await.canceled);
+    }
+}

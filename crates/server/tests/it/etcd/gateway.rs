@@ -1,0 +1,82 @@
+//! etcd's JSON gateway, `/version` and `/health`.
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::TcpStream;
+
+use super::*;
+
+/// The body of a response in HTTP/1.0, which ends with its connection.
+struct Body(Lines<BufReader<TcpStream>>);
+
+impl Body {
+    async fn next(&mut self) -> Value {
+        serde_json::from_str(&in_time(self.0.next_line()).await.unwrap().expect("a line")).expect("JSON")
+    }
+}
+
+/// Sends a request with further headers, and returns the status.
+async fn send(address: &str, request: &str, headers: &str, body: &str) -> (u16, Body) {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let request = format!("{request} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut lines = BufReader::new(stream).lines();
+    let status = in_time(lines.next_line()).await.unwrap().expect("a status")[9..12].parse().unwrap();
+    while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+    (status, Body(lines))
+}
+
+async fn ask(address: &str, request: &str, body: &str) -> (u16, Value) {
+    let (status, mut body) = send(address, request, "", body).await;
+    (status, body.next().await)
+}
+
+#[tokio::test]
+async fn calls_and_streams_work_in_json() {
+    let (replica, _) = alone().await;
+    let address = &replica.server.client_address().to_string();
+    let (_, mut watch) = send(address, "POST /v3/watch", "", r#"{"create_request":{"key":"YQ=="}}"#).await;
+    assert_eq!(watch.next().await["result"]["created"], true);
+    let (status, put) = ask(address, "POST /v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await;
+    assert_eq!((status, &put["header"]["revision"]), (200, &json!("2")));
+    let kv = json!({ "key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "Yg==" });
+    assert_eq!(watch.next().await["result"]["events"], json!([{ "kv": kv }]));
+    assert_eq!(ask(address, "POST /v3beta/kv/range", r#"{"key":"YQ=="}"#).await.1["kvs"], json!([kv]));
+    let message = "etcdserver: requested lease not found";
+    let refused = json!({ "error": message, "code": 5, "message": message });
+    assert_eq!(ask(address, "POST /v3/lease/revoke", r#"{"ID":5}"#).await, (404, refused));
+    assert_eq!(ask(address, "POST /v3/kv/put", "{").await.0, 400);
+    assert_eq!(ask(address, "GET /version", "").await.1["etcdcluster"], "3.7.0");
+    assert_eq!(ask(address, "GET /health", "").await, (200, json!({ "health": "true", "reason": "" })));
+}
+
+#[tokio::test]
+async fn a_page_of_another_origin_cannot_write() {
+    let (replica, etcd) = alone().await;
+    let (address, origin) = (replica.server.client_address().to_string(), "origin: http://other.example\r\n");
+    assert_eq!(send(&address, "POST /v3/kv/put", origin, r#"{"key":"YQ=="}"#).await.0, 403);
+    assert_eq!(etcd.count("a").await, 0);
+}
+
+#[tokio::test]
+async fn without_a_leader_the_replica_says_so_to_those_who_ask_and_still_reads_locally() {
+    let (mut cell, replicas, _) = three().await;
+    replicas[0].put("a", "").await;
+    let (address, needs_leader) = (&cell.addresses()[0], "grpc-metadata-hasleader: true\r\n");
+    let (_, mut watch) =
+        send(address, "POST /v3/watch", needs_leader, r#"{"create_request":{"key":"YQ=="}}"#).await;
+    watch.next().await;
+    for other in [2, 3] {
+        cell.kill(other).await;
+    }
+    assert_eq!(watch.next().await["error"]["message"], "etcdserver: no leader");
+    assert_eq!(send(address, "POST /v3/kv/put", needs_leader, r#"{"key":"YQ=="}"#).await.0, 503);
+    assert_eq!(
+        ask(address, "GET /health", "").await,
+        (503, json!({ "health": "false", "reason": "RAFT NO LEADER" }))
+    );
+    assert_eq!(
+        ask(address, "POST /v3/kv/range", r#"{"key":"YQ==","serializable":true}"#).await.1["count"],
+        "1"
+    );
+}

@@ -1,0 +1,68 @@
+//! Leases of the keyspace (guarantee V-4).
+
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, sleep};
+
+use super::*;
+
+async fn time_to_live(etcd: &Etcd, id: i64) -> pb::LeaseTimeToLiveResponse {
+    etcd.must(methods::LEASE_TIME_TO_LIVE, pb::LeaseTimeToLiveRequest { id, keys: true }).await
+}
+
+#[tokio::test]
+async fn a_lease_ends_with_its_keys_and_not_before_its_time_after_the_last_keep_alive() {
+    let (_cell, replicas, leader) = three().await;
+    let etcd = &replicas[(leader + 1) % 3];
+    let lease = etcd.grant(4).await;
+    etcd.must(methods::PUT, pb::PutRequest { lease, ..put("a", "") }).await;
+    let mut watch = replicas[leader].watch(watch_of("a", 3)).await;
+    let (mut requests, mut responses) = etcd.0.open(methods::LEASE_KEEP_ALIVE).await.unwrap();
+    sleep(Duration::from_millis(700)).await;
+    let renewed = Instant::now();
+    for (id, ttl) in [(lease, 4), (lease ^ 1, 0)] {
+        requests.send(&pb::LeaseId { id }).unwrap();
+        assert_eq!(in_time(responses.next()).await.unwrap().unwrap().ttl, ttl);
+    }
+    let left = time_to_live(etcd, lease).await;
+    assert!((0..4).contains(&left.ttl) && left.granted_ttl == 4 && left.keys == [bytes("a")], "{left:?}");
+    assert_eq!(watch.revisions_until(3).await, [3]);
+    assert!(renewed.elapsed() >= Duration::from_secs(4));
+    assert_eq!(time_to_live(etcd, lease).await.ttl, -1);
+}
+
+/// Whether the old leader gets its majority back or another one is elected.
+#[tokio::test]
+async fn the_time_without_a_majority_does_not_count() {
+    let (mut cell, replicas, leader) = three().await;
+    let lease = replicas[leader].grant(600).await;
+    let followers = [1, 2].map(|step| ((leader + step) % 3) as u64 + 1);
+    let granted = Instant::now();
+    for follower in followers {
+        cell.kill(follower).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+    cell.restart(followers[0]).await.unwrap();
+    until(async || replicas[leader].call(methods::PUT, put("a", "")).await.is_ok()).await;
+    let counted = 599 - time_to_live(&replicas[leader], lease).await.ttl;
+    assert!(counted + 3 <= granted.elapsed().as_secs() as i64, "{counted} s");
+}
+
+#[tokio::test]
+async fn thousands_of_leases_end_each_with_a_revision_while_writes_go_on() {
+    const LEASES: i64 = 2_000;
+    let (_replica, etcd) = alone().await;
+    let leased = stream::iter(0..LEASES).map(async |number| {
+        let lease = etcd.grant(3).await;
+        etcd.call(methods::PUT, pb::PutRequest { lease, ..put(&format!("k{number}"), "") }).await.is_ok()
+    });
+    let written =
+        leased.buffer_unordered(100).filter(|is_ok| std::future::ready(*is_ok)).count().await as i64;
+    let mut writes = 0;
+    until(async || {
+        etcd.put("other", "").await;
+        writes += 1;
+        etcd.must(methods::LEASE_LEASES, pb::Empty {}).await.leases.is_empty()
+    })
+    .await;
+    assert_eq!((etcd.count("k").await, etcd.put("other", "").await), (0, 2 + 2 * written + writes));
+}
