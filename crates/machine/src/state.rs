@@ -26,7 +26,7 @@ use crate::{
 pub(crate) const WORK_PER_ENTRY: usize = 100_000;
 /// A command that goes through no more nodes and handles than this is never refused for that.
 pub(crate) const FEW_STEPS: usize = 4;
-/// How many keys the comparisons of ranges in one entry may look at.
+/// How many keys the ranges of the comparisons and deletions in one entry may cover.
 pub(crate) const COMPARES_PER_ENTRY: usize = 2_000_000;
 
 /// Everything on which the replicas of a cell agree.
@@ -52,7 +52,7 @@ pub struct State {
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
-    /// The same for the keys that transactions of the keyspace compare.
+    /// The same for the keys that calls of the keyspace compare or delete.
     pub(crate) compares_left: usize,
 }
 

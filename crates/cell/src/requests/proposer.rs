@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{BatchBuilder, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State};
+use bramah_machine::{BatchBuilder, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::errors::{ClientWriteError, RaftError};
@@ -277,8 +277,8 @@ impl Proposer {
                 Ok(()) => submissions.push(submission),
                 // It is too large for any entry, and nothing of it was added.
                 Err(_) => {
-                    let bytes = submission.requests.len();
-                    submission.fail(ProposeError::TooLarge { bytes, limit: MAX_BATCH_BYTES });
+                    let (bytes, limit) = (submission.requests.len(), max_batch_bytes(submission.count as usize));
+submission.fail(ProposeError::TooLarge { bytes, limit });
                 }
             }
         }

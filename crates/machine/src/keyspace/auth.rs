@@ -17,10 +17,13 @@ pub const ROOT: &str = "root";
 pub const MAX_NAME_BYTES: usize = 1_024;
 /// Maximum number of users, and of roles.
 const MAX_NAMES: usize = 100_000;
+/// About how much memory a user or a role takes besides its lists, and an item of a list besides its text.
+const ENTRY_BYTES: u64 = 256;
+const ITEM_BYTES: usize = 64;
 /// Maximum number of roles of a user.
 const MAX_ROLES: usize = 1_000;
-/// Maximum size of the grants of a role.
-const MAX_GRANTS_BYTES: usize = 1 << 20;
+/// Maximum size of a role with its grants.
+const MAX_ROLE_BYTES: u64 = 1 << 20;
 
 /// The users and roles.
 #[derive(Clone)]
@@ -30,6 +33,8 @@ pub struct Auth {
     pub(crate) users: OrdMap<String, Arc<User>>,
     pub(crate) roles: OrdMap<String, Arc<Role>>,
     pub(crate) token_key: Option<[u8; 32]>,
+    /// The size of all users and roles.
+    pub(super) bytes: u64,
 }
 
 /// A user.
@@ -80,7 +85,7 @@ pub enum AuthChange {
 
 impl Default for Auth {
     fn default() -> Auth {
-        Auth { is_enabled: false, revision: 1, users: OrdMap::new(), roles: OrdMap::new(), token_key: None }
+        Auth { is_enabled: false, revision: 1, users: OrdMap::new(), roles: OrdMap::new(), token_key: None, bytes: 0 }
     }
 }
 
@@ -146,7 +151,7 @@ impl Auth {
                     User { password, roles: Vec::new(), password_revision: self.revision + 1 },
                 )?;
             }
-            AuthChange::DeleteUser { name } => drop(self.users.remove(&name).ok_or(Error::UserNotFound)?),
+            AuthChange::DeleteUser { name } => self.bytes -= self.users.remove(&name).ok_or(Error::UserNotFound)?.bytes(&name),
             AuthChange::ChangePassword { name, password } => {
                 let user = self.user(&name)?.clone();
                 let password = user.password.map(|_| password);
@@ -203,7 +208,8 @@ impl Auth {
         if texts.max() > Some(MAX_NAME_BYTES) || user.roles.len() > MAX_ROLES {
             return Err(Error::TooLarge);
         }
-        self.users.insert(name, Arc::new(user));
+        self.bytes += user.bytes(&name);
+self.bytes -= self.users.insert(name.clone(), Arc::new(user)).map_or(0, |old| old.bytes(&name));
         Ok(())
     }
 
@@ -217,19 +223,19 @@ impl Auth {
     }
 
     fn set_role(&mut self, name: String, role: Role) -> Result<(), Error> {
-        let bytes = role.grants.iter().map(|grant| 16 + grant.range.start.len() + grant.range.end.len());
-        if name.len() > MAX_NAME_BYTES || bytes.sum::<usize>() > MAX_GRANTS_BYTES {
+        if name.len() > MAX_NAME_BYTES || role.bytes(&name) > MAX_ROLE_BYTES {
             return Err(Error::TooLarge);
         }
-        self.roles.insert(name, Arc::new(role));
+        self.bytes += role.bytes(&name);
+self.bytes -= self.roles.insert(name.clone(), Arc::new(role)).map_or(0, |old| old.bytes(&name));
         Ok(())
     }
 
     fn delete_role(&mut self, role: &str) -> Result<(), Error> {
-        self.roles.remove(role).ok_or(Error::RoleNotFound)?;
+        self.bytes -= self.roles.remove(role).ok_or(Error::RoleNotFound)?.bytes(role);
         for (name, user) in self.users.clone().into_iter().filter(|(_, user)| user.has_role(role)) {
             let roles = user.roles.iter().filter(|other| *other != role).cloned().collect();
-            self.users.insert(name, Arc::new(User { roles, ..(*user).clone() }));
+            self.set_user(name, User { roles, ..(*user).clone() })?;
         }
         Ok(())
     }
@@ -249,7 +255,19 @@ impl Auth {
     }
 }
 
+impl Role {
+    fn bytes(&self, name: &str) -> u64 {
+        let grants = self.grants.iter().map(|grant| ITEM_BYTES + grant.range.start.len() + grant.range.end.len());
+        ENTRY_BYTES + (name.len() + grants.sum::<usize>()) as u64
+    }
+}
+
 impl User {
+    fn bytes(&self, name: &str) -> u64 {
+        let roles = self.roles.iter().map(|role| ITEM_BYTES + role.len()).sum::<usize>();
+        ENTRY_BYTES + (name.len() + self.password.as_ref().map_or(0, Bytes::len) + roles) as u64
+    }
+
     /// Whether the user has a role.
     pub fn has_role(&self, role: &str) -> bool {
         self.roles.iter().any(|own| own == role)

@@ -17,6 +17,9 @@ use crate::planted::{self, Bug};
 const SWEPT_AT_ONCE: usize = 2_000;
 const EXPIRED_AT_ONCE: usize = 250;
 
+/// Maximum number of alarms.
+const MAX_ALARMS: usize = 64;
+
 /// An import without a step for this long is abandoned.
 const IMPORT_SILENCE_MS: u64 = 30_000;
 
@@ -111,7 +114,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) now_ms: u64,
     /// Maximum of [`Keyspace::bytes`].
     pub(crate) quota_bytes: u64,
-    /// How many more keys the comparisons of this entry may look at.
+    /// How many more keys the comparisons and deletions of this entry may cover.
     pub(crate) work_left: &'a mut usize,
 }
 
@@ -126,6 +129,7 @@ impl Keyspace {
             replies: effects.sender == Some(sender),
             room: if is_full { 0 } else { around.quota_bytes.saturating_sub(self.bytes()) },
             work_left: *around.work_left,
+ranges_read: 0,
             events: &mut effects.events,
         };
         self.store.begin();
@@ -182,7 +186,14 @@ impl Keyspace {
                 reply = Reply::Lease(self.leases.get(id).ok_or(Error::LeaseNotFound)?.ttl);
             }
             Operation::Renew(id) => reply = Reply::Lease(self.leases.renew(id, now_ms)?),
-            Operation::Auth(change) => self.auth.change(change)?,
+            Operation::Auth(change) => {
+                let mut changed = self.auth.clone();
+                changed.change(change)?;
+                if changed.bytes > self.auth.bytes.saturating_add(context.room) {
+                    return Err(Error::NoSpace);
+                }
+                self.auth = changed;
+            }
             Operation::Alarm(alarm, true) if self.alarms.len() < MAX_ALARMS => {
                 self.alarms.insert(alarm);
             }
@@ -222,7 +233,10 @@ impl Keyspace {
             }
             return;
         }
-        compacts_to.map(|revision| self.store.compact(revision));
+        if let Some(revision) = compacts_to {
+// A client may have compacted further meanwhile.
+let _ = self.store.compact(revision);
+}
         self.store.sweep(SWEPT_AT_ONCE);
         let before = events.len();
         for _ in 0..EXPIRED_AT_ONCE {
@@ -237,23 +251,23 @@ impl Keyspace {
     }
 
     fn import(&mut self, id: u64, step: ImportStep, now_ms: u64, room: u64) -> Result<(), Error> {
-        let has_users = self.auth.users().next().is_some() || self.auth.roles().next().is_some();
+        
         match (self.import, &step) {
             (Some(import), _) if import.id == id => {}
             (Some(_), ImportStep::Begin) => return Err(Error::Importing),
-            (None, ImportStep::Begin) if self.store.revision == 1 && self.bytes() == 0 && !has_users => {}
+            (None, ImportStep::Begin) if self.store.revision == 1 && self.bytes() == 0  => {}
             (None, ImportStep::Begin) => return Err(Error::NotEmpty),
             _ => return Err(Error::ImportAbandoned),
         }
         self.import = Some(Import { id, last_step_ms: now_ms });
-        let limit = self.bytes() + room;
+        let limit = self.bytes().saturating_add(room);
         let result = match step {
             ImportStep::Begin => Ok(()),
             ImportStep::Add(records) => records.into_iter().try_for_each(|record| {
                 self.add_record(record, now_ms)?;
                 if self.bytes() > limit { Err(Error::NoSpace) } else { Ok(()) }
             }),
-            ImportStep::Finish(totals) => self.set_totals(totals).map(|()| {
+            ImportStep::Finish(totals) => self.finish_import(totals).map(|()| {
                 self.import = None;
                 self.leases.renew_all(now_ms);
             }),
@@ -284,5 +298,4 @@ impl Keyspace {
     }
 }
 
-/// Maximum number of alarms.
-const MAX_ALARMS: usize = 64;
+

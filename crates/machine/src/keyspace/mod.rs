@@ -28,7 +28,7 @@ pub use call::{Call, Effects, ImportStep, Operation, Origin};
 pub use error::Error;
 pub use key_range::KeyRange;
 pub use leases::{Lease, Leases, MAX_TTL, MIN_TTL};
-pub use query::{Found, Query, SortTarget};
+pub use query::{Found, Query, Reading, SortTarget};
 pub use records::{Record, Totals};
 pub(crate) use senders::Sender;
 pub use store::Store;
@@ -97,8 +97,8 @@ impl Keyspace {
         self.import.is_some()
     }
 
-    /// About how much memory the keys, their history and the leases take. The quota limits this.
+    /// About how much memory the keys, their history, the leases, the users and the roles take. The quota limits this.
     pub fn bytes(&self) -> u64 {
-        self.store.bytes() + self.leases.bytes()
+        self.store.bytes() + self.leases.bytes() + self.auth.bytes
     }
 }

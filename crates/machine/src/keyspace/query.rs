@@ -93,19 +93,42 @@ impl Query {
     }
 }
 
+/// A read that may be too long for the thread that began it.
+#[derive(Clone, Debug)]
+pub enum Reading {
+    /// It was short.
+    Done(Found),
+    /// It is still to be done, in this store and at this revision.
+    Deferred(Store, i64),
+}
+
+impl Reading {
+    /// The result of the query with which it began. A deferred read counts all keys of its range.
+    pub fn finish(self, query: &Query) -> Found {
+        match self {
+            Reading::Done(found) => found,
+            Reading::Deferred(store, revision) => store.read_at_most(query, revision, usize::MAX).unwrap_or_default(),
+        }
+    }
+}
+
 impl Store {
+    /// Begins a read, and completes it unless it turns out to be long.
+    pub fn begin_read(&self, query: &Query) -> Result<Reading, Error> {
+        Ok(self.read_if_short(query, self.readable(query.revision)?))
+    }
+
     /// Reads a range. This counts all its keys: call it on a clone, not on the thread that applies entries.
     pub fn read(&self, query: &Query) -> Result<Found, Error> {
-        Ok(self.read_at_most(query, usize::MAX)?.unwrap_or_default())
+        Ok(self.begin_read(query)?.finish(query))
     }
 
-    /// The same, but returns `None` as soon as the read turns out not to be short.
-    pub fn read_short(&self, query: &Query) -> Result<Option<Found>, Error> {
-        self.read_at_most(query, FEW_KEYS)
+    pub(super) fn read_if_short(&self, query: &Query, revision: i64) -> Reading {
+        let found = self.read_at_most(query, revision, FEW_KEYS);
+        found.map_or_else(|| Reading::Deferred(self.clone(), revision), Reading::Done)
     }
 
-    fn read_at_most(&self, query: &Query, most_keys: usize) -> Result<Option<Found>, Error> {
-        let revision = self.readable(query.revision)?;
+    fn read_at_most(&self, query: &Query, revision: i64, most_keys: usize) -> Option<Found> {
         let limit = usize::try_from(query.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         let wanted = match () {
             () if query.count_only => 0,
@@ -117,7 +140,7 @@ impl Store {
         let (mut versions, mut count) = (Vec::new(), 0);
         for (seen, version) in self.scan(&query.range, revision).enumerate() {
             if seen >= most_keys {
-                return Ok(None);
+                return None;
             }
             count += u64::from(version.is_some());
             if versions.len() < wanted {
@@ -133,6 +156,6 @@ impl Store {
             }
             versions.sort_unstable_by(|one, other| query.compare(one, other));
         }
-        Ok(Some(Found { versions: versions.into_iter().take(limit).cloned().collect(), more, count }))
+        Some(Found { versions: versions.into_iter().take(limit).cloned().collect(), more, count })
     }
 }

@@ -7,6 +7,9 @@ use super::auth::{Role, User};
 use super::error::Error;
 use super::version::Version;
 
+/// No imported revision or count is greater, so that it stays far below the bound of snapshots however it grows.
+const MAX_IMPORTED: i64 = 1 << 56;
+
 /// One item of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
@@ -60,7 +63,8 @@ impl Keyspace {
 
     pub(super) fn add_record(&mut self, record: Record, now_ms: u64) -> Result<(), Error> {
         match record {
-            Record::Version(version) => self.store.restore(version),
+            Record::Version(version) if version.revision.max(version.puts) > MAX_IMPORTED => Err(Error::OutOfOrder),
+Record::Version(version) => self.store.restore(version),
             Record::Lease { id, ttl } => self.leases.grant(id, ttl, now_ms).map(drop),
             Record::User(name, mut user) => {
                 user.roles.sort_unstable();
@@ -68,6 +72,11 @@ impl Keyspace {
             }
             Record::Role(name, role) => self.auth.add_role(name, role),
         }
+    }
+
+    pub(super) fn finish_import(&mut self, totals: Totals) -> Result<(), Error> {
+        let is_sane = totals.revision <= MAX_IMPORTED && totals.auth_revision <= MAX_IMPORTED as u64;
+        if is_sane { self.set_totals(totals) } else { Err(Error::OutOfOrder) }
     }
 
     /// Completes a keyspace whose records were added.

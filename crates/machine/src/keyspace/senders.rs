@@ -33,8 +33,8 @@ impl Senders {
     /// Notes a call, and returns whether it is the first copy. The sender no longer waits for calls up to `settled`.
     pub(super) fn admit(&mut self, id: u64, number: u64, settled: u64) -> bool {
         if self.by_id.len() >= MAX_SENDERS && !self.by_id.contains_key(&id) {
-            let oldest = self.by_id.iter().min_by_key(|(_, sender)| sender.last_call).map(|(id, _)| *id);
-            oldest.map(|oldest| self.by_id.remove(&oldest));
+            let oldest = self.by_id.iter().min_by_key(|(_, sender)| sender.last_call);
+            self.by_id.remove(&oldest.map_or(id, |(oldest, _)| *oldest));
         }
         self.calls = self.calls.wrapping_add(1);
         let sender = self.by_id.entry(id).or_default();

@@ -14,13 +14,16 @@ use super::Keyspace;
 use super::access::Access;
 use super::error::Error;
 use super::key_range::KeyRange;
-use super::query::{Found, Query};
-use super::store::Store;
+use super::query::{Query, Reading};
 use super::version::{KeyEvent, Version, bytes_of};
 use crate::planted::{self, Bug};
+use crate::state::COMPARES_PER_ENTRY;
 
 /// Maximum depth of nested transactions.
 const MAX_DEPTH: usize = 128;
+
+/// Further reads of ranges in a transaction are left to the receiver of its reply, because other commands wait.
+const RANGES_READ_AT_ONCE: usize = 4;
 
 /// Writes a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,36 +120,33 @@ pub enum Reply {
     Lease(i64),
 }
 
-/// The result of a read in a transaction. A long read is left to the receiver, because other commands wait.
+/// A read in a transaction.
 #[derive(Clone, Debug)]
 pub struct Read {
     /// What was asked.
     pub query: Query,
-    found: Result<Found, Store>,
-}
-
-impl Read {
-    /// The keys. This takes long if [`Reply::is_long`].
-    pub fn found(self) -> Found {
-        // The revision was checked before the transaction began.
-        self.found.unwrap_or_else(|store| store.read(&self.query).unwrap_or_default())
-    }
+    /// What was found, or where to look.
+    pub reading: Reading,
 }
 
 impl Reply {
-    /// Whether it has more than this many bytes of keys and values, or a read that is still to be done.
+    /// Whether it has a read that is still to be done, or more than this many bytes of keys and values.
     pub fn is_long(&self, bytes: u64) -> bool {
-        self.bytes() > bytes
+        self.bytes().is_none_or(|own| own > bytes)
     }
 
-    fn bytes(&self) -> u64 {
-        let sum = |versions: &[Arc<Version>]| versions.iter().map(|version| version.bytes()).sum();
+    /// `None` if a read is still to be done.
+    fn bytes(&self) -> Option<u64> {
+        let sum = |versions: &[Arc<Version>]| Some(versions.iter().map(|version| version.bytes()).sum());
         match self {
-            Reply::Done | Reply::Lease(_) => 0,
-            Reply::Read(read) => read.found.as_ref().map_or(u64::MAX, |found| sum(&found.versions)),
+            Reply::Done | Reply::Lease(_) => Some(0),
+            Reply::Read(read) => match &read.reading {
+                Reading::Done(found) => sum(&found.versions),
+                Reading::Deferred(..) => None,
+            },
             Reply::Put(previous) => sum(previous.as_slice()),
             Reply::Deleted(_, previous) => sum(previous),
-            Reply::Txn(_, steps) => steps.iter().map(|step| step.reply.bytes()).fold(0, u64::saturating_add),
+            Reply::Txn(_, steps) => steps.iter().map(|step| step.reply.bytes()).sum(),
         }
     }
 }
@@ -267,15 +267,23 @@ pub(super) struct Context<'a> {
     pub(super) replies: bool,
     /// How many bytes puts may still add.
     pub(super) room: u64,
-    /// How many keys comparisons may still look at.
+    /// How many keys the ranges of comparisons and deletions may still cover.
     pub(super) work_left: usize,
+    pub(super) ranges_read: usize,
     pub(super) events: &'a mut Vec<KeyEvent>,
+}
+
+impl Context<'_> {
+    fn visit_key(&mut self) -> Result<(), Error> {
+        self.work_left = self.work_left.checked_sub(1).ok_or(Error::TooManyRequests)?;
+        Ok(())
+    }
 }
 
 impl Keyspace {
     /// Does a transaction whose steps only read. Call it on a clone if it [compares ranges](Txn::compares_ranges).
     pub fn read_txn(&self, txn: Txn) -> Result<Applied, Error> {
-        let mut context = Context { replies: true, room: 0, work_left: usize::MAX, events: &mut Vec::new() };
+        let mut context = Context { replies: true, room: 0, work_left: COMPARES_PER_ENTRY, ranges_read: 0, events: &mut Vec::new() };
         self.clone().txn(txn, &mut context)
     }
 
@@ -312,7 +320,7 @@ impl Keyspace {
         let mut is_empty = true;
         for version in self.store.scan(&compare.range, self.store.revision) {
             if !compare.range.is_key() {
-                context.work_left = context.work_left.checked_sub(1).ok_or(Error::TooManyRequests)?;
+                context.visit_key()?;
             }
             is_empty &= version.is_none();
             if version.is_some_and(|version| !compare.holds_for(version)) {
@@ -326,6 +334,9 @@ impl Keyspace {
     pub(super) fn check(&self, step: &Step, context: &mut Context<'_>) -> Result<(), Error> {
         match step {
             Step::Read(_) if !context.replies && planted::is(Bug::CompactedReadDiffers) => Ok(()),
+            Step::Delete(Delete { range, .. }) if !range.is_key() => {
+                self.store.scan(range, self.store.revision).try_for_each(|_| context.visit_key())
+            }
             Step::Read(Query { revision: 0, .. }) | Step::Delete(_) | Step::Nested(_) => Ok(()),
             Step::Read(query) if query.revision < self.store.compacted => Err(Error::Compacted),
             Step::Read(query) => self.store.readable(query.revision).map(drop),
@@ -366,8 +377,14 @@ impl Keyspace {
     pub(super) fn step(&mut self, step: Step, context: &mut Context<'_>) -> Applied {
         let reply = match step {
             Step::Read(query) if context.replies => {
-                let found = self.store.read_short(&query).ok().flatten().ok_or_else(|| self.store.clone());
-                Reply::Read(Box::new(Read { query, found }))
+                context.ranges_read += usize::from(!query.range.is_key());
+                // The revision was checked, and a transaction only raises that of the store.
+                let revision = self.store.readable(query.revision).unwrap_or(self.store.revision);
+                let reading = match query.range.is_key() || context.ranges_read <= RANGES_READ_AT_ONCE {
+                    true => self.store.read_if_short(&query, revision),
+                    false => Reading::Deferred(self.store.clone(), revision),
+                };
+                Reply::Read(Box::new(Read { query, reading }))
             }
             Step::Read(_) | Step::Nested(_) => Reply::Done,
             Step::Put(Put { key, value, lease, returns_previous }) => {

@@ -15,6 +15,9 @@ const COST: u32 = 10;
 /// bcrypt would ignore further bytes.
 const MAX_PASSWORD_BYTES: usize = 72;
 
+const NO_PASSWORD: Status =
+    Status::of(Code::Unknown, "auth: authentication failed, password was given for no password user");
+
 impl Etcd {
     pub(super) async fn change_auth(&self, caller: &Caller, change: AuthChange) -> Result<pb::Done, Status> {
         self.write_plain(caller, Operation::Auth(change)).await
@@ -73,7 +76,7 @@ impl Etcd {
         if !auth.is_enabled() {
             return Err(Status::AUTH_NOT_ENABLED);
         }
-        let hash = auth.user(&name).ok().and_then(|user| user.password.clone()).ok_or(Status::AUTH_FAILED)?;
+        let hash = auth.user(&name).map_err(|_| Status::AUTH_FAILED)?.password.clone().ok_or(NO_PASSWORD)?;
         let verify =
             move || str::from_utf8(&hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
         if !self.in_turn(&self.hashing, verify).await? {

@@ -95,7 +95,8 @@ impl Etcd {
         caller: &Caller,
         pb::CampaignRequest { name, mut lease, value }: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
-        self.permit_candidate(caller, &candidates(&name)).await?;
+        // Before it leaves a key that it could not wait with.
+self.permit(caller, |access| access.permit_read(&candidates(&name))).await?;
         if lease == 0 {
             lease = self.grant(caller, pb::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }

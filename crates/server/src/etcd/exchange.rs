@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bramah_etcd::framing::{Deframer, decode, frame};
-use bramah_etcd::{Code, Status};
+use bramah_etcd::{Code, Method, Status};
 use bramah_machine::keyspace::Error;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -20,7 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const MAX_REQUEST_BYTES: usize = 1536 << 10;
 const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
-/// How much of a request is kept whatever other clients send.
+/// How much of a request is kept whatever other clients send. The requests of a stream, for which there is no time
+/// limit, may not be longer.
 const OWN_BYTES: usize = 16 << 10;
 
 /// How long a client may take to send the request of a call that has only one.
@@ -37,8 +38,7 @@ enum Source {
     Arriving {
         body: Incoming,
         deframer: Deframer,
-        memory: Arc<Semaphore>,
-        reserved: Option<OwnedSemaphorePermit>,
+        memory: Option<Arc<Semaphore>>, reserved: Option<OwnedSemaphorePermit>,
     },
 }
 
@@ -60,14 +60,13 @@ impl Requests {
         Requests(Source::Complete(requests.into_iter()))
     }
 
-    /// Those in the body of a gRPC call. Large ones take their bytes from `memory` while they are incomplete.
-    pub(super) fn arriving(body: Incoming, memory: Arc<Semaphore>) -> Requests {
-        Requests(Source::Arriving {
-            body,
-            deframer: Deframer::new(MAX_MESSAGE_BYTES),
-            memory,
-            reserved: None,
-        })
+    /// Those in the body of a gRPC call. A large one takes its bytes from `memory` while it is incomplete.
+    pub(super) fn arriving(method: Method, body: Incoming, memory: &Arc<Semaphore>) -> Requests {
+        let (max_bytes, memory) = match method {
+            Method::Watch | Method::LeaseKeepAlive => (OWN_BYTES, None),
+            _ => (MAX_MESSAGE_BYTES, Some(Arc::clone(memory))),
+        };
+        Requests(Source::Arriving { body, deframer: Deframer::new(max_bytes), memory, reserved: None })
     }
 
     /// The request of a call that has one.
@@ -98,10 +97,12 @@ impl Requests {
             let Ok(piece) = frame.map_err(|error| Status::new(Code::Cancelled, error))?.into_data() else {
                 continue;
             };
-            if deframer.buffered() + piece.len() > OWN_BYTES {
+            if let Some(memory) = memory && deframer.buffered() + piece.len() > OWN_BYTES {
                 let more = Arc::clone(memory).try_acquire_many_owned(piece.len() as u32);
                 let mut more = more.map_err(|_| Error::TooManyRequests)?;
-                reserved.take().into_iter().for_each(|earlier| more.merge(earlier));
+                if let Some(earlier) = reserved.take() {
+more.merge(earlier);
+}
                 *reserved = Some(more);
             }
             deframer.push(piece);

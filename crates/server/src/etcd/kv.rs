@@ -121,11 +121,11 @@ impl Etcd {
 
     async fn answer(&self, applied: Applied) -> Result<Answer, Status> {
         let (is_long, header) = (applied.reply.is_long(SHORT_REPLY_BYTES), self.header(0));
-        let encode = move || match translate::response(applied, header) {
-            Some(Response::ResponsePut(response)) => bounded(&response),
-            Some(Response::ResponseDeleteRange(response)) => bounded(&response),
-            Some(Response::ResponseTxn(response)) => bounded(&response),
-            _ => Err(Status::of(Code::Internal, "the reply is that of another call")),
+        let encode = move || match translate::response(applied, header)? {
+            Response::ResponseRange(response) => bounded(&response),
+            Response::ResponsePut(response) => bounded(&response),
+            Response::ResponseDeleteRange(response) => bounded(&response),
+            Response::ResponseTxn(response) => bounded(&response),
         };
         match is_long {
             // A write was done by now, which only this error allows for.
@@ -152,8 +152,7 @@ impl Etcd {
 }
 
 fn check_length(length: usize) -> Result<(), Status> {
-    let why = || format!("grpc: trying to send message larger than max ({length} vs. {MAX_RESPONSE_BYTES})");
-    if length > MAX_RESPONSE_BYTES { Err(Status::new(Code::ResourceExhausted, why())) } else { Ok(()) }
+    if length > MAX_RESPONSE_BYTES { Err(translate::REPLY_TOO_LARGE) } else { Ok(()) }
 }
 
 fn bounded(response: &impl Message) -> Result<Answer, Status> {

@@ -1,18 +1,24 @@
 //! The service Lease.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_etcd::framing::frame;
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
 use futures_util::StreamExt;
+use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
 use super::service::Etcd;
+use super::writer::CALL_LIMIT;
 
 /// How many keep-alives of one stream may be under way.
-const RENEWALS_AT_ONCE: usize = 512;
+const RENEWALS_AT_ONCE: usize = 256;
+
+/// The pause of a keep-alive for which there is no room.
+const PAUSE: Duration = Duration::from_millis(50);
 
 impl Etcd {
     pub(super) async fn grant(
@@ -40,12 +46,17 @@ impl Etcd {
 
     /// A lease that does not exist is no error: it has no time to live.
     async fn renew(&self, caller: &Caller, id: i64) -> Result<pb::LeaseResponse, Status> {
-        match self.write(caller, Operation::Renew(id)).await {
-            Ok(applied) => Ok(self.lease_response(id, &applied)),
-            Err(status) if status == Error::LeaseNotFound.into() => {
-                Ok(pb::LeaseResponse { header: Some(self.current_header()), id, ttl: 0 })
+        let deadline = Instant::now() + CALL_LIMIT;
+        loop {
+            match self.write(caller, Operation::Renew(id)).await {
+                Ok(applied) => return Ok(self.lease_response(id, &applied)),
+                Err(status) if status == Error::LeaseNotFound.into() => {
+                    return Ok(pb::LeaseResponse { header: Some(self.current_header()), id, ttl: 0 });
+                }
+                // An error would end the stream, with the keep-alives of all other leases of this client.
+                Err(status) if status == Error::TooManyRequests.into() && Instant::now() < deadline => sleep(PAUSE).await,
+                Err(status) => return Err(status),
             }
-            Err(status) => Err(status),
         }
     }
 

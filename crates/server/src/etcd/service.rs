@@ -7,7 +7,7 @@ use std::time::Duration;
 use bramah_cell::{KeyspaceFeed, Leadership};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
-use bramah_machine::keyspace::{Access, Applied, Error, Found, Keyspace, Operation, Query, SINCE_VERSION};
+use bramah_machine::keyspace::{Access, Applied, Error, Found, Keyspace, Operation, Query, Reading, SINCE_VERSION};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
@@ -70,9 +70,10 @@ impl Etcd {
     /// Passes what happens in the keyspace to the watches, and then to the writers.
     pub(super) async fn follow(self: Arc<Self>, mut feed: KeyspaceFeed) {
         loop {
-            let news = feed.next().await;
-            self.hub.publish(news.events, news.has_gap, news.revision, news.is_restricted);
-            self.writer.deliver(news.replies);
+            let mut news = feed.next().await;
+            let replies = std::mem::take(&mut news.replies);
+            self.hub.publish(news);
+            self.writer.deliver(replies);
         }
     }
 
@@ -95,7 +96,21 @@ impl Etcd {
         if !self.has_keyspace.load(Relaxed) {
             Box::pin(self.await_keyspace()).await?;
         }
+        // The state decides when it applies the call. This only keeps strangers from filling the log.
+        let is_public = matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
+        if !is_public && self.hub.is_restricted() {
+            Box::pin(self.permit(caller, |_| Ok(()))).await?;
+        }
         self.writer.send(caller, operation)?.await.unwrap_or(Err(Status::TIMED_OUT))
+    }
+
+    /// Refuses a caller before it writes. Asks the leader first, because this replica may not have a permission yet.
+    pub(super) async fn permit(&self, caller: &Caller, permit: impl Fn(Access<'_>) -> Result<(), Error>) -> Result<(), Status> {
+        let permit = || self.look(caller, |_, access| permit(access));
+        match permit() {
+            Ok(()) => Ok(()),
+            Err(_) => self.barrier().await.and_then(|()| permit()),
+        }
     }
 
     /// Does an operation whose response is only a header.
@@ -151,18 +166,15 @@ impl Etcd {
 
     /// Reads a range from the state of this replica. Also returns the revision of that state.
     pub(super) async fn read(&self, caller: &Caller, query: &Query) -> Result<(Found, i64), Status> {
-        let (found, revision) = self.look(caller, |keyspace, access| {
-            let store = keyspace.store();
+        let (reading, revision) = self.look(caller, |keyspace, access| {
             access.permit_read(&query.range)?;
-            Ok((store.read_short(query)?.ok_or_else(|| store.clone()), store.revision()))
+            Ok((keyspace.store().begin_read(query)?, keyspace.store().revision()))
         })?;
-        match found {
-            Ok(found) => Ok((found, revision)),
-            Err(store) => {
-                let query = query.clone();
-                Ok((Box::pin(self.long(move || store.read(&query))).await??, revision))
-            }
+        if let Reading::Done(found) = reading {
+            return Ok((found, revision));
         }
+        let query = query.clone();
+        Ok((Box::pin(self.long(move || reading.finish(&query))).await?, revision))
     }
 
     /// Does long work on another thread.

@@ -1,19 +1,29 @@
 //! Checks the requests of the service KV in the order in which etcd does, and translates them and their replies.
 
-use bramah_etcd::Status;
+use bramah_etcd::{Code, Status};
 use bramah_etcd::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bramah_etcd::pb::range_request::{SortOrder, SortTarget as Sorted};
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::pb::{self};
 use bramah_machine::keyspace::{
-    Applied, Branches, Compare, Delete, Error, Found, KeyRange, Put, Query, Reply, SortTarget, Step, Target,
+    Applied, Branches, Compare, Delete, Error, Found, KeyRange, Put, Query, Read, Reply, SortTarget, Step, Target,
     Txn, Version,
 };
 use bytes::Bytes;
 
 /// Maximum number of comparisons of a transaction, and of operations in each branch. A nested one gets what is left.
 const MAX_OPERATIONS: usize = 128;
+
+/// Maximum number of comparisons and operations with all nested transactions, which would multiply the limit above.
+const MAX_IN_ALL: usize = 4_096;
+
+/// Maximum size of the keys in the response to a transaction. Each key that a read only counts takes a little, too.
+const MAX_REPLY_BYTES: u64 = 2 << 30;
+const COUNTED_BYTES: u64 = 16;
+
+pub(super) const REPLY_TOO_LARGE: Status =
+    Status::of(Code::ResourceExhausted, "the call was done, but its response is too large to be sent");
 
 fn range(start: Bytes, end: Bytes) -> Result<KeyRange, Error> {
     if start.is_empty() { Err(Error::EmptyKey) } else { Ok(KeyRange { start, end }) }
@@ -67,6 +77,9 @@ pub(super) fn delete(request: pb::DeleteRangeRequest) -> Result<Step, Status> {
 pub(super) fn txn(request: pb::TxnRequest) -> Result<Txn, Status> {
     let mut txn = Txn::default();
     add_branches(request, MAX_OPERATIONS, &mut txn)?;
+    if txn.steps().count() + txn.0.iter().map(|branches| branches.compares.len()).sum::<usize>() > MAX_IN_ALL {
+        return Err(Error::TooManyOperations.into());
+    }
     txn.check_overlaps()?;
     Ok(txn)
 }
@@ -131,13 +144,21 @@ pub(super) fn shown(version: &Version, query: &Query) -> pb::KeyValue {
     shown
 }
 
-/// The response to a step. Those within a transaction have only a revision in their header.
-pub(super) fn response(Applied { revision, reply }: Applied, header: pb::Header) -> Option<Response> {
+/// The response to a put, a deletion or a transaction.
+pub(super) fn response(applied: Applied, header: pb::Header) -> Result<Response, Status> {
+    let mut room = MAX_REPLY_BYTES;
+    response_within(&mut room, applied, header)
+}
+
+/// Responses within a transaction have only a revision in their header.
+fn response_within(room: &mut u64, Applied { revision, reply }: Applied, header: pb::Header) -> Result<Response, Status> {
     let header = Some(pb::Header { revision, ..header });
-    Some(match reply {
+    Ok(match reply {
         Reply::Read(read) => {
-            let query = read.query.clone();
-            let Found { versions, more, count } = read.found();
+            let Read { query, reading } = *read;
+            let Found { versions, more, count } = reading.finish(&query);
+            let bytes = count * COUNTED_BYTES + versions.iter().map(|version| version.bytes()).sum::<u64>();
+            *room = room.checked_sub(bytes).ok_or(REPLY_TOO_LARGE)?;
             let kvs = versions.iter().map(|version| shown(version, &query)).collect();
             Response::ResponseRange(pb::RangeResponse { header, kvs, more, count: count as i64 })
         }
@@ -151,10 +172,12 @@ pub(super) fn response(Applied { revision, reply }: Applied, header: pb::Header)
         Reply::Txn(succeeded, steps) => {
             let responses = steps.into_iter().map(|step| {
                 let revision = if matches!(step.reply, Reply::Txn(..)) { 0 } else { step.revision };
-                pb::ResponseOp { response: response(Applied { revision, ..step }, pb::Header::default()) }
+                let response = response_within(room, Applied { revision, ..step }, pb::Header::default())?;
+                Ok(pb::ResponseOp { response: Some(response) })
             });
-            Response::ResponseTxn(pb::TxnResponse { header, succeeded, responses: responses.collect() })
+            let responses = responses.collect::<Result<_, Status>>()?;
+            Response::ResponseTxn(pb::TxnResponse { header, succeeded, responses })
         }
-        Reply::Done | Reply::Lease(_) => return None,
+        Reply::Done | Reply::Lease(_) => return Err(Status::of(Code::Internal, "the reply is that of another call")),
     })
 }

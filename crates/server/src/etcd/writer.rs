@@ -25,10 +25,10 @@ use crate::front::observer::Observer;
 /// How long a call may take, as in etcd.
 pub(super) const CALL_LIMIT: Duration = Duration::from_secs(7);
 
-/// How many calls may wait for their replies, and how many more if they keep leases alive or end them. Together they
-/// leave room in the queue of the cell for its other clients.
-const MAX_WAITING: usize = 32_768;
-const MORE_FOR_LEASES: usize = 16_384;
+/// How many writes may wait for their replies, and how many keep-alives, so that neither can crowd out the other.
+/// Together they leave room in the queue of the cell for its other clients.
+const MAX_WRITES: usize = 32_768;
+const MAX_RENEWALS: usize = 16_384;
 
 /// A submission takes further calls until it has this size. A larger call has one of its own.
 const SUBMISSION_BYTES: usize = 256 << 10;
@@ -49,15 +49,17 @@ struct Calls {
     /// The calls from the oldest one without a reply on, whose number is `first`.
     waiting: VecDeque<Option<Waiting>>,
     first: u64,
-    count: usize,
-    /// The newest calls, which are not submitted yet.
+    writes: usize,
+renewals: usize,
+/// The newest calls, which are not submitted yet.
     unsent: Requests,
 }
 
 struct Waiting {
     reply: oneshot::Sender<Result<Applied, Status>>,
     deadline: Instant,
-    audited: Option<Box<Audited>>,
+    is_renewal: bool,
+audited: Option<Box<Audited>>,
 }
 
 impl Calls {
@@ -65,9 +67,13 @@ impl Calls {
         self.first + self.waiting.len() as u64
     }
 
-    fn take(&mut self, number: u64) -> Option<Waiting> {
+    fn count_of(&mut self, is_renewal: bool) -> &mut usize {
+if is_renewal { &mut self.renewals } else { &mut self.writes }
+}
+
+fn take(&mut self, number: u64) -> Option<Waiting> {
         let waiting = self.waiting.get_mut(number.checked_sub(self.first)? as usize)?.take()?;
-        self.count -= 1;
+        *self.count_of(waiting.is_renewal) -= 1;
         while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
             self.first += 1;
         }
@@ -84,16 +90,22 @@ impl Calls {
 
 impl Writer {
     pub(super) fn new(cell: Cell, observer: Observer, sender: u64) -> Arc<Writer> {
-        let calls = Calls { waiting: VecDeque::new(), first: 1, count: 0, unsent: Requests::default() };
+        let calls = Calls { waiting: VecDeque::new(), first: 1, writes: 0, renewals: 0, unsent: Requests::default() };
         Arc::new(Writer { cell, observer, sender, calls: Mutex::new(calls), unsent: Notify::new() })
     }
 
     /// Has the cell do an operation, whether or not anybody waits for the reply. The cell must have a keyspace.
     pub(super) fn send(self: &Arc<Self>, caller: &Caller, operation: Operation) -> Result<Awaited, Status> {
-        let is_urgent = matches!(operation, Operation::Renew(_) | Operation::Upkeep { .. });
-        let audited = if is_urgent { None } else { Audited::of(&self.observer, caller, &operation) };
+        let is_renewal = matches!(operation, Operation::Renew(_));
+        let limit = match operation {
+            Operation::Renew(_) => MAX_RENEWALS,
+            // There is one at a time, and it ends leases however busy the replica is.
+            Operation::Upkeep { .. } => usize::MAX,
+            _ => MAX_WRITES,
+        };
+        let audited = if is_renewal { None } else { Audited::of(&self.observer, caller, &operation) };
         let mut calls = self.calls.lock();
-        if calls.count >= MAX_WAITING + if is_urgent { MORE_FOR_LEASES } else { 0 } {
+        if *calls.count_of(is_renewal) >= limit {
             return Err(Error::TooManyRequests.into());
         }
         let origin = Origin { sender: self.sender, number: calls.next_number(), settled: calls.first - 1 };
@@ -109,8 +121,8 @@ impl Writer {
         }
         let pushed = calls.unsent.push_encoded(&request, &encoded).map(|()| {
             let (reply, awaited) = oneshot::channel();
-            calls.waiting.push_back(Some(Waiting { reply, deadline: Instant::now() + CALL_LIMIT, audited }));
-            calls.count += 1;
+            calls.waiting.push_back(Some(Waiting { reply, deadline: Instant::now() + CALL_LIMIT, is_renewal, audited }));
+            *calls.count_of(is_renewal) += 1;
             awaited
         });
         drop(calls);
@@ -164,7 +176,9 @@ impl Writer {
         let (now, mut calls) = (Instant::now(), self.calls.lock());
         while calls.waiting.front().and_then(Option::as_ref).is_some_and(|oldest| oldest.deadline <= now) {
             let first = calls.first;
-            calls.take(first).map(|waiting| waiting.reply.send(Err(Status::TIMED_OUT)));
+            if let Some(waiting) = calls.take(first) {
+let _ = waiting.reply.send(Err(Status::TIMED_OUT));
+}
         }
     }
 }

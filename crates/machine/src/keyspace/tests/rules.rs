@@ -66,7 +66,8 @@ fn a_long_read_in_a_transaction_sees_the_steps_before_it_and_none_after() {
     assert!(reply.is_long(u64::MAX - 1));
     let Reply::Txn(true, mut steps) = reply else { panic!("{reply:?}") };
     let Reply::Read(read) = steps.remove(1).reply else { panic!("{steps:?}") };
-    assert_eq!((read.found().count, cell.store().key_count()), (1_501, 0));
+let Read { query, reading } = *read;
+    assert_eq!((reading.finish(&query).count, cell.store().key_count()), (1_501, 0));
 }
 
 /// Guarantee V-4.
@@ -109,6 +110,9 @@ fn the_tree_and_the_keyspace_share_the_quota_of_the_root() {
     cell.restart_other();
     let mut tree = Cell { state: cell.other.clone(), ..Cell::new() };
     assert!(matches!(tree.refused(set("/more", &value)), Refusal::QuotaExceeded { .. }));
+    let grant = Grant { range: range(&value, ""), read: true, write: true };
+    cell.call(Operation::Auth(AuthChange::AddRole { name: "r".into() })).unwrap();
+    assert_eq!(cell.refusal(Operation::Auth(AuthChange::GrantPermission { role: "r".into(), grant })), Some(Error::NoSpace));
     cell.call(Operation::Step(delete("a", ""))).unwrap();
     cell.call(Operation::Compact(4)).unwrap();
     cell.put("a", &value);
@@ -236,4 +240,21 @@ fn the_largest_call_has_a_batch_of_its_own_and_fits_into_a_snapshot() {
     assert_eq!(Batch::decode(&builder.finish(1)).unwrap().requests, std::slice::from_ref(&request));
     cell.apply(&request);
     cell.restart_other();
+}
+
+#[test]
+fn deletions_may_not_scan_without_end() {
+    let mut cell = Replicas::new();
+    cell.call(all_of((0..1_000).map(|number| put(&format!("k{number}"), "", 0)).collect())).unwrap();
+    assert_eq!(cell.refusal(all_of(vec![delete("k", "l"); 2_001])), Some(Error::TooManyRequests));
+    assert_eq!(cell.store().key_count(), 1_000);
+}
+
+#[test]
+fn an_import_cannot_bring_a_revision_that_would_outgrow_snapshots() {
+    let mut cell = Replicas::new();
+    let totals = Totals { revision: i64::MAX / 2, ..cell.state.keyspace().totals() };
+    cell.call(Operation::Import(1, ImportStep::Begin)).unwrap();
+    assert_eq!(cell.refusal(Operation::Import(1, ImportStep::Finish(totals))), Some(Error::OutOfOrder));
+    assert_eq!(cell.put("a", ""), 2);
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bramah_cell::Cell;
+use bramah_cell::{Cell, KeyspaceNews};
 use bramah_etcd::Status;
 use bramah_machine::State;
-use bramah_machine::keyspace::{Error, KeyEvent, KeyRange};
+use bramah_machine::keyspace::{Error, KeyRange};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -54,14 +54,13 @@ impl Hub {
         self.table.lock().watches
     }
 
-    /// Takes the events up to a revision. With a gap, watches read them from the history.
-    pub(in crate::etcd) fn publish(
-        &self,
-        events: Vec<KeyEvent>,
-        has_gap: bool,
-        revision: i64,
-        is_restricted: bool,
-    ) {
+    /// Whether any caller has lacked a permission since the replica started.
+    pub(in crate::etcd) fn is_restricted(&self) -> bool {
+        self.table.lock().is_restricted
+    }
+
+    /// Takes the events up to a revision. After a gap, watches read them from the history.
+    pub(in crate::etcd) fn publish(&self, KeyspaceNews { events, has_gap, revision, is_restricted, .. }: KeyspaceNews) {
         let table = &mut *self.table.lock();
         if has_gap {
             table.streams.values_mut().for_each(|stream| stream.fall_behind(table.revision + 1));
@@ -78,7 +77,9 @@ impl Hub {
         table.revision = revision;
         table.is_restricted |= is_restricted;
         for stream in std::mem::take(&mut table.awaiting) {
-            table.streams.get_mut(&stream).into_iter().for_each(Stream::wake);
+            if let Some(stream) = table.streams.get_mut(&stream) {
+stream.wake();
+}
         }
     }
 
@@ -140,7 +141,7 @@ impl Watcher {
             (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
         });
         let table = &mut *self.hub.table.lock();
-        let is_full = table.watches >= MAX_WATCHES || table.ranges_bytes > MAX_RANGES_BYTES;
+        let is_full = table.watches >= MAX_WATCHES || table.ranges_bytes > MAX_RANGES_BYTES || !table.index.admits(&options.range);
         let reached = table.revision;
         let stream = table.stream(self.stream);
         let refusal = match permitted {

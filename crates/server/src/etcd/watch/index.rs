@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bramah_machine::keyspace::KeyRange;
 use bytes::Bytes;
 
+/// Maximum number of different ranges that are neither a key nor a prefix, because each event tries them.
+const MAX_OTHERS: usize = 4_096;
+
 /// A stream, and the id of a watch in it.
 pub(super) type WatchId = (u64, i64);
 
@@ -23,6 +26,11 @@ fn is_prefix(range: &KeyRange) -> bool {
 }
 
 impl Index {
+    /// Whether there is room for a watch of this range.
+    pub(super) fn admits(&self, range: &KeyRange) -> bool {
+        self.others.len() < MAX_OTHERS || range.is_key() || is_prefix(range) || self.others.contains_key(range)
+    }
+
     pub(super) fn insert(&mut self, range: &KeyRange, watch: WatchId) {
         let start = range.start.clone();
         let watches = match () {

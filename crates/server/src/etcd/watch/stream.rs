@@ -43,7 +43,7 @@ pub(super) struct Watch {
 
 impl Watch {
     fn passes_filters(&self, version: &Version) -> bool {
-        !if version.is_deletion() { self.options.without_deletions } else { self.options.without_puts }
+        if version.is_deletion() { !self.options.without_deletions } else { !self.options.without_puts }
     }
 
     /// Whether progress up to a revision may be told. A client resumes after it, so it must not be before the start.
@@ -99,7 +99,9 @@ impl Stream {
     }
 
     pub(super) fn wake(&mut self) {
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+waker.wake();
+}
     }
 
     /// Queues a new event in the range of a watch, if the watch wants it.
