@@ -46,6 +46,10 @@ tests:
         values: '90+0x60'
       - series: 'bramah_client_connections_max{job="bramah", instance="a"}'
         values: '100+0x60'
+      - series: 'bramah_keyspace_size_bytes{job="bramah", instance="a"}'
+        values: '810+0x60'
+      - series: 'bramah_keyspace_quota_bytes{job="bramah", instance="a"}'
+        values: '1000+0x60'
       - series: 'bramah_watch_gaps_total{job="bramah", instance="a"}'
         values: '0+1x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="certificate"}'
@@ -71,6 +75,8 @@ tests:
           - labels: '{alertname="BramahSlowDisk"}'
             value: 1
           - labels: '{alertname="BramahDiskSpaceLow"}'
+            value: 1
+          - labels: '{alertname="BramahKeyspaceNearlyFull"}'
             value: 1
           - labels: '{alertname="BramahRequestsFail"}'
             value: 1
@@ -152,6 +158,10 @@ tests:
         values: '10+0x60'
       - series: 'bramah_client_connections_max{job="bramah", instance="a"}'
         values: '100+0x60'
+      - series: 'bramah_keyspace_size_bytes{job="bramah", instance="a"}'
+        values: '790+0x60'
+      - series: 'bramah_keyspace_quota_bytes{job="bramah", instance="a"}'
+        values: '1000+0x60'
       - series: 'bramah_watch_gaps_total{job="bramah", instance="a"}'
         values: '3+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="certificate"}'

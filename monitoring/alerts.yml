@@ -71,6 +71,15 @@ groups:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free"
           runbook: docs/monitoring.md#bramahdiskspacelow
 
+      - alert: BramahKeyspaceNearlyFull
+        expr: bramah_keyspace_size_bytes > 0.8 * bramah_keyspace_quota_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The keyspace at {{ $labels.instance }} has more than 80 % of its quota"
+          runbook: docs/monitoring.md#bramahkeyspacenearlyfull
+
       - alert: BramahRequestsFail
         # KeepAlives also succeed if the disk is full, and in a quiet cell they are nearly all requests.
         expr: >-

@@ -2,5 +2,6 @@
 
 import "./cases/views.js";
 import "./cases/edits.js";
+import "./cases/keyspace.js";
 import "./cases/access.js";
 import "./cases/fail-over.js";

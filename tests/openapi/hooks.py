@@ -4,6 +4,7 @@ Only valid values are replaced, so an invalid request stays invalid.
 """
 
 import atexit
+import base64
 import itertools
 import json
 import os
@@ -30,12 +31,12 @@ numbers = itertools.count(1)
 called, succeeded = set(), set()
 
 
-def ask(method, path, body=None, session=None):
+def ask(method, path, body=None, session=None, api="v1"):
     headers = {"Authorization": f"Bearer {TOKEN}", "Bramah-Timeout": str(LONGEST_MS)}
     if session:
         headers["Bramah-Session"] = session
     data = body and json.dumps(body).encode()
-    with urlopen(Request(f"{URL}/v1/{path}", data, headers, method=method), timeout=120) as response:
+    with urlopen(Request(f"{URL}/{api}/{path}", data, headers, method=method), timeout=120) as response:
         return json.load(response)
 
 
@@ -81,13 +82,18 @@ def use_node(case, name):
             ask("POST", f"counters/{name}")
         case "delete_directory" | "read_quota" | "set_quota":
             ask("PUT", f"directories/{name}")
-        case "list_directory":
+        case "list_directory" | "read_tree":
             ask("PUT", f"files/{name}/file")
             ask("POST", f"counters/{name}/counter")
         case "list_locks" | "observe":
             ask("POST", f"elections/{name}", "leader", open_session())
         case "release" | "resign" if is_valid(case, case.query, "sequencer"):
             case.query["sequencer"] = f"/{name}#x1.1"
+        case "list_keys" | "read_key":
+            key = base64.b64encode(name.encode()).decode()
+            ask("POST", "kv/put", {"key": key, "value": key}, api="v3")
+            if operation_id(case) == "read_key" and is_valid(case, case.query, "key"):
+                case.query["key"] = name
         case "list_services" | "look_up" | "deregister":
             ask("PUT", f"services/{name}/{name}", INSTANCE)
 

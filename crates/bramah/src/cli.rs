@@ -6,6 +6,7 @@ mod shared;
 mod jobs;
 mod log;
 mod cert;
+mod etcd;
 mod installing;
 mod locks;
 mod proxy;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 pub use cert::*;
 pub use client_tls::*;
+pub use etcd::*;
 pub use installing::*;
 pub use jobs::*;
 pub use locks::*;
@@ -154,6 +156,9 @@ pub enum Command {
     /// Make a backup of the cell, check one, or start a new cell from one
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Show the keyspace that clients of etcd use, or fill it from etcd
+    #[command(subcommand)]
+    Etcd(EtcdCommand),
     /// Print a completion script for a shell
     Completions(CompletionsArgs),
     /// Write a man page for each command to a folder

@@ -73,6 +73,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Cert(args) => command::cert::run(&shared, args),
         Command::Member(args) => block_on(command::member::run(&shared, args)),
         Command::Snapshot(args) => block_on(command::snapshot::run(&shared, args)),
+        Command::Etcd(args) => block_on(command::etcd::run(&shared, args)),
         Command::Status(args) => block_on(command::status::run(&shared, args)),
         Command::Ready(args) => block_on(command::ready::run(&shared, &args)),
         Command::Top(args) => block_on(command::top::run(&shared, args)),

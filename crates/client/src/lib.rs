@@ -101,7 +101,7 @@ pub use api::members::{MemberAddresses, MemberChange};
 pub use api::request::Request;
 pub use api::sequencer::{InvalidSequencer, Sequencer, SequencerCheck, StaleSequencer};
 pub use api::session_events::SessionEvents;
-pub use api::status::{ElectionTimes, Member, ReplicaStatus, ScheduledBackups, Warning};
+pub use api::status::{ElectionTimes, KeyspaceStatus, Member, ReplicaStatus, ScheduledBackups, Warning};
 pub use api::traffic::{Latencies, Traffic};
 pub use api::txn::{Comparison, Guard, Txn, TxnOp, TxnOutcome, TxnResult};
 pub use api::watch::{Watch, WatchRequest};

@@ -12,6 +12,7 @@ import { prose } from "./parts/text.js";
 import { Overview } from "./overview/view.js";
 import { STATES } from "./overview/verdict.js";
 import { Files } from "./files/view.js";
+import { Keyspace } from "./keyspace/view.js";
 import { Locks } from "./lists/locks.js";
 import { Services } from "./lists/services.js";
 import { Sessions } from "./lists/sessions.js";
@@ -23,6 +24,7 @@ const VIEWS = [
   { name: "locks", title: "Locks", View: Locks },
   { name: "sessions", title: "Sessions", View: Sessions },
   { name: "services", title: "Services", View: Services },
+  { name: "keys", title: "Keys", View: Keyspace },
 ];
 
 function useRoute() {

@@ -110,6 +110,14 @@ export interface Instance {
   health: "passing" | "warning" | "critical";
 }
 
+export interface KeyVersion {
+  create_revision: number;
+  mod_revision: number;
+  version: number;
+  length: number;
+  lease: string | null;
+}
+
 /** What a GET of each route below /v1/ returns. */
 export interface Answers {
   history: { samples: Sample[] };
@@ -121,4 +129,16 @@ export interface Answers {
   sessions: { sessions: Session[]; more: boolean };
   services: { services: Service[] };
   "services/": { instances: Instance[] };
+  keyspace: {
+    revision: number;
+    compacted: number;
+    keys: number;
+    bytes: number;
+    history_bytes: number;
+    quota_bytes: number;
+    leases: number;
+    auth_enabled: boolean;
+  };
+  "keyspace/keys": { keys: (KeyVersion & { key: string })[]; more: boolean };
+  "keyspace/key": KeyVersion & { value: string; truncated: boolean; lease_ttl: number | null; versions: KeyVersion[] };
 }

@@ -13,7 +13,7 @@ use crate::input;
 pub const DEFAULT_ADDRESSES: &str = "127.0.0.1:7501,127.0.0.1:7511,127.0.0.1:7521";
 
 /// With this before one address, commands connect by TLS.
-const HTTPS: &str = "https://";
+pub(super) const HTTPS: &str = "https://";
 
 /// Flags of every command.
 #[derive(Clone, Debug, Args)]
@@ -66,7 +66,7 @@ fn parse_addresses(text: &str) -> Result<String, String> {
 }
 
 /// Keeps `https://`, and no other scheme.
-fn plain_address(text: &str) -> Result<String, String> {
+pub(super) fn plain_address(text: &str) -> Result<String, String> {
     let bare = input::bare(text);
     match bare.split_at_checked(HTTPS.len()) {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case(HTTPS) => {

@@ -32,6 +32,7 @@ pub mod check;
 pub mod recover;
 pub mod member;
 pub mod snapshot;
+pub mod etcd;
 pub mod man_pages;
 
 pub use crate::run;

@@ -4,7 +4,7 @@ pub(super) mod replicas;
 
 use std::time::Duration;
 
-use bramah_client::{ReplicaStatus, Warning};
+use bramah_client::{KeyspaceStatus, ReplicaStatus, Warning};
 use serde_json::{Value, json};
 
 use self::replicas::{Replica, Reply, each_once};
@@ -112,8 +112,9 @@ impl View<'_> {
         let upgrade = upgrade(self.replicas, best).map_or_else(String::new, |upgrade| format!("{upgrade}\n"));
         let backups =
             newest_backup(self.replicas).map_or_else(String::new, |name| format!("newest backup: {name}\n"));
+        let keyspace = best.keyspace.as_ref().and_then(keyspace).unwrap_or_default();
         format!(
-            "cell {}: {leader}; {counted}; version {}\n{problems}{upgrade}{backups}{}{}",
+            "cell {}: {leader}; {counted}; version {}\n{keyspace}{problems}{upgrade}{backups}{}{}",
             best.cell,
             best.cell_version,
             table.trim_fmt(),
@@ -171,9 +172,26 @@ impl View<'_> {
             "revision": best.revision,
             "nodes": best.nodes,
             "sessions": best.sessions,
+            "keyspace": best.keyspace,
             "replicas": replicas,
         })
     }
+}
+
+/// A line about the keyspace, if it has been used.
+fn keyspace(keyspace: &KeyspaceStatus) -> Option<String> {
+    let is_used = keyspace.revision > 1 || keyspace.leases + keyspace.users > 0 || keyspace.importing;
+    is_used.then(|| {
+        format!(
+            "etcd keyspace: {}, {}, revision {}; {} of {}{}\n",
+            with_noun(keyspace.keys, "key"),
+            with_noun(keyspace.leases, "lease"),
+            with_separators(keyspace.revision),
+            bytes(keyspace.bytes),
+            bytes(keyspace.quota_bytes),
+            if keyspace.importing { "; an import is under way" } else { "" },
+        )
+    })
 }
 
 /// The newest scheduled backup that any replica knows.

@@ -5,6 +5,7 @@ mod check;
 mod commands;
 mod demo;
 mod docs;
+mod etcd_commands;
 mod generated;
 mod jobs;
 mod locks;

@@ -94,6 +94,36 @@ pub struct ReplicaStatus {
     pub election_times: Option<ElectionTimes>,
     /// What clients have asked of the replica since it started; `None` if the replica's version does not count this.
     pub traffic: Option<Traffic>,
+    /// The keyspace that clients of etcd use; `None` if the replica's version has none.
+    pub keyspace: Option<KeyspaceStatus>,
+}
+
+/// The keyspace that clients of etcd use, as one replica has it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct KeyspaceStatus {
+    /// The revision of the latest change; 1 if there was none.
+    pub revision: u64,
+    /// The oldest revision that can be read; 0 if nothing was compacted.
+    pub compacted: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of the keys, their history and the leases.
+    pub bytes: u64,
+    /// The part of that size that a compaction can free.
+    pub history_bytes: u64,
+    /// The maximum of the size.
+    pub quota_bytes: u64,
+    /// The number of leases.
+    pub leases: u64,
+    /// The number of users of etcd's Auth.
+    pub users: u64,
+    /// The number of its roles.
+    pub roles: u64,
+    /// Whether callers must be users.
+    pub auth_enabled: bool,
+    /// Whether an import is under way.
+    pub importing: bool,
 }
 
 /// What an operator should know about a replica that works.
@@ -182,6 +212,25 @@ impl From<v1::StatusReply> for ReplicaStatus {
             clock_ms: reply.clock_ms,
             election_times: reply.election_times.map(ElectionTimes::from),
             traffic: reply.traffic.map(Traffic::from),
+            keyspace: reply.keyspace.map(KeyspaceStatus::from),
+        }
+    }
+}
+
+impl From<v1::KeyspaceStatus> for KeyspaceStatus {
+    fn from(keyspace: v1::KeyspaceStatus) -> Self {
+        Self {
+            revision: keyspace.revision,
+            compacted: keyspace.compacted,
+            keys: keyspace.keys,
+            bytes: keyspace.bytes,
+            history_bytes: keyspace.history_bytes,
+            quota_bytes: keyspace.quota_bytes,
+            leases: keyspace.leases,
+            users: keyspace.users,
+            roles: keyspace.roles,
+            auth_enabled: keyspace.auth_enabled,
+            importing: keyspace.importing,
         }
     }
 }

@@ -15,7 +15,10 @@ export const encode = (path) => path.split("/").map(encodeURIComponent).join("/"
 /** @param {string} view @param {string | number} [subject] A path, or the name of a service or session. */
 export const link = (view, subject = "") => `#/${encode(components(`${view}/${subject}`).join("/"))}`;
 
-/** The reverse of `link`. @param {string} hash */
+/** A key is not a path: each of its slashes counts. @param {string} prefix */
+export const keyLink = (prefix) => `#/keys/${encode(prefix)}`;
+
+/** The reverse of `link` and `keyLink`. @param {string} hash */
 export function parseLink(hash) {
   let text = hash.slice(1);
   try {
@@ -24,5 +27,5 @@ export function parseLink(hash) {
     // A typed address may contain a literal percent sign.
   }
   const [view = "", ...rest] = components(text);
-  return { view, subject: rest.join("/") };
+  return { view, subject: view === "keys" ? text.replace(/^\/*keys\/?/, "") : rest.join("/") };
 }

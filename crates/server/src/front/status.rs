@@ -7,7 +7,7 @@ use bramah_wire::v1;
 
 use super::members;
 use crate::backups::BackupReports;
-use crate::metrics::RequestCounts;
+use crate::metrics::{RequestCounts, keyspace_status};
 use crate::process;
 use crate::warnings::Warnings;
 
@@ -64,6 +64,7 @@ pub(super) async fn status(
         clock_ms: Some(sources.clock.now_ms()),
         election_times: Some(election_times(cell)),
         traffic: Some(requests.traffic()),
+        keyspace: Some(keyspace_status(&cell.view())),
     }
 }
 

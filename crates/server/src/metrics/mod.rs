@@ -4,8 +4,10 @@
 
 mod requests;
 mod traffic;
+mod keyspace;
 mod report;
 
+pub(crate) use keyspace::keyspace_status;
 pub(crate) use report::{Sources, write};
 pub(crate) use requests::{Arrival, RequestCounts, RequestKind, RequestOutcome};
 pub(crate) use traffic::Traffic;

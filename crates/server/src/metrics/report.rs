@@ -6,7 +6,7 @@ use bramah_cell::{Cell, Counts, Status};
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::v1::Warning;
 
-use super::{RequestCounts, Traffic};
+use super::{RequestCounts, Traffic, keyspace_status};
 use crate::process;
 use crate::warnings::TOPICS;
 
@@ -29,6 +29,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_consensus(&mut text, &status, &counts);
     write_disk(&mut text, &status, &counts);
     write_contents(&mut text, &status, &counts);
+    write_keyspace(&mut text, sources);
     write_clients(&mut text, sources, &counts);
     sources.requests.write(&mut text);
     text.finish()
@@ -138,6 +139,25 @@ fn write_contents(text: &mut MetricsText, status: &Status, counts: &Counts) {
         ("handles", "Open handles of all sessions", counts.handles),
         ("locks", "Locks that are held, waited for, or in their lock-delay", counts.locks),
         ("lock_waiters", "Handles that wait for a lock", counts.lock_waiters),
+    ] {
+        text.single(name, Kind::Gauge, help, value);
+    }
+}
+
+fn write_keyspace(text: &mut MetricsText, sources: &Sources<'_>) {
+    let keyspace = keyspace_status(&sources.cell.view());
+    for (name, help, value) in [
+        ("keyspace_revision", "Revision of the keyspace that clients of etcd use", keyspace.revision),
+        ("keyspace_compacted_revision", "Its oldest revision that can be read, or 0", keyspace.compacted),
+        ("keyspace_keys", "Keys in the keyspace", keyspace.keys),
+        ("keyspace_size_bytes", "Size of the keys, their history and the leases", keyspace.bytes),
+        (
+            "keyspace_history_bytes",
+            "The part of that size that a compaction can free",
+            keyspace.history_bytes,
+        ),
+        ("keyspace_quota_bytes", "Maximum size of the keyspace", keyspace.quota_bytes),
+        ("keyspace_leases", "Leases in the keyspace", keyspace.leases),
     ] {
         text.single(name, Kind::Gauge, help, value);
     }

@@ -1325,6 +1325,42 @@ pub struct StatusReply {
     /// What its clients have asked for since it started. Absent: this program does not count it.
     #[prost(message, optional, tag = "34")]
     pub traffic: ::core::option::Option<Traffic>,
+    /// Absent: this program has no keyspace.
+    #[prost(message, optional, tag = "35")]
+    pub keyspace: ::core::option::Option<KeyspaceStatus>,
+}
+/// The keyspace that clients of etcd use, as one replica has it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyspaceStatus {
+    /// The revision of the latest change; 1 if there was none.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// The oldest revision that can be read; 0 if nothing was compacted.
+    #[prost(uint64, tag = "2")]
+    pub compacted: u64,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    /// The size of the keys, their history and the leases.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// The part of it that a compaction can free.
+    #[prost(uint64, tag = "5")]
+    pub history_bytes: u64,
+    /// Maximum of the size.
+    #[prost(uint64, tag = "6")]
+    pub quota_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    pub leases: u64,
+    /// The users and roles of etcd's Auth, and whether callers must be users.
+    #[prost(uint64, tag = "8")]
+    pub users: u64,
+    #[prost(uint64, tag = "9")]
+    pub roles: u64,
+    #[prost(bool, tag = "10")]
+    pub auth_enabled: bool,
+    /// An import is under way.
+    #[prost(bool, tag = "11")]
+    pub importing: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Warning {

@@ -12,6 +12,7 @@ mod locks;
 mod elections;
 mod services;
 mod watch;
+mod keyspace;
 mod cell;
 mod identity;
 #[cfg(test)]
@@ -34,6 +35,7 @@ pub(super) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         elections::routes(),
         services::routes(),
         watch::routes(),
+        keyspace::routes(),
         cell::routes(),
         identity::routes(),
     ];

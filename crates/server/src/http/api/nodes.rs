@@ -1,6 +1,8 @@
 //! Directories, and what all kinds of nodes have in common: metadata and deletion.
 
-use bramah_machine::{Path, Principal, Right, State};
+use std::num::NonZeroU32;
+
+use bramah_machine::{Path, Permissions, Principal, Right, State};
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
@@ -18,6 +20,9 @@ use crate::http::route::{Empty, Json, Route, Tagged};
 /// Maximum number of entries on a page. Encoding more would delay other clients.
 const MAX_PAGE: u32 = 1_000;
 
+/// Maximum number of nodes in a tree that is read at once.
+const MAX_TREE: usize = 1_000;
+
 pub(super) fn routes() -> Vec<Route> {
     let deletion = |request, name| {
         Route::new(request, delete)
@@ -28,6 +33,8 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET /v1/nodes/{path}", stat).named("stat", "Read the metadata of a node"),
         Route::new("GET /v1/directories/{path}", list).named("list_directory", "List a directory"),
+        Route::new("GET /v1/tree/{path}", tree)
+            .named("read_tree", "List a directory and everything below it"),
         Route::new("PUT /v1/directories/{path}", create)
             .named("create_directory", "Create a directory")
             .with(EXACTLY_ONCE),
@@ -137,6 +144,28 @@ struct DirectoryEntry {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+struct TreeOptions {
+    /// How many levels to list. Default: all.
+    depth: Option<NonZeroU32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Tree {
+    /// Each directory is followed by what is below it, if the caller may read it.
+    nodes: Vec<TreeNode>,
+    /// The list ends at 1000 nodes, and there are more: read the directories page by page.
+    more: bool,
+    revision: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct TreeNode {
+    path: String,
+    kind: NodeKind,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct DeleteOptions {
     /// Also delete everything below the node.
     #[serde(default)]
@@ -203,6 +232,42 @@ fn entry(
         stat: (stat.instance != 0).then(|| stat.into()),
         locked: lock.is_some_and(|lock| lock.holders().next().is_some()),
         counter: node.and_then(|node| node.counter().ok()).map(|(value, _)| value.into()),
+    }
+}
+
+async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<Json<Tree>> {
+    let (top, depth) = (call.node()?, depth.map_or(u32::MAX, NonZeroU32::get));
+    let reading = call.read_many(move |permissions, revision| {
+        let mut tree = Tree { nodes: Vec::new(), more: false, revision };
+        tree.add_below(permissions, &top, depth).map(|()| tree)
+    });
+    reading.await.map(Json)
+}
+
+impl Tree {
+    fn add_below(&mut self, permissions: &Permissions<'_>, directory: &Path, depth: u32) -> Result<()> {
+        let (entries, more) =
+            permissions.read(directory)?.directory(None, MAX_TREE + 1 - self.nodes.len())?;
+        self.more |= more;
+        for bramah_machine::DirectoryEntry { name, stat } in entries {
+            if self.nodes.len() == MAX_TREE {
+                self.more = true;
+                break;
+            }
+            let path = format!("{}/{name}", directory.as_str().trim_end_matches('/'));
+            let kind = match stat.kind {
+                bramah_machine::NodeKind::Directory => NodeKind::Directory,
+                bramah_machine::NodeKind::File => NodeKind::File,
+                bramah_machine::NodeKind::Counter => NodeKind::Counter,
+            };
+            let below =
+                Path::parse(&path).ok().filter(|_| depth > 1 && !stat.is_hidden() && stat.children > 0);
+            self.nodes.push(TreeNode { path, kind });
+            if let Some(below) = below {
+                self.add_below(permissions, &below, depth - 1)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -6,4 +6,6 @@ mod locks;
 mod watches;
 mod callers;
 mod bad_input;
+mod keyspace;
+mod tree;
 mod cell;

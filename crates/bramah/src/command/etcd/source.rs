@@ -1,0 +1,81 @@
+//! The etcd that an import reads from.
+
+use std::fs::File;
+use std::io::{self, Write};
+
+use bramah_etcd::methods::{RANGE, SNAPSHOT};
+use bramah_etcd::{Code, Status, pb};
+
+use super::connection::{Connection, is_denied, within};
+use crate::cli::{ClientTls, EtcdUrl, EtcdUser, ImportArgs, Shared};
+use crate::output::Failure;
+
+/// The SHA-256 that follows the bytes that etcd announces.
+const SHA_BYTES: u64 = 32;
+
+pub(super) fn user(args: &ImportArgs) -> EtcdUser {
+    EtcdUser { user: args.from_user.clone(), password_file: args.from_password_file.clone() }
+}
+
+pub(super) async fn connect(
+    shared: &Shared,
+    args: &ImportArgs,
+    url: &EtcdUrl,
+) -> Result<Connection, Failure> {
+    let tls = ClientTls {
+        ca_file: args.from_ca_file.clone(),
+        cert_file: args.from_cert_file.clone(),
+        cert_key_file: args.from_cert_key_file.clone(),
+        server_name: None,
+        https: url.https,
+    };
+    let etcd = Connection::open("etcd", std::slice::from_ref(&url.address), &tls, shared.timeout).await?;
+    etcd.signed_in(&user(args)).await
+}
+
+/// The revision of the cluster. Afterwards, this member has everything that was acknowledged.
+pub(super) async fn revision(etcd: &Connection) -> Result<i64, Failure> {
+    let request = pb::RangeRequest { key: "any".into(), count_only: true, ..Default::default() };
+    let response = etcd.call(RANGE, &request).await.map_err(|status| refused(etcd, &status))?;
+    Ok(response.header.unwrap_or_default().revision)
+}
+
+/// Takes a snapshot into a file without a name, which disappears however the command ends.
+pub(super) async fn download(etcd: &Connection) -> Result<File, Failure> {
+    // A member that lags behind, or has lost its cluster, would send what it has without a word.
+    revision(etcd).await?;
+    let refused = |status| refused(etcd, &status);
+    let mut file = tempfile::tempfile().map_err(no_room)?;
+    let mut pieces =
+        within(etcd.limit, etcd.client.download(SNAPSHOT, &pb::Empty {})).await.map_err(refused)?;
+    let mut expected = None;
+    while let Some(piece) = within(etcd.limit, pieces.next()).await.map_err(refused)? {
+        let length = piece.blob.len() as u64;
+        let left = expected.unwrap_or(piece.remaining_bytes.saturating_add(length + SHA_BYTES));
+        expected = left.checked_sub(length).filter(|_| length > 0);
+        if expected.is_none() {
+            break;
+        }
+        file.write_all(&piece.blob).map_err(no_room)?;
+    }
+    match expected {
+        Some(0) => Ok(file),
+        _ => Err(refused(Status::of(
+            Code::DataLoss,
+            "its snapshot does not have the length that it announced",
+        ))),
+    }
+}
+
+fn refused(etcd: &Connection, status: &Status) -> Failure {
+    let failure = etcd.failure(status);
+    match is_denied(status) {
+        true => failure.with_next("give a user with the role root: --from-user and --from-password-file"),
+        false => failure,
+    }
+}
+
+fn no_room(error: io::Error) -> Failure {
+    Failure::refused(format!("cannot keep the snapshot in {}: {error}", std::env::temp_dir().display()))
+        .with_next("set TMPDIR to a folder with room for etcd's database")
+}

@@ -1,0 +1,67 @@
+//! Packs records into the requests of an import.
+
+use bramah_machine::keyspace::{ImportStep, Record};
+
+use super::error::Error;
+use crate::pb;
+
+/// Records are put together up to this size, and number, so that no step keeps a replica busy for long.
+const BATCH_BYTES: usize = 256 << 10;
+const BATCH_RECORDS: usize = 2_000;
+
+/// What the 1.5 MiB of a request leave for one record.
+const MAX_RECORD_BYTES: usize = (1536 << 10) - 17;
+
+/// The request for a step of the import with this id.
+pub fn import_request(id: u64, step: &ImportStep) -> pb::ImportRequest {
+    pb::ImportRequest { id, step: postcard::to_stdvec(step).expect("a step can be encoded").into() }
+}
+
+/// Yields records in portions, each of which fits into one [`ImportStep::Add`].
+#[derive(Debug)]
+pub struct Batches<I> {
+    records: I,
+    /// The record that did not fit into the last portion.
+    left_over: Option<Record>,
+}
+
+impl<I: Iterator<Item = Result<Record, Error>>> Batches<I> {
+    /// The portions of these records.
+    pub fn of(records: I) -> Batches<I> {
+        Batches { records, left_over: None }
+    }
+
+    fn fill(&mut self) -> Result<Vec<Record>, Error> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(record) = self.left_over.take().map(Ok).or_else(|| self.records.next()).transpose()? {
+            bytes += size_of(&record)?;
+            if (bytes > BATCH_BYTES && !batch.is_empty()) || batch.len() == BATCH_RECORDS {
+                self.left_over = Some(record);
+                break;
+            }
+            batch.push(record);
+        }
+        Ok(batch)
+    }
+}
+
+impl<I: Iterator<Item = Result<Record, Error>>> Iterator for Batches<I> {
+    type Item = Result<Vec<Record>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.fill()).filter(|batch| !batch.as_ref().is_ok_and(Vec::is_empty))
+    }
+}
+
+fn size_of(record: &Record) -> Result<usize, Error> {
+    let counter = postcard::ser_flavors::Size::default();
+    let bytes = postcard::serialize_with_flavor(record, counter).expect("a record can be encoded");
+    if bytes <= MAX_RECORD_BYTES {
+        return Ok(bytes);
+    }
+    let version = match record {
+        Record::Version(version) => Some((version.key.clone(), version.revision)),
+        _ => None,
+    };
+    Err(Error::TooLarge { version, bytes: bytes as u64 })
+}

@@ -1,0 +1,85 @@
+// The keyspace that clients of etcd use: its figures, and the keys that begin with a prefix.
+
+/** @import { Answers } from "../types.js" */
+import { html } from "../vendor/preact.js";
+import { read } from "../lib/api.js";
+import { bytes, count, number } from "../lib/format.js";
+import { keyLink } from "../lib/paths.js";
+import { usePoll } from "../lib/poll.js";
+import { live } from "../parts/live.js";
+import { PAGE_ROWS, table, usePages } from "../parts/table.js";
+import { figure, headline, prose } from "../parts/text.js";
+import { Key } from "./key.js";
+
+/** From this share of the quota on, the view warns, as the alert does. */
+const NEARLY_FULL = 0.8;
+
+/** @param {Answers["keyspace"]} keyspace */
+function summary(keyspace) {
+  const keys = keyspace.keys ? count(keyspace.keys, "key") : "no keys";
+  const head = keyspace.bytes > NEARLY_FULL * keyspace.quota_bytes
+    ? headline("The keyspace is nearly full.", "Compact it, delete keys, or raise the quota of the root.", "warn")
+    : headline(`The keyspace has ${keys}.`, "Programs that speak etcd's protocol keep their data here.");
+  return html`${head}<div class="facts">
+    ${figure(number(keyspace.revision), "revision")}
+    ${keyspace.compacted ? figure(number(keyspace.compacted), "compacted at") : figure("never", "compacted")}
+    ${figure(bytes(keyspace.bytes), `used of ${bytes(keyspace.quota_bytes)}`)}
+    ${figure(bytes(keyspace.history_bytes), "of that is history")}
+    ${figure(number(keyspace.leases), keyspace.leases === 1 ? "lease" : "leases")}
+    ${figure(keyspace.auth_enabled ? "enabled" : "disabled", "etcd's Auth")}
+  </div>`;
+}
+
+/** @param {string} prefix */
+function search(prefix) {
+  /** @param {SubmitEvent & { target: HTMLFormElement }} event */
+  function show(event) {
+    event.preventDefault();
+    location.hash = keyLink(String(new FormData(event.target).get("prefix")));
+  }
+  return html`<form class="prefix" onSubmit=${show}>
+    <label>
+      Keys that begin with <input name="prefix" defaultValue=${prefix} autocapitalize="none" spellcheck=${false} />
+    </label>
+    <button>Show</button>
+  </form>`;
+}
+
+/** Each part of a key up to a slash leads to the keys that begin the same. @param {string} key */
+function parts(key) {
+  // The limit keeps the document small whatever the keys look like.
+  const ends = [...key.slice(0, 200).matchAll(/[^/]\/(?=.)/g)].slice(0, 8).map(({ index }) => index + 2);
+  return html`<span class="name">${[...ends, key.length].map((end, place) => html`
+    <a class=${end < key.length && "soft"} href=${keyLink(key.slice(0, end))}>${key.slice(ends[place - 1], end)}</a>`)}
+  </span>`;
+}
+
+/** @param {{ prefix: string }} props */
+function Keys({ prefix }) {
+  const { after, buttons } = usePages();
+  const polled = usePoll(after, () => read("keyspace/keys", "", { prefix, after, limit: PAGE_ROWS }));
+  const none = prefix || after ? "there are no such keys" : "to see a key, run `etcdctl put greeting hello`";
+  return html`<section>${live(polled, ({ keys, more }) => html`
+    ${table(keys, ({ key }) => key, [
+      ["Key", ({ key }) => parts(key), "wide"],
+      ["Lease", ({ lease }) => lease ? html`<code>${lease}</code>` : "none", "soft"],
+      ["Version", ({ version }) => number(version), "right"],
+      ["Revision", ({ mod_revision }) => number(mod_revision), "right"],
+      ["Size", ({ length }) => bytes(length), "right"],
+    ])}
+    ${keys.length === 0 && html`<p class="empty">${prose(none)}</p>`}
+    ${buttons(more, keys.at(-1)?.key)}`)}</section>`;
+}
+
+/** @param {{ subject: string }} props The prefix, which may be a whole key. */
+export function Keyspace({ subject }) {
+  const polled = usePoll("keyspace", () => read("keyspace"));
+  return html`<div class="keyspace">
+    ${live(polled, summary)}
+    ${polled.data && html`<div key=${subject}>
+      ${subject && html`<${Key} name=${subject} />`}
+      ${search(subject)}
+      <${Keys} prefix=${subject} />
+    </div>`}
+  </div>`;
+}
