@@ -277,8 +277,9 @@ impl Proposer {
                 Ok(()) => submissions.push(submission),
                 // It is too large for any entry, and nothing of it was added.
                 Err(_) => {
-                    let (bytes, limit) = (submission.requests.len(), max_batch_bytes(submission.count as usize));
-submission.fail(ProposeError::TooLarge { bytes, limit });
+                    let (bytes, limit) =
+                        (submission.requests.len(), max_batch_bytes(submission.count as usize));
+                    submission.fail(ProposeError::TooLarge { bytes, limit });
                 }
             }
         }

@@ -85,7 +85,14 @@ pub enum AuthChange {
 
 impl Default for Auth {
     fn default() -> Auth {
-        Auth { is_enabled: false, revision: 1, users: OrdMap::new(), roles: OrdMap::new(), token_key: None, bytes: 0 }
+        Auth {
+            is_enabled: false,
+            revision: 1,
+            users: OrdMap::new(),
+            roles: OrdMap::new(),
+            token_key: None,
+            bytes: 0,
+        }
     }
 }
 
@@ -151,7 +158,9 @@ impl Auth {
                     User { password, roles: Vec::new(), password_revision: self.revision + 1 },
                 )?;
             }
-            AuthChange::DeleteUser { name } => self.bytes -= self.users.remove(&name).ok_or(Error::UserNotFound)?.bytes(&name),
+            AuthChange::DeleteUser { name } => {
+                self.bytes -= self.users.remove(&name).ok_or(Error::UserNotFound)?.bytes(&name)
+            }
             AuthChange::ChangePassword { name, password } => {
                 let user = self.user(&name)?.clone();
                 let password = user.password.map(|_| password);
@@ -209,7 +218,7 @@ impl Auth {
             return Err(Error::TooLarge);
         }
         self.bytes += user.bytes(&name);
-self.bytes -= self.users.insert(name.clone(), Arc::new(user)).map_or(0, |old| old.bytes(&name));
+        self.bytes -= self.users.insert(name.clone(), Arc::new(user)).map_or(0, |old| old.bytes(&name));
         Ok(())
     }
 
@@ -227,7 +236,7 @@ self.bytes -= self.users.insert(name.clone(), Arc::new(user)).map_or(0, |old| ol
             return Err(Error::TooLarge);
         }
         self.bytes += role.bytes(&name);
-self.bytes -= self.roles.insert(name.clone(), Arc::new(role)).map_or(0, |old| old.bytes(&name));
+        self.bytes -= self.roles.insert(name.clone(), Arc::new(role)).map_or(0, |old| old.bytes(&name));
         Ok(())
     }
 
@@ -257,7 +266,8 @@ self.bytes -= self.roles.insert(name.clone(), Arc::new(role)).map_or(0, |old| ol
 
 impl Role {
     fn bytes(&self, name: &str) -> u64 {
-        let grants = self.grants.iter().map(|grant| ITEM_BYTES + grant.range.start.len() + grant.range.end.len());
+        let grants =
+            self.grants.iter().map(|grant| ITEM_BYTES + grant.range.start.len() + grant.range.end.len());
         ENTRY_BYTES + (name.len() + grants.sum::<usize>()) as u64
     }
 }

@@ -129,7 +129,7 @@ impl Keyspace {
             replies: effects.sender == Some(sender),
             room: if is_full { 0 } else { around.quota_bytes.saturating_sub(self.bytes()) },
             work_left: *around.work_left,
-ranges_read: 0,
+            ranges_read: 0,
             events: &mut effects.events,
         };
         self.store.begin();
@@ -234,9 +234,9 @@ ranges_read: 0,
             return;
         }
         if let Some(revision) = compacts_to {
-// A client may have compacted further meanwhile.
-let _ = self.store.compact(revision);
-}
+            // A client may have compacted further meanwhile.
+            let _ = self.store.compact(revision);
+        }
         self.store.sweep(SWEPT_AT_ONCE);
         let before = events.len();
         for _ in 0..EXPIRED_AT_ONCE {
@@ -251,11 +251,10 @@ let _ = self.store.compact(revision);
     }
 
     fn import(&mut self, id: u64, step: ImportStep, now_ms: u64, room: u64) -> Result<(), Error> {
-        
         match (self.import, &step) {
             (Some(import), _) if import.id == id => {}
             (Some(_), ImportStep::Begin) => return Err(Error::Importing),
-            (None, ImportStep::Begin) if self.store.revision == 1 && self.bytes() == 0  => {}
+            (None, ImportStep::Begin) if self.store.revision == 1 && self.bytes() == 0 => {}
             (None, ImportStep::Begin) => return Err(Error::NotEmpty),
             _ => return Err(Error::ImportAbandoned),
         }
@@ -297,5 +296,3 @@ let _ = self.store.compact(revision);
         self.leases.renew_all(now_ms);
     }
 }
-
-

@@ -107,7 +107,9 @@ impl Reading {
     pub fn finish(self, query: &Query) -> Found {
         match self {
             Reading::Done(found) => found,
-            Reading::Deferred(store, revision) => store.read_at_most(query, revision, usize::MAX).unwrap_or_default(),
+            Reading::Deferred(store, revision) => {
+                store.read_at_most(query, revision, usize::MAX).unwrap_or_default()
+            }
         }
     }
 }

@@ -63,8 +63,10 @@ impl Keyspace {
 
     pub(super) fn add_record(&mut self, record: Record, now_ms: u64) -> Result<(), Error> {
         match record {
-            Record::Version(version) if version.revision.max(version.puts) > MAX_IMPORTED => Err(Error::OutOfOrder),
-Record::Version(version) => self.store.restore(version),
+            Record::Version(version) if version.revision.max(version.puts) > MAX_IMPORTED => {
+                Err(Error::OutOfOrder)
+            }
+            Record::Version(version) => self.store.restore(version),
             Record::Lease { id, ttl } => self.leases.grant(id, ttl, now_ms).map(drop),
             Record::User(name, mut user) => {
                 user.roles.sort_unstable();

@@ -283,7 +283,13 @@ impl Context<'_> {
 impl Keyspace {
     /// Does a transaction whose steps only read. Call it on a clone if it [compares ranges](Txn::compares_ranges).
     pub fn read_txn(&self, txn: Txn) -> Result<Applied, Error> {
-        let mut context = Context { replies: true, room: 0, work_left: COMPARES_PER_ENTRY, ranges_read: 0, events: &mut Vec::new() };
+        let mut context = Context {
+            replies: true,
+            room: 0,
+            work_left: COMPARES_PER_ENTRY,
+            ranges_read: 0,
+            events: &mut Vec::new(),
+        };
         self.clone().txn(txn, &mut context)
     }
 

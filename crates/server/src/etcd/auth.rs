@@ -1,5 +1,7 @@
 //! The service Auth: users, roles, passwords and tokens.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bramah_etcd::pb::permission::Type;
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::keyspace::{Access, Auth, AuthChange, Error, Grant, KeyRange, Operation, ROOT, Token};
@@ -11,6 +13,9 @@ use super::tokens;
 
 /// The cost of bcrypt, as in etcd.
 const COST: u32 = 10;
+
+/// An imported hash with a higher cost is never tried, because it would keep all others from signing in.
+const MAX_COST: u32 = 15;
 
 /// bcrypt would ignore further bytes.
 const MAX_PASSWORD_BYTES: usize = 72;
@@ -30,7 +35,7 @@ impl Etcd {
     ) -> Result<pb::Done, Status> {
         let password = match request.options.is_some_and(|options| options.no_password) {
             true => None,
-            false => Some(self.hash(caller, request.password).await?),
+            false => Some(self.hash(caller, request.password, &request.hashed_password).await?),
         };
         self.change_auth(caller, AuthChange::AddUser { name: request.name, password }).await
     }
@@ -40,11 +45,19 @@ impl Etcd {
         caller: &Caller,
         request: pb::Password,
     ) -> Result<pb::Done, Status> {
-        let password = self.hash(caller, request.password).await?;
+        let password = match request.password.is_empty() && request.hashed_password.is_empty() {
+            // As in etcd, no password matches this.
+            true => Bytes::new(),
+            false => self.hash(caller, request.password, &request.hashed_password).await?,
+        };
         self.change_auth(caller, AuthChange::ChangePassword { name: request.name, password }).await
     }
 
-    async fn hash(&self, caller: &Caller, password: String) -> Result<Bytes, Status> {
+    /// The hash of a password, or the one that the client has sent in base64 instead.
+    async fn hash(&self, caller: &Caller, password: String, hashed: &str) -> Result<Bytes, Status> {
+        if password.is_empty() && !hashed.is_empty() {
+            return STANDARD.decode(hashed).map(Bytes::from).map_err(|_| Error::InvalidAuthChange.into());
+        }
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(Status::of(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
         }
@@ -77,8 +90,7 @@ impl Etcd {
             return Err(Status::AUTH_NOT_ENABLED);
         }
         let hash = auth.user(&name).map_err(|_| Status::AUTH_FAILED)?.password.clone().ok_or(NO_PASSWORD)?;
-        let verify =
-            move || str::from_utf8(&hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
+        let verify = move || matches(&password, &hash);
         if !self.in_turn(&self.hashing, verify).await? {
             return Err(Status::AUTH_FAILED);
         }
@@ -142,4 +154,10 @@ impl Etcd {
         let (auth, header) = self.read_auth(caller, |access| access.permit_administration()).await?;
         Ok(pb::RolesResponse { header, roles: auth.roles().map(|(name, _)| name.to_owned()).collect() })
     }
+}
+
+fn matches(password: &str, hash: &[u8]) -> bool {
+    let hash = str::from_utf8(hash).unwrap_or_default();
+    let is_affordable = hash.parse::<bcrypt::HashParts>().is_ok_and(|parts| parts.get_cost() <= MAX_COST);
+    is_affordable && bcrypt::verify(password, hash).unwrap_or(false)
 }

@@ -56,7 +56,7 @@ fn put(key: &Bytes, value: &Bytes, lease: i64) -> Step {
         key: key.clone(),
         value: Some(value.clone()),
         lease: Some(lease),
-        returns_previous: false,
+        returns_previous: true,
     })
 }
 
@@ -96,24 +96,18 @@ impl Etcd {
         pb::CampaignRequest { name, mut lease, value }: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
         // Before it leaves a key that it could not wait with.
-self.permit(caller, |access| access.permit_read(&candidates(&name))).await?;
+        self.permit(caller, |access| access.permit_read(&candidates(&name))).await?;
         if lease == 0 {
             lease = self.grant(caller, pb::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
         let sign = if lease < 0 { "-" } else { "" };
         let key = Bytes::from([&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
-        let created =
-            self.write(caller, provided(&key, Target::Created(0), put(&key, &value, lease))).await?;
-        let own = self.version_of(caller, &key)?.ok_or(EXPIRED)?;
+        // Also if the key exists: an earlier call with this lease may be cancelled soon, and must not delete it then.
+        let applied = self.write(caller, Operation::Step(put(&key, &value, lease))).await?;
+        let written = applied.revision;
+        let created = if let Reply::Put(Some(previous)) = applied.reply { previous.created } else { written };
+        let own = Version { key: key.clone(), created, ..Version::default() };
         let (mut before, mut revision) = self.candidate_before(caller, &name, &own).await?;
-        let mut written = own.revision;
-        // An earlier call with this lease may still wait, or be cancelled soon. Writing the key takes it from that call.
-        if matches!(created.reply, Reply::Txn(false, _)) && (own.value != value || before.is_some()) {
-            let taken = self
-                .write(caller, provided(&key, Target::Created(own.created), put(&key, &value, lease)))
-                .await?;
-            written = taken.revision;
-        }
         if before.is_some() {
             let caller = &caller.continuing();
             let mut waiting = Waiting { etcd: self, caller, key: Some((key.clone(), written)) };
@@ -128,20 +122,6 @@ self.permit(caller, |access| access.permit_read(&candidates(&name))).await?;
         }
         let leader = pb::LeaderKey { name, key, rev: own.created, lease };
         Ok(pb::CampaignResponse { header: Some(self.header(revision)), leader: Some(leader) })
-    }
-
-    /// Refuses a caller that may not read the candidates, before it leaves a key among them.
-    async fn permit_candidate(&self, caller: &Caller, range: &KeyRange) -> Result<(), Status> {
-        let permit = || self.look(caller, |_, access| access.permit_read(range));
-        match permit() {
-            Ok(()) => Ok(()),
-            // This replica may not have the permission yet.
-            Err(_) => self.barrier().await.and_then(|()| permit()),
-        }
-    }
-
-    fn version_of(&self, caller: &Caller, key: &[u8]) -> Result<Option<Arc<Version>>, Status> {
-        self.look(caller, |keyspace, _| Ok(keyspace.store().get(key).cloned()))
     }
 
     /// The candidate before one that still exists, and the revision at which this holds.

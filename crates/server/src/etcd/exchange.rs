@@ -38,7 +38,8 @@ enum Source {
     Arriving {
         body: Incoming,
         deframer: Deframer,
-        memory: Option<Arc<Semaphore>>, reserved: Option<OwnedSemaphorePermit>,
+        memory: Option<Arc<Semaphore>>,
+        reserved: Option<OwnedSemaphorePermit>,
     },
 }
 
@@ -97,12 +98,14 @@ impl Requests {
             let Ok(piece) = frame.map_err(|error| Status::new(Code::Cancelled, error))?.into_data() else {
                 continue;
             };
-            if let Some(memory) = memory && deframer.buffered() + piece.len() > OWN_BYTES {
+            if let Some(memory) = memory
+                && deframer.buffered() + piece.len() > OWN_BYTES
+            {
                 let more = Arc::clone(memory).try_acquire_many_owned(piece.len() as u32);
                 let mut more = more.map_err(|_| Error::TooManyRequests)?;
                 if let Some(earlier) = reserved.take() {
-more.merge(earlier);
-}
+                    more.merge(earlier);
+                }
                 *reserved = Some(more);
             }
             deframer.push(piece);

@@ -54,7 +54,9 @@ impl Etcd {
                     return Ok(pb::LeaseResponse { header: Some(self.current_header()), id, ttl: 0 });
                 }
                 // An error would end the stream, with the keep-alives of all other leases of this client.
-                Err(status) if status == Error::TooManyRequests.into() && Instant::now() < deadline => sleep(PAUSE).await,
+                Err(status) if status == Error::TooManyRequests.into() && Instant::now() < deadline => {
+                    sleep(PAUSE).await
+                }
                 Err(status) => return Err(status),
             }
         }

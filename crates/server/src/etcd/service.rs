@@ -7,7 +7,9 @@ use std::time::Duration;
 use bramah_cell::{KeyspaceFeed, Leadership};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
-use bramah_machine::keyspace::{Access, Applied, Error, Found, Keyspace, Operation, Query, Reading, SINCE_VERSION};
+use bramah_machine::keyspace::{
+    Access, Applied, Error, Found, Keyspace, Operation, Query, Reading, SINCE_VERSION,
+};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
@@ -97,7 +99,8 @@ impl Etcd {
             Box::pin(self.await_keyspace()).await?;
         }
         // The state decides when it applies the call. This only keeps strangers from filling the log.
-        let is_public = matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
+        let is_public =
+            matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
         if !is_public && self.hub.is_restricted() {
             Box::pin(self.permit(caller, |_| Ok(()))).await?;
         }
@@ -105,7 +108,11 @@ impl Etcd {
     }
 
     /// Refuses a caller before it writes. Asks the leader first, because this replica may not have a permission yet.
-    pub(super) async fn permit(&self, caller: &Caller, permit: impl Fn(Access<'_>) -> Result<(), Error>) -> Result<(), Status> {
+    pub(super) async fn permit(
+        &self,
+        caller: &Caller,
+        permit: impl Fn(Access<'_>) -> Result<(), Error>,
+    ) -> Result<(), Status> {
         let permit = || self.look(caller, |_, access| permit(access));
         match permit() {
             Ok(()) => Ok(()),

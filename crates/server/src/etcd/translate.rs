@@ -1,14 +1,14 @@
 //! Checks the requests of the service KV in the order in which etcd does, and translates them and their replies.
 
-use bramah_etcd::{Code, Status};
 use bramah_etcd::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bramah_etcd::pb::range_request::{SortOrder, SortTarget as Sorted};
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::pb::{self};
+use bramah_etcd::{Code, Status};
 use bramah_machine::keyspace::{
-    Applied, Branches, Compare, Delete, Error, Found, KeyRange, Put, Query, Read, Reply, SortTarget, Step, Target,
-    Txn, Version,
+    Applied, Branches, Compare, Delete, Error, Found, KeyRange, Put, Query, Read, Reply, SortTarget, Step,
+    Target, Txn, Version,
 };
 use bytes::Bytes;
 
@@ -77,7 +77,8 @@ pub(super) fn delete(request: pb::DeleteRangeRequest) -> Result<Step, Status> {
 pub(super) fn txn(request: pb::TxnRequest) -> Result<Txn, Status> {
     let mut txn = Txn::default();
     add_branches(request, MAX_OPERATIONS, &mut txn)?;
-    if txn.steps().count() + txn.0.iter().map(|branches| branches.compares.len()).sum::<usize>() > MAX_IN_ALL {
+    if txn.steps().count() + txn.0.iter().map(|branches| branches.compares.len()).sum::<usize>() > MAX_IN_ALL
+    {
         return Err(Error::TooManyOperations.into());
     }
     txn.check_overlaps()?;
@@ -151,7 +152,11 @@ pub(super) fn response(applied: Applied, header: pb::Header) -> Result<Response,
 }
 
 /// Responses within a transaction have only a revision in their header.
-fn response_within(room: &mut u64, Applied { revision, reply }: Applied, header: pb::Header) -> Result<Response, Status> {
+fn response_within(
+    room: &mut u64,
+    Applied { revision, reply }: Applied,
+    header: pb::Header,
+) -> Result<Response, Status> {
     let header = Some(pb::Header { revision, ..header });
     Ok(match reply {
         Reply::Read(read) => {
@@ -178,6 +183,8 @@ fn response_within(room: &mut u64, Applied { revision, reply }: Applied, header:
             let responses = responses.collect::<Result<_, Status>>()?;
             Response::ResponseTxn(pb::TxnResponse { header, succeeded, responses })
         }
-        Reply::Done | Reply::Lease(_) => return Err(Status::of(Code::Internal, "the reply is that of another call")),
+        Reply::Done | Reply::Lease(_) => {
+            return Err(Status::of(Code::Internal, "the reply is that of another call"));
+        }
     })
 }

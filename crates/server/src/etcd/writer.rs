@@ -50,8 +50,8 @@ struct Calls {
     waiting: VecDeque<Option<Waiting>>,
     first: u64,
     writes: usize,
-renewals: usize,
-/// The newest calls, which are not submitted yet.
+    renewals: usize,
+    /// The newest calls, which are not submitted yet.
     unsent: Requests,
 }
 
@@ -59,7 +59,7 @@ struct Waiting {
     reply: oneshot::Sender<Result<Applied, Status>>,
     deadline: Instant,
     is_renewal: bool,
-audited: Option<Box<Audited>>,
+    audited: Option<Box<Audited>>,
 }
 
 impl Calls {
@@ -68,10 +68,10 @@ impl Calls {
     }
 
     fn count_of(&mut self, is_renewal: bool) -> &mut usize {
-if is_renewal { &mut self.renewals } else { &mut self.writes }
-}
+        if is_renewal { &mut self.renewals } else { &mut self.writes }
+    }
 
-fn take(&mut self, number: u64) -> Option<Waiting> {
+    fn take(&mut self, number: u64) -> Option<Waiting> {
         let waiting = self.waiting.get_mut(number.checked_sub(self.first)? as usize)?.take()?;
         *self.count_of(waiting.is_renewal) -= 1;
         while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
@@ -90,7 +90,8 @@ fn take(&mut self, number: u64) -> Option<Waiting> {
 
 impl Writer {
     pub(super) fn new(cell: Cell, observer: Observer, sender: u64) -> Arc<Writer> {
-        let calls = Calls { waiting: VecDeque::new(), first: 1, writes: 0, renewals: 0, unsent: Requests::default() };
+        let calls =
+            Calls { waiting: VecDeque::new(), first: 1, writes: 0, renewals: 0, unsent: Requests::default() };
         Arc::new(Writer { cell, observer, sender, calls: Mutex::new(calls), unsent: Notify::new() })
     }
 
@@ -121,7 +122,12 @@ impl Writer {
         }
         let pushed = calls.unsent.push_encoded(&request, &encoded).map(|()| {
             let (reply, awaited) = oneshot::channel();
-            calls.waiting.push_back(Some(Waiting { reply, deadline: Instant::now() + CALL_LIMIT, is_renewal, audited }));
+            calls.waiting.push_back(Some(Waiting {
+                reply,
+                deadline: Instant::now() + CALL_LIMIT,
+                is_renewal,
+                audited,
+            }));
             *calls.count_of(is_renewal) += 1;
             awaited
         });
@@ -177,8 +183,8 @@ impl Writer {
         while calls.waiting.front().and_then(Option::as_ref).is_some_and(|oldest| oldest.deadline <= now) {
             let first = calls.first;
             if let Some(waiting) = calls.take(first) {
-let _ = waiting.reply.send(Err(Status::TIMED_OUT));
-}
+                let _ = waiting.reply.send(Err(Status::TIMED_OUT));
+            }
         }
     }
 }

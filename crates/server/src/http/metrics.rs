@@ -43,7 +43,7 @@ impl Metrics {
         Self { traffic, max_connections, newest: NewestText::default() }
     }
 
-    pub(super) async fn serve(&self, front: &Front) -> Response {
+    pub(super) async fn serve(&self, front: &Front, keyspace_watches: usize) -> Response {
         let warnings = front.sources.warnings.now().await;
         let sources = Sources {
             warnings: &warnings,
@@ -51,6 +51,7 @@ impl Metrics {
             requests: front.observer.requests(),
             traffic: &self.traffic,
             max_connections: self.max_connections,
+            keyspace_watches,
         };
         respond(StatusCode::OK, MetricsText::CONTENT_TYPE, self.newest.get(|| write(&sources)))
     }

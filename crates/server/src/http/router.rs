@@ -126,7 +126,7 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
                 "the rules of the cell do not allow you to monitor this replica",
             ));
         }
-        Some(Target::Metrics) => return Ok(context.metrics.serve(front).await),
+        Some(Target::Metrics) => return Ok(context.metrics.serve(front, context.etcd.watch_count()).await),
         Some(Target::Live) => return Ok(health::live(front, head)),
         Some(Target::Ready) => return Ok(health::ready(front, head).await),
         Some(Target::EtcdHealth) => return Ok(etcd_gateway::health(&context.etcd, head).await),

@@ -66,7 +66,7 @@ fn a_long_read_in_a_transaction_sees_the_steps_before_it_and_none_after() {
     assert!(reply.is_long(u64::MAX - 1));
     let Reply::Txn(true, mut steps) = reply else { panic!("{reply:?}") };
     let Reply::Read(read) = steps.remove(1).reply else { panic!("{steps:?}") };
-let Read { query, reading } = *read;
+    let Read { query, reading } = *read;
     assert_eq!((reading.finish(&query).count, cell.store().key_count()), (1_501, 0));
 }
 
@@ -112,7 +112,10 @@ fn the_tree_and_the_keyspace_share_the_quota_of_the_root() {
     assert!(matches!(tree.refused(set("/more", &value)), Refusal::QuotaExceeded { .. }));
     let grant = Grant { range: range(&value, ""), read: true, write: true };
     cell.call(Operation::Auth(AuthChange::AddRole { name: "r".into() })).unwrap();
-    assert_eq!(cell.refusal(Operation::Auth(AuthChange::GrantPermission { role: "r".into(), grant })), Some(Error::NoSpace));
+    assert_eq!(
+        cell.refusal(Operation::Auth(AuthChange::GrantPermission { role: "r".into(), grant })),
+        Some(Error::NoSpace)
+    );
     cell.call(Operation::Step(delete("a", ""))).unwrap();
     cell.call(Operation::Compact(4)).unwrap();
     cell.put("a", &value);

@@ -60,7 +60,10 @@ impl Hub {
     }
 
     /// Takes the events up to a revision. After a gap, watches read them from the history.
-    pub(in crate::etcd) fn publish(&self, KeyspaceNews { events, has_gap, revision, is_restricted, .. }: KeyspaceNews) {
+    pub(in crate::etcd) fn publish(
+        &self,
+        KeyspaceNews { events, has_gap, revision, is_restricted, .. }: KeyspaceNews,
+    ) {
         let table = &mut *self.table.lock();
         if has_gap {
             table.streams.values_mut().for_each(|stream| stream.fall_behind(table.revision + 1));
@@ -78,8 +81,8 @@ impl Hub {
         table.is_restricted |= is_restricted;
         for stream in std::mem::take(&mut table.awaiting) {
             if let Some(stream) = table.streams.get_mut(&stream) {
-stream.wake();
-}
+                stream.wake();
+            }
         }
     }
 
@@ -141,7 +144,9 @@ impl Watcher {
             (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
         });
         let table = &mut *self.hub.table.lock();
-        let is_full = table.watches >= MAX_WATCHES || table.ranges_bytes > MAX_RANGES_BYTES || !table.index.admits(&options.range);
+        let is_full = table.watches >= MAX_WATCHES
+            || table.ranges_bytes > MAX_RANGES_BYTES
+            || !table.index.admits(&options.range);
         let reached = table.revision;
         let stream = table.stream(self.stream);
         let refusal = match permitted {

@@ -28,7 +28,10 @@ fn is_prefix(range: &KeyRange) -> bool {
 impl Index {
     /// Whether there is room for a watch of this range.
     pub(super) fn admits(&self, range: &KeyRange) -> bool {
-        self.others.len() < MAX_OTHERS || range.is_key() || is_prefix(range) || self.others.contains_key(range)
+        self.others.len() < MAX_OTHERS
+            || range.is_key()
+            || is_prefix(range)
+            || self.others.contains_key(range)
     }
 
     pub(super) fn insert(&mut self, range: &KeyRange, watch: WatchId) {

@@ -100,8 +100,8 @@ impl Stream {
 
     pub(super) fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
-waker.wake();
-}
+            waker.wake();
+        }
     }
 
     /// Queues a new event in the range of a watch, if the watch wants it.

@@ -1,5 +1,8 @@
 //! Who may use the keyspace (guarantee V-5).
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::*;
 use crate::principals::{guarded, token};
 use crate::raw::set;
@@ -108,4 +111,15 @@ async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller()
         assert_eq!(other.refusal(methods::LOCK, pb::LockRequest::default()).await, DENIED);
         assert!(other.watches().await.create(watch_of("a", 1)).await.canceled);
     }
+}
+
+#[tokio::test]
+async fn a_password_may_be_given_as_its_hash_and_is_not_empty_then() {
+    let (_replica, etcd) = alone().await;
+    etcd.enable_auth().await;
+    let root = etcd.showing(&etcd.token_of("root").await);
+    let hashed_password = STANDARD.encode(bcrypt::hash("other", 4).unwrap());
+    root.must(methods::USER_CHANGE_PASSWORD, pb::Password { hashed_password, ..password("ann", "") }).await;
+    assert_eq!(etcd.call(methods::AUTHENTICATE, password("ann", "")).await, Err(Status::AUTH_FAILED));
+    etcd.must(methods::AUTHENTICATE, password("ann", "other")).await;
 }

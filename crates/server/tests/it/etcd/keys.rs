@@ -62,7 +62,10 @@ async fn bad_requests_get_the_errors_of_etcd() {
     let large = |kib: usize| put("a", &"x".repeat(kib << 10));
     let nested =
         txn((0..100).map(|_| Request::RequestTxn(txn((0..29).map(|_| Request::RequestRange(prefix("a")))))));
+    let multiplied =
+        txn((0..64).map(|_| Request::RequestTxn(txn((0..64).map(|_| Request::RequestRange(prefix("a")))))));
     for (refusal, expected) in [
+        (etcd.refusal(methods::TXN, multiplied).await, "too many operations in txn request"),
         (etcd.refusal(methods::PUT, put("", "")).await, "key is not provided"),
         (etcd.refusal(methods::PUT, large(1537)).await, "request is too large"),
         (
