@@ -43,6 +43,7 @@ test("a key of any bytes shows its lease and its revisions, as text, and on a ph
   await sees(page, ".key", `000000000000001a lease of 10 min Value ${markup}`);
   assert.equal(await page.locator("main img, .path b, .name b").count(), 0);
   assert((await page.evaluate(() => document.documentElement.scrollWidth)) <= 360);
+  assert((await page.locator("header nav").evaluate((views) => views.clientHeight)) < 50, "the views take one line");
   await page.locator(".versions button").last().click();
   await sees(page, ".key", /Value at revision \d+ first/);
 });

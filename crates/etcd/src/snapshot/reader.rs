@@ -134,14 +134,14 @@ fn read_totals(
     meta: Cursor,
     auth: Cursor,
 ) -> Result<Totals, Error> {
-    use schema::{AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, SCHEDULED_COMPACTION, VERSION};
-    let mut found = find(database, meta, &[FINISHED_COMPACTION, SCHEDULED_COMPACTION, VERSION])?;
+    use schema::{AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, SCHEDULED_COMPACTION, VERSION_KEY};
+    let mut found = find(database, meta, &[FINISHED_COMPACTION, SCHEDULED_COMPACTION, VERSION_KEY])?;
     found.append(&mut find(database, auth, &[AUTH_ENABLED, AUTH_REVISION])?);
     let mut totals = Totals { revision: 1, compacted: -1, auth_is_enabled: false, auth_revision: 1 };
     for (key, value) in found {
         let value = database.value(value)?;
         match key {
-            VERSION => check_version(&value)?,
+            VERSION_KEY => check_version(&value)?,
             AUTH_ENABLED => totals.auth_is_enabled = *value == [1],
             AUTH_REVISION => {
                 let bytes = value[..].try_into().map_err(|_| Error::Damaged("a revision is malformed"))?;

@@ -30,7 +30,7 @@ pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
 /// The keys in [`META`].
 pub(super) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(super) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
-pub(super) const VERSION: &[u8] = b"storageVersion";
+pub(super) const VERSION_KEY: &[u8] = b"storageVersion";
 
 pub(super) fn encode_revision(revision: i64) -> Vec<u8> {
     [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat()

@@ -166,7 +166,7 @@ fn damage_is_named() {
     flipped[2_000] ^= 1;
     assert_refused(&flipped, "SHA-256 is wrong");
     assert_refused(&database(|pages| pages.buckets(Vec::new()).unwrap()), "not a snapshot");
-    assert_refused(&with_buckets(Vec::new(), &[(schema::VERSION, b"3.8.0")]), "version \"3.8.0\"");
+    assert_refused(&with_buckets(Vec::new(), &[(schema::VERSION_KEY, b"3.8.0")]), "version \"3.8.0\"");
     assert_refused(&with_buckets([3, 2].map(|at| stored(&put("a", at, 1))).to_vec(), &[]), "out of order");
     assert_refused(&with_buckets(vec![(vec![1], vec![1])], &[]), "revision is malformed");
     assert_refused(&with_buckets(vec![(schema::encode_revision(2), vec![0xff])], &[]), "cannot be decoded");

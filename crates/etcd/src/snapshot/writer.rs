@@ -73,7 +73,7 @@ fn write_buckets(keyspace: &Keyspace, pages: &mut Pages<impl Write>) -> io::Resu
             [schema::FINISHED_COMPACTION, schema::SCHEDULED_COMPACTION].map(|key| entry(key, &compacted)),
         );
     }
-    meta.push(entry(schema::VERSION, STORAGE_VERSION.as_bytes()));
+    meta.push(entry(schema::VERSION_KEY, STORAGE_VERSION.as_bytes()));
 
     let mut buckets = vec![
         entry(schema::KEYS, &pages.bucket(store.versions().map(|version| stored(version)))?),

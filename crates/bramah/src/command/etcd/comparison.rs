@@ -33,7 +33,7 @@ impl Comparison {
         let of_cell = hash_of_cell(shared, args, revision).await.map_err(|failure| failure.message);
         let hash = of_cell.as_ref().map(|response| response.hash).map_err(String::clone);
         let Some(url) = &args.from else {
-            let etcd_hash = Err("`etcdutl hashkv` shows that of the file".to_owned());
+            let etcd_hash = Err("a file does not say what its own is".to_owned());
             return Comparison { hash, etcd_hash, etcd_revision: None };
         };
         // The first connection and its token may have ended during a long import.

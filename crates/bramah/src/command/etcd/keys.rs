@@ -8,6 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bramah_etcd::keyspace::KeyRange;
 use bramah_etcd::methods::{RANGE, RANGE_STREAM};
 use bramah_etcd::{Status, escape, pb};
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::connection::{Connection, is_denied, within};
@@ -28,7 +29,8 @@ pub(super) async fn ls(
         key: if start.is_empty() { vec![0].into() } else { start },
         range_end: end,
         limit: limit.map_or(0, |limit| limit.try_into().unwrap_or(i64::MAX)),
-        keys_only: true,
+        // Without the values, the leases are missing as well.
+        keys_only: !long && !shared.is_json(),
         ..Default::default()
     };
     let found = read_all(&cell, &request).await.map_err(|status| refused(&cell, &status))?;
@@ -54,13 +56,16 @@ pub(super) async fn ls(
     printer.answer(table.trim_fmt(), Value::Null)
 }
 
-/// Reads a range of any size at one revision.
+/// Reads a range of any size at one revision, and keeps no values.
 async fn read_all(cell: &Connection, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
     let mut parts = within(cell.limit, cell.client.download(RANGE_STREAM, request)).await?;
     let mut all = pb::RangeResponse::default();
     while let Some(part) = within(cell.limit, parts.next()).await? {
         let mut part = part.range_response.unwrap_or_default();
-        all.kvs.append(&mut part.kvs);
+        // A key that is not copied would keep its whole response in memory.
+        let without_value =
+            |key: pb::KeyValue| pb::KeyValue { key: key.key.to_vec().into(), value: Bytes::new(), ..key };
+        all.kvs.extend(part.kvs.drain(..).map(without_value));
         all = pb::RangeResponse { kvs: all.kvs, ..part };
     }
     Ok(all)
