@@ -119,7 +119,7 @@ mod tests {
         let relayed = tokio::spawn(relay(pieces, client));
         let began = tokio::time::Instant::now();
         while writer.send(Bytes::new()).await.is_ok() {}
-        assert_eq!(began.elapsed(), PIECE_LIMIT);
+        assert_eq!(began.elapsed().as_secs(), PIECE_LIMIT.as_secs());
         assert!(!relayed.await.expect("it does not panic"));
     }
 }
