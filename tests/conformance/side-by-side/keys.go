@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -192,20 +193,29 @@ func spareEtcd(request *pb.TxnRequest, deletes *bool) {
 
 func (p *pair) rangeStream() {
 	request := p.rangeRequest()
+	// Otherwise etcd sorts each piece and goes on after its last key, which repeats or skips keys.
+	if request.SortOrder == pb.RangeRequest_NONE {
+		request.SortTarget = pb.RangeRequest_KEY
+	}
 	p.both("KV/RangeStream", request, func(s *store) answer { return s.rangeStream(p.user, request) })
 }
 
-func (p *pair) compact() {
+func (p *pair) compact(revision int64) {
 	// Without `physical`, what watches and HashKV find would depend on how far the removal has come.
-	request := &pb.CompactionRequest{Revision: p.someRevision(), Physical: true}
+	request := &pb.CompactionRequest{Revision: revision, Physical: true}
 	if p.call("KV/Compact", request) != nil {
-		p.compacted = request.Revision
+		p.compacted, p.compactions = revision, append(p.compactions, revision)
 	}
 	p.checkHistory()
 }
 
 func (p *pair) hashKV() {
-	p.call("Maintenance/HashKV", &pb.HashKVRequest{Revision: max(0, pick(p, 0, p.someRevision()))})
+	revision := max(0, pick(p, 0, p.someRevision()))
+	// For the revision of a compaction, etcd answers with what it computed then, from versions that are gone since.
+	if slices.Contains(p.compactions, revision) {
+		revision = 0
+	}
+	p.call("Maintenance/HashKV", &pb.HashKVRequest{Revision: revision})
 }
 
 // limits tries the largest requests, and those that are too large.
@@ -236,8 +246,5 @@ func (p *pair) limits() {
 	p.watchWhile([]*pb.WatchCreateRequest{whole, inFragments}, func() {
 		p.grpc("KV/DeleteRange", &pb.DeleteRangeRequest{Key: all.Key, RangeEnd: all.RangeEnd})
 	})
-	p.grpc("KV/Put", &pb.PutRequest{Key: []byte("a")})
-	if p.grpc("KV/Compact", &pb.CompactionRequest{Revision: p.revision, Physical: true}) != nil {
-		p.compacted = p.revision
-	}
+	p.compact(p.revision)
 }

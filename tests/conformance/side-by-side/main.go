@@ -51,7 +51,7 @@ func (p *pair) step() {
 	case n < 6:
 		p.watches()
 	case n < 10:
-		p.compact()
+		p.compact(p.someRevision())
 	case n < 30:
 		p.hashKV()
 	case n < 110:

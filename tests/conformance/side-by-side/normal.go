@@ -25,11 +25,6 @@ func normal(request, response proto.Message) proto.Message {
 		orderTies(request.(*pb.RangeRequest), response)
 	case *pb.TxnResponse:
 		orderTiesInTxn(request.(*pb.TxnRequest), response)
-	case *pb.HashKVResponse:
-		// There etcd answers with what it computed during the compaction, from versions that are gone since.
-		if response.HashRevision <= response.CompactRevision || request.(*pb.HashKVRequest).Revision == response.CompactRevision && response.CompactRevision > 0 {
-			response.Hash, response.CompactRevision, response.HashRevision = 0, 0, 0
-		}
 	case *pb.LeaseGrantResponse:
 		if request.(*pb.LeaseGrantRequest).ID == 0 {
 			response.ID = min(response.ID, 1)

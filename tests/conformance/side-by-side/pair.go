@@ -31,6 +31,7 @@ type pair struct {
 	passwords map[string]string
 	// As etcd has them.
 	revision, compacted int64
+	compactions         []int64
 
 	sent, refused int
 	counts        map[string]count

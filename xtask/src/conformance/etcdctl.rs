@@ -4,13 +4,13 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::control::{Control, Running, contains};
-use super::programs::{read, within};
+use super::programs::{free_addresses, read, within};
 use super::setting::Setting;
 use super::stores::Cluster;
 use super::tally::{LeftOut, Tally};
 
 const LEFT_OUT: LeftOut = &[
-    ("member add, promote, remove and update", "a cell changes its members with `bramah member`"),
+    ("member promote", "needs a new member that runs, which Bramah and etcd start in different ways"),
     ("downgrade", "a cell has its own versions"),
     ("check datascale", "reads the memory of the server from etcd's own metrics"),
 ];
@@ -96,6 +96,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     tally.check("move-leader", move_leader(setting, &cluster));
     tally.check("make-mirror", mirror(setting, &control));
     play(&control, AUTH, tally);
+    tally.check("member add, update and remove", learner(&control));
     if setting.quick {
         tally.leave_out(&[("check perf", "--quick")]);
     } else {
@@ -185,6 +186,22 @@ fn members(control: &Control, cluster: &Cluster) -> Result<()> {
     let list = control.run("member list")?;
     ensure!(list.matches(", started, ").count() == 3, "{list}");
     cluster.urls().split(',').try_for_each(|url| contains(&list, url))
+}
+
+/// The new member never starts.
+fn learner(control: &Control) -> Result<()> {
+    let addresses = free_addresses(2)?;
+    let add = format!("member add fourth --learner --peer-urls http://{}", addresses[0]);
+    // etcd refuses until its members have been connected for some seconds.
+    let added = within(30, || control.run(&add))?;
+    let id = added.split("Member ").nth(1).and_then(|rest| rest.split_whitespace().next());
+    let id = id.with_context(|| format!("no member in {added:?}"))?;
+    within(30, || control.prints("member list", &addresses[0]))?;
+    control
+        .prints(&format!("member update {id} --peer-urls http://{}", addresses[1]), "updated in cluster")?;
+    within(30, || control.prints("member list", &addresses[1]))?;
+    control.prints(&format!("member remove {id}"), "removed from cluster")?;
+    control.fails(&format!("member remove {id}"), "member not found")
 }
 
 fn endpoints(control: &Control) -> Result<()> {

@@ -9,18 +9,16 @@ use serde_json::Value;
 use super::http;
 use super::programs::{self, new_folder};
 use super::setting::{INSTALL_WITHIN, Setting, command, on_path};
+use super::stores::{Cluster, Store};
 use super::tally::{LeftOut, Tally};
 use crate::workspace;
 
 const VERSION: &str = "0.21.1";
 
-const SHORT_TOKENS: &str = "needs tokens that end after 4 s";
-
 const LEFT_OUT: LeftOut = &[
     ("test_cluster", "adds a member on another host"),
     ("test_get_stream_chunked", "needs a server that limits requests to 10 KiB"),
-    ("test_auth_refresh_token", SHORT_TOKENS),
-    ("test_auth_refresh_token_once_for_concurrent_calls", SHORT_TOKENS),
+    ("test_auth_refresh_token_once_for_concurrent_calls", "counts calls in etcd's own metrics"),
 ];
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
@@ -29,7 +27,12 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         || Some(protoc.parent()?.with_file_name("include").join("google/protobuf/descriptor.proto"));
     setting.debian("libprotobuf-dev", || imported().filter(|file| file.exists()))?;
     let sources = sources(setting)?;
-    let cluster = setting.cluster(1)?;
+    // A test waits for its token to end.
+    let short_tokens = match setting.store {
+        Store::Bramah(_) => "--etcd-token-lifetime 2s",
+        Store::Etcd(_) => "--auth-token-ttl 2",
+    };
+    let cluster = Cluster::new(&setting.store, &setting.folder.join("store"), 1, short_tokens)?.started()?;
     // The tests switch Auth on, and expect this user.
     let user = serde_json::json!({ "name": "root", "user": "root", "password": "rootpwd", "role": "root" });
     for call in ["role/add", "user/add", "user/grant"] {
