@@ -3,8 +3,11 @@
 package main
 
 import (
+	"slices"
+
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -52,6 +55,28 @@ func (p *pair) authRound() {
 	for _, s := range p.stores {
 		clear(s.tokens)
 	}
+}
+
+// differsOnPurpose names the calls that are not sent. With Auth, Bramah refuses a caller without a token even where etcd
+// finds nothing to check, and tells anybody that Auth is on.
+func (p *pair) differsOnPurpose(request proto.Message) bool {
+	tokens := p.stores[0].tokens
+	lacksToken := tokens[stranger] != "" && tokens[p.user] == ""
+	switch request := request.(type) {
+	case *pb.TxnRequest:
+		return lacksToken && !namesKeys(request)
+	case *pb.AuthUserGetRequest:
+		return lacksToken && request.Name == ""
+	case *pb.AuthStatusRequest:
+		return p.user == stranger
+	}
+	return false
+}
+
+func namesKeys(request *pb.TxnRequest) bool {
+	return len(request.Compare) > 0 || slices.ContainsFunc(slices.Concat(request.Success, request.Failure), func(one *pb.RequestOp) bool {
+		return one.GetRequestTxn() == nil || namesKeys(one.GetRequestTxn())
+	})
 }
 
 func (p *pair) logIn(s *store, user string) bool {

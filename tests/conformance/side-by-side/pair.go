@@ -49,6 +49,9 @@ func newPair(etcd, bramah *store, random *rand.Rand) *pair {
 
 // call sends a unary call, now and then as JSON, and returns the response of etcd; nil if it refused.
 func (p *pair) call(method string, request proto.Message) proto.Message {
+	if p.differsOnPurpose(request) {
+		return nil
+	}
 	if asJSON, snakeCase := p.oneIn(8), p.oneIn(2); asJSON && viaGateway && paths[method] != "" {
 		return p.both(method+" as JSON", request, func(s *store) answer {
 			return s.gateway(p.user, method, request, snakeCase)
