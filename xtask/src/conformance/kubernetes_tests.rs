@@ -74,13 +74,14 @@ pub(super) fn storage(setting: &Setting, tally: &mut Tally) -> Result<()> {
         with_store.iter().map(|file| fs::read_to_string(copy.join("cacher").join(file))).collect();
     let with_store = with_store?;
     for (package, tests) in [("etcd3", vec![".*"]), ("cacher", test_names(&with_store))] {
-        let mut test = build(setting, &module, &format!("./storage/{package}"))?;
+        let mut test = isolated(build(&module, &format!("./storage/{package}"))?, &setting.folder);
         let one = [Member { clients: "{clients}".to_owned(), peers: "{peers}".to_owned() }];
         let arguments = setting.store.arguments(&one, 0);
         test.env("STORE_PROGRAM", setting.store.program());
         test.env("STORE_ARGUMENTS", format!("{arguments} {} {{progress}}", setting.store.progress_option()));
         test.current_dir(original.join(package));
-        run_tests(test, setting, package, &tests, tally)?;
+        let subtests = run_tests(test, setting, package, &tests, tally)?;
+        tally.notes.push(format!("{package}: {subtests} subtests passed"));
     }
     Ok(())
 }
@@ -89,13 +90,15 @@ pub(super) fn integration(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let module = setting.with_go(go_programs::kubernetes_module)?;
     for (name, tests) in INTEGRATION {
         let package = format!("k8s.io/kubernetes/test/integration/{name}");
-        let mut test = build(setting, &module, &package)?;
+        let (program, folder) = (build(&module, &package)?, folder_of(setting, &module, &package)?);
         let cluster = setting.cluster(1)?;
-        test.current_dir(folder_of(setting, &module, &package)?);
-        // Without a PATH, a test cannot start an etcd instead.
-        test.env("KUBE_INTEGRATION_ETCD_URL", cluster.urls()).env_remove("PATH");
-        let ran = run_tests(test, setting, name, tests, tally)?;
-        ensure!(ran == tests.len(), "{name}: only {ran} of {} tests ran", tests.len());
+        // A process for each, because an API server that starts too slowly ends its process.
+        for one in *tests {
+            let mut test = isolated(&program, &setting.folder);
+            // Without a PATH, a test cannot start an etcd instead.
+            test.current_dir(&folder).env("KUBE_INTEGRATION_ETCD_URL", cluster.urls()).env_remove("PATH");
+            run_tests(test, setting, one, &[one], tally)?;
+        }
         ensure!(cluster.revision(0)? > 1, "{name}: the tests did not use the store");
     }
     Ok(())
@@ -127,16 +130,16 @@ fn test_names(source: &str) -> Vec<&str> {
     functions.map(|(name, _)| name).filter(|name| name.starts_with("Test")).collect()
 }
 
-/// Returns the command that runs the tests of a package. Go links them again only if something changed.
-fn build(setting: &Setting, module: &Path, package: &str) -> Result<Command> {
+/// Returns the program that runs the tests of a package. Go links them again only if something changed.
+fn build(module: &Path, package: &str) -> Result<PathBuf> {
     eprintln!("xtask: building the tests of {package}");
     let program = format!("{}.test", package.rsplit('/').next().unwrap_or(package));
-    // Without symbols, linking takes half as long.
+    // Without symbols, linking takes less time.
     go_programs::go(module, &["test", "-c", "-mod=mod", "-vet=off", "-ldflags=-s", "-o", &program, package])?;
-    Ok(isolated(module.join(program), &setting.folder))
+    Ok(module.join(program))
 }
 
-/// Returns how many tests ran, without their subtests.
+/// Returns how many subtests passed.
 fn run_tests(
     mut test: Command,
     setting: &Setting,
@@ -147,20 +150,19 @@ fn run_tests(
     test.args(["-test.v", &format!("-test.run=^({})$", tests.join("|"))]);
     let log = setting.folder.join(format!("{name}.log"));
     let ended = programs::run(test, &log, LIMIT)?;
-    let (mut all, mut subtests, failures) = (0, 0, tally.failures.len());
+    let (mut subtests, passed, failures) = (0, tally.passed, tally.failures.len());
     for (verdict, test) in ended.text.lines().filter_map(verdict) {
-        let is_subtest = test.contains('/');
-        all += usize::from(!is_subtest);
         match verdict {
-            "PASS" if is_subtest => subtests += 1,
+            "PASS" if test.contains('/') => subtests += 1,
             "PASS" => tally.passed += 1,
             "SKIP" => tally.left_out.push(format!("{name}: {test}: the suite skips it")),
             _ => tally.failures.push(format!("{name}: {test}")),
         }
     }
-    tally.notes.push(format!("{name}: {all} tests, in which {subtests} subtests passed"));
-    ensure!(ended.succeeded || tally.failures.len() > failures, "{name} failed: see {}", log.display());
-    Ok(all)
+    if tally.failures.len() == failures && (!ended.succeeded || tally.passed == passed) {
+        tally.failures.push(format!("{name}: it ended without a verdict"));
+    }
+    Ok(subtests)
 }
 
 /// Parses a line such as `--- PASS: TestGet (0.1s)`.
