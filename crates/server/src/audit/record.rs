@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bramah_etcd::escape;
 use bramah_machine::keyspace::KeyRange;
 use bramah_machine::{Path, Principal};
 use serde::Serialize;
@@ -175,17 +176,12 @@ fn as_ranges<S: serde::Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(keys.iter().map(|(operation, range)| {
-        let mut part = serde_json::json!({ "operation": operation, "key": key_text(&range.start) });
+        let mut part = serde_json::json!({ "operation": operation, "key": escape::key(&range.start) });
         if !range.is_key() {
-            part["range_end"] = key_text(&range.end).into();
+            part["range_end"] = escape::key(&range.end).into();
         }
         part
     }))
-}
-
-/// A key as it is, but with `\xNN` for each byte that is not UTF-8.
-fn key_text(key: &[u8]) -> String {
-    key.utf8_chunks().map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii())).collect()
 }
 
 fn as_text<S: serde::Serializer>(path: &Path, serializer: S) -> Result<S::Ok, S::Error> {

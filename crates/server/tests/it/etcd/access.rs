@@ -2,10 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bramah_wire::v1;
 
 use super::*;
 use crate::principals::{guarded, token};
-use crate::raw::set;
 
 const DENIED: &str = "etcdserver: permission denied";
 
@@ -104,7 +104,8 @@ async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller()
     let anybody = Etcd::at(&replica.server.client_address().to_string()).await;
     let (ann, ben) = (anybody.showing(&token("ann")), anybody.showing(&token("ben")));
     assert_eq!(ann.refusal(methods::PUT, put("a", "")).await, DENIED);
-    replica.single("", set("/acl/etcd", "ann")).await;
+    let acl = v1::SetContents { path: "/acl/etcd".into(), contents: bytes("ann"), ..Default::default() };
+replica.single("", v1::operation::Operation::SetContents(acl)).await;
     ann.put("a", "").await;
     for other in [anybody, ben] {
         assert_eq!(other.refusal(methods::RANGE, prefix("a")).await, DENIED);
