@@ -186,6 +186,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<()> {
         report.events,
     )?;
     writeln!(out, "outcomes: {:?}", report.outcomes)?;
+    writeln!(out, "keyspace: {:?}", report.keyspace)?;
     let faults: Vec<String> = report.faults.iter().map(|(name, times)| format!("{name} {times}")).collect();
     writeln!(out, "faults: {}", faults.join(", "))?;
     for anomaly in &report.anomalies {

@@ -128,6 +128,9 @@ pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<Strin
     checks += faults.len() as u64;
     let idle = faults.iter().filter(|fault| !total.faults.contains_key(*fault));
     failures.extend(idle.map(|fault| format!("fault {fault:?} had no effect in {} seeds", total.seeds)));
+    checks += total.keyspace.len() as u64;
+    let unchecked = total.keyspace.iter().filter(|(_, count)| **count == 0);
+    failures.extend(unchecked.map(|(kind, _)| format!("no seed had {kind} of the keyspace to check")));
     checks += REPEATED_SEEDS.len() as u64;
     let changing = REPEATED_SEEDS.iter().filter(|seed| !is_repeatable(program, **seed, &total));
     failures.extend(changing.map(|seed| format!("seed {seed} gave another storm when it ran again")));
@@ -181,6 +184,8 @@ struct Total {
     undecided: u64,
     anomalies: u64,
     events: u64,
+    /// How much of the keyspace was checked, by kind.
+    keyspace: BTreeMap<String, u64>,
     faults: BTreeMap<String, u64>,
     failed: Vec<u64>,
     /// The output of runs without a report. These mean that the simulator itself is broken.
@@ -203,8 +208,10 @@ impl Total {
         self.events += number("events");
         self.keys += number("keys");
         self.undecided += number("undecided");
-        for (name, times) in report["faults"].as_object().into_iter().flatten() {
-            *self.faults.entry(name.clone()).or_default() += times.as_u64().unwrap_or(0);
+        for (sums, key) in [(&mut self.faults, "faults"), (&mut self.keyspace, "keyspace")] {
+            for (name, times) in report[key].as_object().into_iter().flatten() {
+                *sums.entry(name.clone()).or_default() += times.as_u64().unwrap_or(0);
+            }
         }
     }
 
@@ -215,6 +222,7 @@ impl Total {
             "seconds": self.took.as_secs_f64(),
             "operations_checked": self.operations,
             "events_checked": self.events,
+            "keyspace_checked": self.keyspace,
             "keys_checked": self.keys,
             "undecided": self.undecided,
             "undecided_seeds": self.undecided_seeds,

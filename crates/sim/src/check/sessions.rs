@@ -49,7 +49,15 @@ pub struct Rules {
 
 /// Checks the sessions in these records, which may be in any order.
 pub fn check(records: &[Record], rules: Rules) -> Report {
-    let mut report = Report::new("sessions live as long as promised");
+    check_lives(Report::new("sessions live as long as promised"), "session", records, rules)
+}
+
+/// The same for the leases of the keyspace, each of which is recorded like a session.
+pub fn check_leases(records: &[Record], rules: Rules) -> Report {
+    check_lives(Report::new("leases live as long as promised"), "the keyspace's lease", records, rules)
+}
+
+fn check_lives(mut report: Report, kind: &str, records: &[Record], rules: Rules) -> Report {
     let mut sessions: BTreeMap<u64, Session> = BTreeMap::new();
     for record in records {
         report.checked += 1;
@@ -57,7 +65,7 @@ pub fn check(records: &[Record], rules: Rules) -> Report {
     }
     for (id, session) in sessions {
         if let Some(finding) = session.early(rules).or_else(|| session.late(rules)) {
-            report.anomaly(|| format!("session {id} {finding}"));
+            report.anomaly(|| format!("{kind} {id} {finding}"));
         }
     }
     report

@@ -17,10 +17,8 @@ impl Fault for Duplication {
     fn strike(&self, storm: &mut Storm) -> Option<String> {
         let replica = storm.any_up()?;
         let host = storm.host_of(replica);
-        if !storm.network().replay(host) {
-            return None;
-        }
-        storm.was_replayed();
+        let port = storm.network().replay(host)?;
+        storm.was_replayed(port);
         storm.fired(self.name());
         Some(format!("replica {} gets the beginning of an old connection again", replica + 1))
     }

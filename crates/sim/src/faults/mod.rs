@@ -6,6 +6,7 @@
 mod applications_die;
 mod clock_jump;
 mod clock_rate;
+mod compacted_deletion;
 mod crash;
 mod crash_at_step;
 mod curious_caller;
@@ -34,6 +35,7 @@ mod silent_session;
 mod slow_disk;
 mod slow_replica;
 mod slow_syncs;
+mod stalled_watcher;
 
 mod selection;
 
@@ -60,6 +62,7 @@ pub fn all() -> Vec<Box<dyn Fault>> {
         Box::new(applications_die::ApplicationsDie),
         Box::new(clock_jump::ClockJump),
         Box::new(clock_rate::ClockRate),
+        Box::new(compacted_deletion::CompactedDeletion),
         Box::new(crash::Crash),
         Box::new(crash_at_step::CrashAtStep),
         Box::new(curious_caller::CuriousCaller),
@@ -88,5 +91,6 @@ pub fn all() -> Vec<Box<dyn Fault>> {
         Box::new(slow_disk::SlowDisk),
         Box::new(slow_replica::SlowReplica),
         Box::new(slow_syncs::SlowSyncs),
+        Box::new(stalled_watcher::StalledWatcher),
     ]
 }

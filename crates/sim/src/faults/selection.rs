@@ -45,6 +45,9 @@ impl Plan {
             Bug::EntriesBesideSnapshot => &["overtaken leader"],
             Bug::RuleTooEarly => &["rolling upgrade"],
             Bug::SlowLeaderStays => &["slow disk"],
+            Bug::StarvedWatchLosesEvents => &["stalled watcher"],
+            Bug::RevisionFalls => &["compacted deletion"],
+            Bug::KeyspaceCallRepeated => &["reset connections", "leader change", "crash"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

@@ -9,6 +9,7 @@ use bramah_wire::transport::Transport;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
+use super::journal::Journal;
 use super::key::Key;
 use super::observations::Observations;
 use super::watch::Watch;
@@ -31,6 +32,9 @@ pub(super) struct Application {
     pub(super) recorder: Recorder,
     pub(super) watch: Watch,
     pub(super) observations: Observations,
+    pub(super) journal: Journal,
+    /// Whether it also has clients of etcd's protocol.
+    pub(super) uses_keyspace: bool,
     /// Signs tokens.
     pub(super) key: Key,
     /// Maximum pause of a worker between two calls.

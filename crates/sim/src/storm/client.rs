@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::application::Application;
-use super::{caller, locks};
+use super::{caller, keyspace, locks};
 use crate::history::{Answer, Begun, Call, Outcome};
 
 /// Number of calls under way in one process.
@@ -56,6 +56,11 @@ impl Application {
         working.spawn(locks::stay(self.clone(), client.clone(), seed(CONTENDERS)));
         working.spawn(locks::transfer(self.clone(), client.clone(), seed(CONTENDERS + 1)));
         working.spawn(caller::count(self.clone(), seed(CONTENDERS + 2)));
+        if self.uses_keyspace {
+            others.spawn(keyspace::work(self.clone(), seed(CONTENDERS + 3)));
+            others.spawn(keyspace::watch(self.clone(), seed(CONTENDERS + 4)));
+            others.spawn(keyspace::hold_leases(self.clone(), seed(CONTENDERS + 5)));
+        }
         working.join_all().await;
         others.shutdown().await;
         if let Some(session) = client.session() {

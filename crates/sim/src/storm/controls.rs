@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use twox_hash::XxHash3_64;
 
-use super::replica::{Slot, StartSettings};
+use super::replica::{CLIENTS_PORT, Slot, StartSettings};
 use super::timeline::Kind;
 use super::{LONGEST_CHANGE_MS, Replica, StartMode, Storm, disk, make};
 use crate::engine::network::Network;
@@ -356,10 +356,11 @@ impl Storm {
         self.start_application(number);
     }
 
-    /// Records that a copy of old data has arrived. Therefore a command that was certainly refused may be
+    /// Records that a copy of old data has arrived at a port. Therefore a command that was certainly refused may be
     /// done after all: neither the client nor the cell can know that the network makes copies.
-    pub fn was_replayed(&mut self) {
+    pub fn was_replayed(&mut self, port: u16) {
         self.replayed_until = self.now_ms() * 1_000_000;
+        self.journal.note_replay(self.replayed_until, port == CLIENTS_PORT);
     }
 
     /// Whether the data of one replica may be destroyed: only if it is a member, because the cell repairs

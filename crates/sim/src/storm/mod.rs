@@ -9,9 +9,11 @@ mod change_text;
 mod watch;
 mod observations;
 mod replica;
+mod journal;
 mod application;
 mod locks;
 mod caller;
+mod keyspace;
 mod client;
 mod secrets;
 mod controls;
@@ -22,6 +24,7 @@ mod lock_delay;
 mod overtaken;
 mod slow_syncs;
 mod snapshots;
+mod keyspace_trials;
 mod upgrade;
 mod report;
 mod picture;
@@ -40,12 +43,13 @@ use crate::engine::{Engine, HostId, Pace, network::Link};
 use crate::history::Recorder;
 use application::Application;
 pub use fault::Fault;
+use journal::Journal;
 use key::Key;
 use observations::Observations;
 pub use picture::picture;
 pub use plan::{Plan, UnknownFault};
 pub use replica::{Replica, StartMode};
-pub use report::Report;
+pub use report::{KeyspaceCounts, Report};
 use timeline::{Kind, Timeline};
 use watch::Watch;
 
@@ -89,6 +93,7 @@ pub struct Storm {
     replicas: Vec<Replica>,
     watch: Watch,
     observations: Observations,
+    journal: Journal,
     timeline: Timeline,
     recorder: Recorder,
     random: StdRng,
@@ -144,6 +149,7 @@ impl Storm {
             replicas: Vec::new(),
             watch: Watch::new(timeline.clone()),
             observations: Observations::default(),
+            journal: Journal::default(),
             timeline,
             recorder: Recorder::new(crate::engine::now_ns),
             random: StdRng::seed_from_u64(plan.seed),
@@ -204,6 +210,8 @@ impl Storm {
             recorder: self.recorder.clone(),
             watch: self.watch.clone(),
             observations: self.observations.clone(),
+            journal: self.journal.clone(),
+            uses_keyspace: self.plan.leader_crashes == 0,
             key: self.key.clone(),
             think: self.plan.think,
             stopping: Arc::clone(&self.stopping),
@@ -255,11 +263,13 @@ impl Storm {
         for (fault, trial) in std::mem::take(&mut self.trials) {
             trial(self, fault);
         }
+        self.check_keyspace_serves();
         self.end_temporary_clients();
         self.read_everything();
         self.sample_states();
         self.wait_for_last_events();
         self.check_sessions_end();
+        self.check_leases_end();
         let purged =
             self.replicas.iter().filter_map(Replica::cell).filter(|cell| cell.status().purged_index > 0);
         let purged = purged.count() > 0;
@@ -421,6 +431,7 @@ impl Storm {
                 let digest = view.digest();
                 self.digests.push(digests::Record { replica: replica.number, applied, digest });
                 self.observations.check_sample(replica.number, applied, &view, &closing);
+                self.journal.sample(self.engine.now_ms() * 1_000_000, applied, view.keyspace());
             }
         }
     }

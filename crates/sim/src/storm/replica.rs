@@ -15,7 +15,7 @@ use super::watch::Watch;
 use crate::engine::{self, HostId, network};
 
 /// The ports of every replica.
-const CLIENTS_PORT: u16 = 7_501;
+pub(super) const CLIENTS_PORT: u16 = 7_501;
 const PEERS_PORT: u16 = 7_502;
 
 /// What is known about the process of a replica from outside.

@@ -42,6 +42,8 @@ pub struct Report {
     pub keys: u64,
     /// See `keys`.
     pub undecided: u64,
+    /// How much of the keyspace was checked.
+    pub keyspace: KeyspaceCounts,
     /// What must never happen, but did.
     pub anomalies: Vec<String>,
     /// How many faults of each kind had an effect.
@@ -59,6 +61,19 @@ pub struct Report {
     pub history: History,
 }
 
+/// How much of the keyspace a storm has checked.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct KeyspaceCounts {
+    /// Reads, writes and transactions.
+    pub calls: u64,
+    /// The revisions that they and the ends of leases made.
+    pub revisions: u64,
+    /// Responses to watches.
+    pub watch_responses: u64,
+    /// Grants, renewals and ends of leases.
+    pub lease_events: u64,
+}
+
 pub(super) fn check(storm: Storm) -> Report {
     let mut history = storm.recorder.history();
     history.doubt_until(storm.replayed_until);
@@ -66,6 +81,7 @@ pub(super) fn check(storm: Storm) -> Report {
     let [events, sessions] = storm.watch.check(&history, rules(&storm));
     let others = [exactly_once::check(&history, &finals(&storm)), digests::check(&storm.digests)];
     let (wrong, locks) = storm.observations.check();
+    let keyspace = storm.journal.check(lease_rules(&storm));
     let checked = events.checked;
     let mut anomalies = storm.watch.anomalies();
     anomalies.extend(wrong);
@@ -75,9 +91,11 @@ pub(super) fn check(storm: Storm) -> Report {
         ("digests", others[1].checked),
         ("locks", locks[0].checked),
         ("queues", locks[1].checked),
+        ("calls of the keyspace", keyspace[0].checked),
+        ("watches of the keyspace", keyspace[1].checked),
     ];
     anomalies.extend(too_little(&storm, history.counts().answered, &seen));
-    for report in [&linear, &events, &sessions].into_iter().chain(&others).chain(&locks) {
+    for report in [&linear, &events, &sessions].into_iter().chain(&others).chain(&locks).chain(&keyspace) {
         anomalies.extend(report.anomalies.iter().cloned());
     }
     Report {
@@ -89,6 +107,12 @@ pub(super) fn check(storm: Storm) -> Report {
         events: checked,
         keys: history.by_key().len() as u64,
         undecided: linear.undecided.len() as u64,
+        keyspace: KeyspaceCounts {
+            calls: keyspace[0].checked,
+            revisions: storm.journal.newest_revision() as u64 - 1,
+            watch_responses: keyspace[1].checked,
+            lease_events: keyspace[2].checked,
+        },
         anomalies,
         faults: storm.fired.iter().map(|(name, times)| ((*name).to_owned(), *times)).collect(),
         failovers_us: storm.failovers_us.clone(),
@@ -119,6 +143,13 @@ fn too_little(storm: &Storm, answered: u64, seen: &[(&str, u64)]) -> Vec<String>
 fn rules(storm: &Storm) -> sessions::Rules {
     let observed_until = storm.engine.now_ms() * 1_000_000;
     sessions::Rules { drift_ppm: 20_000, bound: LATEST_END.as_nanos() as u64, observed_until }
+}
+
+/// A lease of the keyspace follows the clock of the leader, with no margin. So it may end early only in a storm in which
+/// clocks run up to 10 % fast.
+fn lease_rules(storm: &Storm) -> sessions::Rules {
+    let has_drift = storm.fired.contains_key("clock rate");
+    sessions::Rules { drift_ppm: if has_drift { 100_000 } else { 0 }, ..rules(storm) }
 }
 
 /// The final counters in the state of the replica that has applied most. The digests show whether the others

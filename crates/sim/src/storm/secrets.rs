@@ -75,8 +75,9 @@ async fn hide(application: Application, ready: oneshot::Sender<()>) {
     let mut random = StdRng::seed_from_u64(application.seed);
     let mut owner = Caller::new(&application, Some(OWNER), &application.addresses[0]);
     let vault = Part::CreateDirectory(v1::CreateDirectory { path: VAULT.into(), parents: false });
-    let acl = v1::SetContents { parents: true, ..set("/acl/owner", OWNER) };
-    for step in [Operation::SetContents(acl), hidden(VAULT, vault)] {
+    let acl = |path| Operation::SetContents(v1::SetContents { parents: true, ..set(path, OWNER) });
+    // Without the first of these, the ACLs would close the keyspace to the applications.
+    for step in [acl("/acl/etcd"), acl("/acl/owner"), hidden(VAULT, vault)] {
         until_done(&mut owner, step).await;
     }
     until_done(&mut owner, Operation::SetContents(set(THERE, "a secret"))).await;

@@ -37,7 +37,7 @@ impl Storm {
     /// The leader, which has purged its log, and a follower that would need a snapshot after losing its data.
     /// The snapshot must be large: a file of a single page is written again completely with its end, even
     /// what a sync left out before.
-    fn have_snapshot_needed(&mut self) -> Option<(usize, usize)> {
+    pub(super) fn have_snapshot_needed(&mut self) -> Option<(usize, usize)> {
         let (leader, limit) = (self.leader()?, self.now_ms() + PURGED_LIMIT_MS);
         let before = self.replicas[leader].cell()?.status().last_log_index;
         let is_ready = |storm: &Storm| {

@@ -5,6 +5,7 @@ mod engine;
 mod events;
 mod exactly_once;
 mod history;
+mod keyspace;
 mod linear;
 mod linear_exhaustive;
 mod linear_large;

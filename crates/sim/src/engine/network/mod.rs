@@ -237,8 +237,8 @@ impl Network {
     }
 
     /// Sends the recorded beginning of a client's connection to `host` a second time, as if the network had
-    /// kept a copy. Returns `false` if nothing was recorded.
-    pub fn replay(&self, host: HostId) -> bool {
+    /// kept a copy. Returns its port; `None` if nothing was recorded.
+    pub fn replay(&self, host: HostId) -> Option<u16> {
         let mut state = self.0.lock();
         let known = |recorded: &&Recorded| {
             recorded.host == host
@@ -248,7 +248,7 @@ impl Network {
         let copies: Vec<(u16, Vec<u8>)> =
             state.recorded.iter().filter(known).map(|it| (it.port, it.bytes.clone())).collect();
         if copies.is_empty() {
-            return false;
+            return None;
         }
         let which = state.random.random_range(0..copies.len());
         let (port, bytes) = &copies[which];
@@ -259,7 +259,7 @@ impl Network {
             state.send(number, Side::Server, Packet::Data(chunk.to_vec().into()));
         }
         state.counts.replayed += 1;
-        true
+        Some(*port)
     }
 
     /// Breaks all connections between two hosts, and notifies both, as when a firewall between them lost its
