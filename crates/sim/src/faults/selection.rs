@@ -47,7 +47,7 @@ impl Plan {
             Bug::SlowLeaderStays => &["slow disk"],
             Bug::StarvedWatchLosesEvents => &["stalled watcher"],
             Bug::RevisionFalls => &["compacted deletion"],
-            Bug::KeyspaceCallRepeated => &["reset connections", "leader change", "crash"],
+            Bug::KeyspaceCallRepeated => &["reset connections", "slow syncs", "delay"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

@@ -1,10 +1,13 @@
 //! What is tried with the keyspace when all faults are over.
 
+use std::time::Duration;
+
 use bramah_etcd::Status;
 use bramah_etcd::keyspace::{KeyRange, SINCE_VERSION};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use super::application::Application;
 use super::keyspace::{ALL_KEYS, Connection, Watches};
@@ -16,6 +19,8 @@ const CLIENT_LIMIT_MS: u64 = 60_000;
 /// When no lease may exist any more, after the last client has ended: a late grant, its time to live, and the time
 /// for which a new leader ends none.
 const LEASES_LIMIT_MS: u64 = 15_000;
+/// By how much a lagging follower is behind a client's round trip. This is too little to cause an election.
+const LAG_MS: u64 = 20;
 
 const KEY: Bytes = Bytes::from_static(b"trial");
 /// Each event of a stalled watcher has this value twice. HTTP/2 takes about 2 MiB of them, and the queue of the stream
@@ -61,6 +66,24 @@ impl Storm {
             let visits = (0..application.addresses.len()).map(|place| visit(&application, place, writes));
             try_join_all(visits).await.map(drop)
         });
+    }
+
+    /// Reads at a follower right after a write at the leader, whose packets take longer than those of the client. The
+    /// few calls during a storm seldom meet a replica that lags.
+    pub(super) fn read_at_lagging_follower(&mut self) {
+        let (Some(leader), Some(follower)) = (self.leader(), self.any_follower()) else { return };
+        if !self.has_keyspace() {
+            return;
+        }
+        let (from, to, usual) = (self.host_of(leader), self.host_of(follower), self.network().usual());
+        let lag_ms = 2 * usual.delay_ms.1 + LAG_MS;
+        self.network().set_link(from, to, |link| link.delay_ms = (lag_ms, lag_ms));
+        let addresses =
+            [leader, follower].map(|replica| self.replicas[replica].member().1.client_address).into();
+        self.run_keyspace_client("a read at a follower that lags", None, |application| {
+            write_and_read(Application { addresses, ..application })
+        });
+        self.network().set_link(from, to, |link| *link = usual);
     }
 
     /// Checks that all leases end, with their keys, once nobody renews them.
@@ -136,6 +159,16 @@ async fn visit(application: &Application, place: usize, writes: bool) -> Result<
         revision = connection.call(put(Some(format!("{}.{place}", application.incarnation)))).await?.revision;
     }
     Watches::open(&mut connection, 1).await?.read_to(revision).await
+}
+
+/// Writes at the first address, and reads at the second.
+async fn write_and_read(application: Application) -> Result<(), Status> {
+    let [mut writer, mut reader] = [0, 1].map(|place| Connection::new(&application, place));
+    reader.call(read_all()).await?;
+    writer.call(put(Some(application.incarnation.to_string()))).await?;
+    // The checker takes calls of the same instant to overlap.
+    sleep(Duration::from_millis(1)).await;
+    reader.call(read_all()).await.map(drop)
 }
 
 async fn stall(application: Application) -> Result<(), Status> {

@@ -264,6 +264,7 @@ impl Storm {
             trial(self, fault);
         }
         self.check_keyspace_serves();
+        self.read_at_lagging_follower();
         self.end_temporary_clients();
         self.read_everything();
         self.sample_states();

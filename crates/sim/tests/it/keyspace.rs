@@ -110,6 +110,7 @@ fn assert_finds(records: &Records, text: &str) {
     assert!(found.first().is_some_and(|first| first.contains(text)), "{found:?}");
 }
 
+/// Guarantee V-1.
 #[test]
 fn a_read_may_be_old_only_while_the_write_is_under_way() {
     let read = |at| call(at, vec![Step::Read(all(), 0)], answered(2, vec![vec![kv("a", "1", 2, 2, 1)]]));
@@ -120,6 +121,7 @@ fn a_read_may_be_old_only_while_the_write_is_under_way() {
     assert_clean(&with_call(story(), serializable));
 }
 
+/// Guarantee V-1.
 #[test]
 fn a_read_shows_the_keys_of_its_revision() {
     let read =
@@ -131,6 +133,7 @@ fn a_read_shows_the_keys_of_its_revision() {
     assert_finds(&read(5, vec![]), "impossible");
 }
 
+/// Guarantee V-1.
 #[test]
 fn a_transaction_follows_its_guard() {
     let guarded = |modified| {
@@ -142,6 +145,7 @@ fn a_transaction_follows_its_guard() {
     assert_finds(&guarded(0), "succeeded: false");
 }
 
+/// Guarantee V-1.
 #[test]
 fn no_read_sees_a_write_that_begins_later() {
     let mut records = with_call(
@@ -155,6 +159,7 @@ fn no_read_sees_a_write_that_begins_later() {
     assert_finds(&records, "began when that revision existed already");
 }
 
+/// Guarantee V-1.
 #[test]
 fn an_acknowledged_write_has_a_revision_of_its_own() {
     let write =
@@ -163,6 +168,7 @@ fn an_acknowledged_write_has_a_revision_of_its_own() {
     assert_finds(&write(4), "and so was another call");
 }
 
+/// Guarantee V-2.
 #[test]
 fn a_write_is_done_at_most_once_and_a_refused_one_never() {
     let done = |times, outcome| {
@@ -181,6 +187,7 @@ fn a_write_is_done_at_most_once_and_a_refused_one_never() {
     assert_finds(&Records { copied_until: 40, ..done(2, Outcome::Unknown) }, "done twice");
 }
 
+/// Guarantee V-2.
 #[test]
 fn only_the_end_of_a_lease_needs_no_call() {
     let then_deleted = |deleted| {
@@ -195,6 +202,7 @@ fn only_the_end_of_a_lease_needs_no_call() {
     assert_finds(&then_deleted(&[("b", None)]), "made by no call");
 }
 
+/// Guarantee V-1.
 #[test]
 fn exactly_the_revisions_before_a_compaction_are_gone() {
     let read =
@@ -206,6 +214,7 @@ fn exactly_the_revisions_before_a_compaction_are_gone() {
     assert_finds(&read(2, answered(4, vec![vec![kv("a", "1", 2, 2, 1)]])), "after the compaction at 3");
 }
 
+/// Guarantee V-3.
 #[test]
 fn a_watch_gets_each_event_once_in_order_and_in_whole_revisions() {
     assert_clean(&watched(1, vec![told(&[0]), told(&[1, 2, 3])]));
@@ -218,6 +227,7 @@ fn a_watch_gets_each_event_once_in_order_and_in_whole_revisions() {
     assert_finds(&watched(4, vec![told(&[1, 2])]), "went back");
 }
 
+/// Guarantee V-3.
 #[test]
 fn a_watch_gets_only_what_it_asked_for() {
     let mut records = watched(1, vec![told(&[3])]);
@@ -227,6 +237,7 @@ fn a_watch_gets_only_what_it_asked_for() {
     assert_finds(&records, "instead of None");
 }
 
+/// Guarantee V-3.
 #[test]
 fn only_a_compaction_takes_the_previous_version_from_an_event() {
     let records = watched(4, vec![Message::Events(vec![Event { prev_kv: None, ..events()[3].clone() }])]);
@@ -234,6 +245,7 @@ fn only_a_compaction_takes_the_previous_version_from_an_event() {
     assert_clean(&compacted_at(4, records));
 }
 
+/// Guarantee V-3.
 #[test]
 fn progress_is_never_ahead_of_events() {
     assert_clean(&watched(3, vec![told(&[1, 2]), Message::Progress(3), told(&[3]), Message::Progress(4)]));
@@ -242,6 +254,7 @@ fn progress_is_never_ahead_of_events() {
     assert_finds(&watched(5, vec![Message::Progress(5)]), "while it awaited 5");
 }
 
+/// Guarantee V-3.
 #[test]
 fn a_watch_may_begin_at_the_compacted_revision() {
     assert_clean(&compacted_at(4, watched(3, vec![Message::Compacted(4)])));
@@ -250,6 +263,7 @@ fn a_watch_may_begin_at_the_compacted_revision() {
     assert_finds(&compacted_at(4, watched(4, vec![Message::Progress(4)])), "ahead of");
 }
 
+/// Guarantee V-4.
 #[test]
 fn a_lease_lasts_from_its_last_renewal() {
     let ended = |at, drift_ppm| {

@@ -45,7 +45,8 @@ fn one_seed_twice_is_one_storm() {
     assert_eq!(together, [run(1), run(2)]);
 }
 
-/// Guarantees G-1, G-2, G-9: nothing that clients are told contradicts itself, and all replicas are equal at the end.
+/// Guarantees G-1, G-2, G-9, V-1 to V-4: nothing that clients are told contradicts itself, and all replicas are equal
+/// at the end.
 #[test]
 fn short_storms_of_all_faults_find_nothing() {
     for seed in 101..=102 {
@@ -82,6 +83,23 @@ fn bugs_that_a_trial_reveals_are_found() {
     {
         let found = (1..=20).any(|seed| {
             let report = storm(seed, &["--seconds", "6", "--bug", bug]);
+            anomalies(&report).iter().any(|anomaly| anomaly.contains(shown))
+        });
+        assert!(found, "twenty seeds did not find {bug}");
+    }
+}
+
+/// Guarantees V-1 to V-4: the clients of the keyspace notice when one of them is broken.
+#[test]
+fn bugs_of_the_keyspace_are_found() {
+    for (bug, shown) in [
+        ("stale-read", "the revision fell"),
+        ("keyspace-call-repeated", "was done twice"),
+        ("progress-before-events", "was told of progress"),
+        ("renewal-ignored", "the keyspace's lease"),
+    ] {
+        let found = (1..=20).any(|seed| {
+            let report = storm(seed, &["--seconds", "10", "--bug", bug]);
             anomalies(&report).iter().any(|anomaly| anomaly.contains(shown))
         });
         assert!(found, "twenty seeds did not find {bug}");
