@@ -42,9 +42,9 @@ pub fn parse(mut text: &[u8]) -> Vec<u8> {
     while let Some(first) = text.first() {
         let (byte, length) = match text {
             [b'\\', b'\\', ..] => (b'\\', 2),
-            [b'\\', b'x', high, low, ..] => digit(high)
-                .zip(digit(low))
-                .map_or((*first, 1), |(high, low)| ((high * 16 + low) as u8, 4)),
+            [b'\\', b'x', high, low, ..] => {
+                digit(high).zip(digit(low)).map_or((*first, 1), |(high, low)| ((high * 16 + low) as u8, 4))
+            }
             _ => (*first, 1),
         };
         bytes.push(byte);

@@ -24,7 +24,6 @@ pub use key_value::hash_kv;
 pub use methods::Method;
 pub use status::{Code, Status};
 
-
 /// The contents of a keyspace, which the messages are about.
 pub use bramah_machine::keyspace;
 

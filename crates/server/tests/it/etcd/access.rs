@@ -105,7 +105,7 @@ async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller()
     let (ann, ben) = (anybody.showing(&token("ann")), anybody.showing(&token("ben")));
     assert_eq!(ann.refusal(methods::PUT, put("a", "")).await, DENIED);
     let acl = v1::SetContents { path: "/acl/etcd".into(), contents: bytes("ann"), ..Default::default() };
-replica.single("", v1::operation::Operation::SetContents(acl)).await;
+    replica.single("", v1::operation::Operation::SetContents(acl)).await;
     ann.put("a", "").await;
     for other in [anybody, ben] {
         assert_eq!(other.refusal(methods::RANGE, prefix("a")).await, DENIED);
