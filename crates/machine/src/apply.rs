@@ -3,9 +3,9 @@
 use crate::acl::Principal;
 use crate::caller::Caller;
 use crate::keys::Keys;
-use crate::keyspace::Effects;
+use crate::keyspace::{COMPARES_PER_ENTRY, Effects};
 use crate::permissions::check_sender;
-use crate::state::{COMPARES_PER_ENTRY, WORK_PER_ENTRY};
+use crate::state::WORK_PER_ENTRY;
 use crate::{
     Answer, Batch, BatchError, Command, CreateDirectory, Creation, Event, Identity, Increment, Invalid,
     OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId, SetContents, State, kept, planted,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::acl::Principal;
 use crate::handle::Handles;
 use crate::keys::Keys;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{COMPARES_PER_ENTRY, Keyspace};
 use crate::lock::Locks;
 use crate::session::Sessions;
 use crate::tree::Tree;
@@ -26,8 +26,6 @@ use crate::{
 pub(crate) const WORK_PER_ENTRY: usize = 100_000;
 /// A command that goes through no more nodes and handles than this is never refused for that.
 pub(crate) const FEW_STEPS: usize = 4;
-/// How many keys the ranges of the comparisons and deletions in one entry may cover.
-pub(crate) const COMPARES_PER_ENTRY: usize = 2_000_000;
 
 /// Everything on which the replicas of a cell agree.
 ///

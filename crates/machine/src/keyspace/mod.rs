@@ -32,6 +32,7 @@ pub use query::{Found, Query, Reading, SortTarget};
 pub use records::{Record, Totals};
 pub(crate) use senders::Sender;
 pub use store::Store;
+pub(crate) use txn::COMPARES_PER_ENTRY;
 pub use txn::{Applied, Branches, Compare, Delete, Put, Read, Reply, Step, Target, Txn};
 pub use version::{KeyEvent, Version};
 

@@ -17,7 +17,9 @@ use super::key_range::KeyRange;
 use super::query::{Query, Reading};
 use super::version::{KeyEvent, Version, bytes_of};
 use crate::planted::{self, Bug};
-use crate::state::COMPARES_PER_ENTRY;
+
+/// How many keys the ranges of the comparisons and deletions in one entry may cover.
+pub(crate) const COMPARES_PER_ENTRY: usize = 2_000_000;
 
 /// Maximum depth of nested transactions.
 const MAX_DEPTH: usize = 128;

@@ -40,7 +40,7 @@ async fn the_time_without_a_majority_does_not_count() {
     for follower in followers {
         cell.kill(follower).await;
     }
-    sleep(Duration::from_secs(5)).await;
+    sleep(Duration::from_secs(7)).await;
     cell.restart(followers[0]).await.unwrap();
     until(async || replicas[leader].call(methods::PUT, put("a", "")).await.is_ok()).await;
     let counted = 599 - time_to_live(&replicas[leader], lease).await.ttl;
