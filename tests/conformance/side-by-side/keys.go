@@ -32,7 +32,12 @@ func (p *pair) span() (key, end []byte) {
 		prefix := pick(p, "a", "b", "c", "d")
 		return []byte(prefix + "/"), []byte(prefix + "0")
 	case n < 16:
-		return p.key(), p.key()
+		key, end = p.key(), p.key()
+		// Whether etcd permits a reversed range depends on the shape of its tree of grants.
+		if p.user != "" && p.user != root && bytes.Compare(key, end) >= 0 {
+			return key, nil
+		}
+		return key, end
 	case n < 18:
 		return p.key(), toTheEnd
 	}

@@ -111,10 +111,7 @@ impl<'a> Access<'a> {
         let mut granted =
             roles.flat_map(|role| &role.grants).filter(|grant| counts(grant)).map(|grant| &grant.range);
         if range.is_key() || range.is_empty() {
-            // As in etcd, one grant must span both ends of a range that is reversed.
-            return granted.any(|granted| {
-                granted.contains(&range.start) && (range.is_key() || granted.start < range.end)
-            });
+            return granted.any(|granted| granted.contains(&range.start));
         }
         let mut granted: Vec<_> = granted.collect();
         granted.sort_unstable();
