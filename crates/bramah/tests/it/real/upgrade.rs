@@ -76,7 +76,7 @@ impl RealCell {
 }
 
 /// Old and new programs apply all entries alike, whichever of them leads: no replica's digest differs, and nothing is lost,
-/// doubled or stale. Until the last one is updated each may go back. Then the cell goes on to the next version, and the old
+/// doubled or stale. Until the last one is updated each may go back. Then the cell goes on to the newest version, and the old
 /// program is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_under_load_loses_nothing() {
@@ -104,8 +104,11 @@ async fn an_upgrade_under_load_loses_nothing() {
             load.progresses(100).await;
         }
     }
-    eventually("the cell works at the next version", async || cell.versions().await == [OLD_VERSION + 1; 3])
-        .await;
+    eventually("the cell works at the newest version", async || {
+        let newest = cell.status(1, false).await.map_or(OLD_VERSION, |status| status.newest_version);
+        newest > OLD_VERSION && cell.versions().await == [newest; 3]
+    })
+    .await;
     load.progresses(100).await;
 
     cell.stop(1);
