@@ -363,6 +363,8 @@ impl tracing::Subscriber for Warnings {
 #[tokio::test(start_paused = true)]
 async fn a_session_that_expired_is_warned_of() {
     let warnings = Warnings::default();
+    // With only one subscriber, the first thread to reach a log statement decides for all whether it is enabled.
+    let _second = tracing::Dispatch::new(Warnings::default());
     let _until_the_end = tracing::subscriber::set_default(warnings.clone());
     let cell = Cell::start(1).await;
     let client = cell.client().connect().await.unwrap();
