@@ -90,7 +90,8 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 /// The steps that use real replicas, and so spend much of their time waiting.
 fn waiting_steps(root: &Path, program: &Path, quick: bool) -> Vec<Step> {
     vec![
-        step("faults", || tests(root, &["--test", "it", "--", REAL_FAULTS])),
+        // With fewer targets than `--tests`, cargo would build many dependencies again.
+        step("faults", || tests(root, &["--tests", "--", REAL_FAULTS])),
         slow_step("browser", quick, || {
             optional("browser", dashboard::browser_problems(root, program), dashboard::NOT_INSTALLED)
         }),
