@@ -185,7 +185,13 @@ func (p *pair) write() {
 func spareEtcd(request *pb.TxnRequest, deletes *bool) {
 	for _, branch := range [][]*pb.RequestOp{request.Success, request.Failure} {
 		for _, operation := range branch {
-			*deletes = *deletes || operation.GetRequestDeleteRange() != nil
+			if deletion := operation.GetRequestDeleteRange(); deletion != nil {
+				*deletes = true
+				// A range without an end escapes the check for keys that are changed twice.
+				if bytes.Equal(deletion.RangeEnd, toTheEnd) {
+					deletion.RangeEnd = []byte("\xff\xff\xff")
+				}
+			}
 			if put := operation.GetRequestPut(); put != nil && *deletes {
 				put.IgnoreValue, put.IgnoreLease = false, false
 			}
