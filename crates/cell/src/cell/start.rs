@@ -278,6 +278,8 @@ fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
     Config {
         cluster_name: config.cell.clone(),
         heartbeat_interval: ms(tuning.heartbeat),
+        // A member that has just acknowledged entries needs no heartbeat.
+        heartbeat_min_interval: Some(ms(tuning.heartbeat * 3 / 4)),
         election_timeout_min: ms(tuning.election_min),
         election_timeout_max: ms(tuning.election_max),
         max_payload_entries: 64,

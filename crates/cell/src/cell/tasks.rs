@@ -10,7 +10,7 @@ use crate::clock::LastTime;
 use crate::leader::{close_handles, end_lock_delays, expire_sessions};
 use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
 use crate::peer_service::{PeerService, serve};
-use crate::raft::{Leadership, follow_leadership};
+use crate::raft::{Leadership, drive_ticks, follow_leadership};
 use crate::requests::{BarrierRequest, Proposer, ReadIndexes};
 use crate::storage::data_folder::Entrance;
 use crate::upkeep::{beat, compact_log, compare_states, forget_confirmed_answers, stop_if_wrong, watch_disk};
@@ -35,8 +35,9 @@ impl Tasks {
         let tuning = &cell.replica.config.tuning;
         let (lease, max_connections) = (tuning.election_max, tuning.max_peer_connections);
 
-        // This one ends with openraft.
+        // These two end with openraft.
         let raft = cell.replica.raft.clone();
+        tokio::spawn(drive_ticks(raft.clone(), Arc::clone(&self.last_heard), tuning.clone()));
         tokio::spawn(follow_leadership(raft, self.last_heard, lease, self.leadership));
         // The proposer and the service for peers still have something to do when the replica stops.
         tokio::spawn(self.proposer.run());

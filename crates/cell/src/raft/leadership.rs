@@ -43,7 +43,7 @@ pub(crate) async fn follow_leadership(
     let mut metrics = raft.server_metrics();
     let mut seen = (0, 0);
     loop {
-        let now = seen_now(&raft, &heard, lease);
+        let (now, holds_for) = seen_now(&raft, &heard, lease);
         publish.send_if_modified(|published| {
             let mut elections = published.elections;
             if let Some((id, _)) = &now.leader
@@ -57,7 +57,7 @@ pub(crate) async fn follow_leadership(
             *published = now;
             changed
         });
-        let changed = tokio::time::timeout(lease / 8, metrics.changed()).await;
+        let changed = tokio::time::timeout(holds_for, metrics.changed()).await;
         if let Ok(Err(_)) = changed {
             publish.send_modify(|published| {
                 published.leader = None;
@@ -70,18 +70,21 @@ pub(crate) async fn follow_leadership(
 }
 
 /// What openraft reports now, corrected for what it doesn't notice: that the leader it names is silent, or
-/// that this leader's own majority is (guarantee G-6).
-fn seen_now(raft: &CellRaft, heard: &LastTime, lease: Duration) -> Leadership {
+/// that this leader's own majority is (guarantee G-6). Also returns when to look again.
+fn seen_now(raft: &CellRaft, heard: &LastTime, lease: Duration) -> (Leadership, Duration) {
     let acked = raft.metrics().borrow_watched().last_quorum_acked;
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let alone = metrics.membership_config.membership().voter_ids().all(|voter| voter == metrics.id);
-    let alive = |id: &ReplicaId| match *id == metrics.id {
+    let counts_for = match metrics.current_leader {
+        None => Duration::ZERO,
         // A single replica is its own majority and never has to ask.
-        true => alone || acked.is_none_or(|acked| acked.elapsed() < lease),
-        false => heard.ago() < lease * 2,
+        Some(id) if id == metrics.id => {
+            acked.filter(|_| !alone).map_or(lease, |acked| lease.saturating_sub(acked.elapsed()))
+        }
+        Some(_) => (lease * 2).saturating_sub(heard.ago()),
     };
-    let leader = metrics.current_leader.filter(alive).and_then(|id| {
+    let leader = metrics.current_leader.filter(|_| !counts_for.is_zero()).and_then(|id| {
         let member = metrics.membership_config.membership().get_node(&id)?;
         Some((id, member.clone()))
     });
@@ -90,7 +93,9 @@ fn seen_now(raft: &CellRaft, heard: &LastTime, lease: Duration) -> Leadership {
     // openraft has no state for a leader that no longer leads. Without this, two replicas would seem to lead.
     let state =
         if metrics.state == ServerState::Leader && !here { ServerState::Follower } else { metrics.state };
-    Leadership { term: metrics.vote.leader_id().term, leader, here, role: role(state), elections: 0 }
+    let holds_for = if leader.is_some() { counts_for } else { lease / 8 };
+    let term = metrics.vote.leader_id().term;
+    (Leadership { term, leader, here, role: role(state), elections: 0 }, holds_for)
 }
 
 /// Among these replicas, the voter whose log is the most complete, not counting the leader itself.

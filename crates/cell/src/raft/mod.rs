@@ -6,6 +6,7 @@ mod state_machine;
 mod snapshot_codec;
 mod adapter;
 mod leadership;
+mod ticks;
 mod first_entry;
 
 pub(crate) use adapter::{CellRaft, StateMachineAdapter};
@@ -13,3 +14,4 @@ pub(crate) use first_entry::{begin_log, has_history};
 pub use leadership::Leadership;
 pub(crate) use leadership::{follow_leadership, is_majority, most_advanced};
 pub(crate) use state_machine::{AppliedState, StateMachine};
+pub(crate) use ticks::drive_ticks;

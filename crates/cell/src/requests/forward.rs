@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::barrier::Barrier;
+use super::deadline_timer::DeadlineTimer;
 use super::submission::Submission;
 use crate::consensus::{Member, ReplicaId};
 use crate::error::ProposeError;
@@ -23,7 +24,7 @@ use crate::spans::{OpenSpan, SpanRecorder};
 /// How long the leader may take to accept the stream.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
-/// How often overdue requests are looked for.
+/// The shortest time between two searches for overdue requests.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Bytes gathered into one message to the leader, above which the next message begins.
@@ -133,7 +134,6 @@ impl Forwarders {
             .await
             .map_err(|_| Status::deadline_exceeded("the leader does not answer"))??
             .into_inner();
-        let mut tick = tokio::time::interval(TICK);
         let mut gathered = Vec::new();
         loop {
             tokio::select! {
@@ -149,7 +149,7 @@ impl Forwarders {
                     Some(reply) => self.settle(stream, reply)?,
                     None => return Ok(()),
                 },
-                _ = tick.tick() => stream.expire(),
+                () = stream.timer.due() => stream.expire(),
             }
         }
     }
@@ -211,6 +211,7 @@ struct Unanswered {
     barriers: HashMap<u64, oneshot::Sender<Result<Barrier, ProposeError>>>,
     /// Submissions that the leader did not execute, to be sent to another one.
     refused: Vec<Submission>,
+    timer: DeadlineTimer,
     addresses: PeerAddresses,
     spans: SpanRecorder,
 }
@@ -244,6 +245,7 @@ impl Unanswered {
 
     fn send_batch(&mut self, submission: Submission) -> ForwardedBatch {
         self.next_id += 1;
+        self.timer.set(submission.deadline);
         let (spans, traceparents) = submission.traced.forward(&self.spans);
         let batch = ForwardedBatch {
             id: self.next_id,
@@ -330,6 +332,9 @@ impl Unanswered {
             let waited = now - submission.submitted;
             let members = self.addresses.describe();
             submission.fail(ProposeError::Deadline { waited, members });
+        }
+        if let Some(next) = self.batches.values().map(|sent| sent.submission.deadline).min() {
+            self.timer.set(next.max(now + TICK));
         }
     }
 

@@ -10,6 +10,7 @@ mod submission;
 mod barrier;
 mod intake;
 pub(crate) mod leases;
+mod deadline_timer;
 mod forward;
 mod batch_scheduler;
 mod proposer;

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::batch_scheduler::{BatchScheduler, InFlight};
+use super::deadline_timer::DeadlineTimer;
 use super::forward::{Forwarders, Lane};
 use super::submission::Submission;
 use super::traced::EntrySpans;
@@ -27,8 +28,8 @@ use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
 use crate::storage::log::{Log, Space};
 
-/// How often the proposer looks for overdue requests, and how long it pauses after openraft or the leader
-/// refused some.
+/// How often the proposer looks again at requests that wait or may be overdue, and how long it pauses after openraft or
+/// the leader refused some.
 const TICK: Duration = Duration::from_millis(25);
 
 /// Why a proposed batch has no outcomes.
@@ -64,16 +65,24 @@ pub(crate) struct WaitingRequests {
     submissions: VecDeque<Submission>,
     /// How many requests they have.
     requests: usize,
+    /// Of those that were added since the timer was last set.
+    earliest_deadline: Option<Instant>,
 }
 
 impl WaitingRequests {
-    fn push_back(&mut self, submission: Submission) {
+    fn count(&mut self, submission: &Submission) {
         self.requests += submission.count as usize;
+        let earliest = self.earliest_deadline.get_or_insert(submission.deadline);
+        *earliest = submission.deadline.min(*earliest);
+    }
+
+    fn push_back(&mut self, submission: Submission) {
+        self.count(&submission);
         self.submissions.push_back(submission);
     }
 
     fn push_front(&mut self, submission: Submission) {
-        self.requests += submission.count as usize;
+        self.count(&submission);
         self.submissions.push_front(submission);
     }
 
@@ -118,8 +127,7 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// Runs until it is told to stop, or every [`Intake`](super::Intake) is gone.
     pub(crate) async fn run(mut self) {
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut timer = DeadlineTimer::default();
         let mut arrived = Vec::new();
         loop {
             tokio::select! {
@@ -140,9 +148,20 @@ impl Proposer {
                     self.leave_old_leader();
                 }
                 () = self.scheduler.wait_until_due() => {}
-                _ = tick.tick() => self.expire(),
+                () = timer.due() => {
+                    self.expire();
+                    if !self.proposed.batches.is_empty() {
+                        timer.set(Instant::now() + TICK);
+                    }
+                }
+            }
+            if let Some(deadline) = self.waiting.earliest_deadline.take() {
+                timer.set(deadline);
             }
             self.dispatch();
+            if !self.waiting.is_empty() {
+                timer.set(Instant::now() + TICK);
+            }
         }
     }
 

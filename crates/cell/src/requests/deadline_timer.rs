@@ -1,0 +1,47 @@
+//! Wakes a task when one of its requests may be overdue. Most are answered long before that, so a quiet replica seldom wakes.
+
+use std::pin::Pin;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// A timer that only ever moves to an earlier time.
+#[derive(Default)]
+pub(super) struct DeadlineTimer(Option<Pin<Box<Sleep>>>);
+
+impl DeadlineTimer {
+    /// Makes [`DeadlineTimer::due`] return at this time, or earlier.
+    pub(super) fn set(&mut self, at: Instant) {
+        match &mut self.0 {
+            Some(timer) if timer.deadline() <= at => {}
+            Some(timer) => timer.as_mut().reset(at),
+            None => self.0 = Some(Box::pin(sleep_until(at))),
+        }
+    }
+
+    /// Waits for the earliest time that was set, and forgets all of them. Cancel-safe.
+    pub(super) async fn due(&mut self) {
+        match &mut self.0 {
+            Some(timer) => timer.await,
+            None => std::future::pending().await,
+        }
+        self.0 = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn it_wakes_once_at_the_earliest_time() {
+        let (mut timer, began) = (DeadlineTimer::default(), Instant::now());
+        [7, 2, 5].into_iter().for_each(|seconds| timer.set(began + Duration::from_secs(seconds)));
+        timer.due().await;
+        assert_eq!(began.elapsed(), Duration::from_secs(2));
+        assert!(timeout(Duration::from_secs(60), timer.due()).await.is_err());
+    }
+}
