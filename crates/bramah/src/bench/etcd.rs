@@ -1,6 +1,6 @@
 //! Puts load on etcd, or on a cell, through etcd's gRPC API, as an efficient client would.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -15,15 +15,12 @@ use bramah_etcd::{Client, Code, pb};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::mpsc;
 
 use super::target::{Contender, Deliveries, KEY_FOLDER, LOCK_FOLDER, Names, Target, WATCHED};
 
 /// Longer than any benchmark, so that leases need no renewal.
 const LEASE_SECONDS: i64 = 86_400;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many responses may wait for a watch, the same as for Bramah.
-const WAITING_RESPONSES: usize = 1_024;
 
 /// The address of the leader among `addresses`.
 pub(crate) async fn leader(addresses: &[String], names: &Arc<Names>) -> Result<String, String> {
@@ -146,33 +143,24 @@ impl Target for Etcd {
         Ok(EtcdContender { etcd: self.clone(), request })
     }
 
-    /// All watches of a connection share a stream, as in etcd's own client, and each has its own task, as in an
-    /// application.
+    /// All watches of a connection share a stream, as in etcd's own client. One task decodes their responses: a task for
+    /// each watch would make the generator slower than the server.
     async fn watch(&self, watchers: usize, deliveries: Deliveries) -> Result<(), String> {
         let create = pb::WatchCreateRequest { key: WATCHED.into(), ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let opened = self.client().await?.open(methods::WATCH).await;
         let (mut requests, mut responses) = opened.map_err(|status| status.to_string())?;
-        let mut readers = HashMap::new();
+        let mut watches = HashSet::new();
         for _ in 0..watchers {
             requests.send(&request).map_err(|status| status.to_string())?;
             let response = responses.next().await.map_err(|status| status.to_string())?;
             let begun = response.filter(|response| response.created).ok_or("etcd did not start a watch")?;
-            let (sender, mut events) = mpsc::channel::<pb::WatchResponse>(WAITING_RESPONSES);
-            readers.insert(begun.watch_id, sender);
-            let deliveries = deliveries.clone();
-            tokio::spawn(async move {
-                while let Some(response) = events.recv().await {
-                    deliveries.add(response.events.len());
-                }
-            });
+            watches.insert(begun.watch_id);
         }
         tokio::spawn(async move {
             while let Ok(Some(response)) = responses.next().await {
-                if let Some(reader) = readers.get(&response.watch_id)
-                    && reader.send(response).await.is_err()
-                {
-                    break;
+                if watches.contains(&response.watch_id) {
+                    deliveries.add(response.events.len());
                 }
             }
             drop(requests);

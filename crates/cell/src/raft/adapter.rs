@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Batch, Change, Command, Event, RaiseVersion, Request};
+use bramah_machine::{Batch, Change, Command, Event, Outcome, RaiseVersion, Request};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
@@ -79,8 +79,22 @@ impl StateMachineAdapter {
         planted::is(Bug::SkippedEntry) && (index ^ self.machine.snapshot_bytes()).is_multiple_of(61)
     }
 
+    /// Applies an entry on another thread, so that heartbeats go on meanwhile.
+    async fn apply_long(
+        &self,
+        log_id: LogIdOf<TypeConfig>,
+        batch: Batch,
+        events: &mut Vec<Event>,
+    ) -> io::Result<Vec<Outcome>> {
+        let (machine, mut own) = (self.machine(), Vec::new());
+        let apply = move || Ok((machine.apply_long_batch(log_id, batch, &mut own), own));
+        let (outcomes, own) = disk::run(&self.disk, apply).await?;
+        events.extend(own);
+        Ok(outcomes)
+    }
+
     /// Applies an entry and answers its callers. Returns whether somebody follows its events.
-    fn apply_one(&self, (entry, responder): EntryResponder<TypeConfig>) -> io::Result<bool> {
+    async fn apply_one(&self, (entry, responder): EntryResponder<TypeConfig>) -> io::Result<bool> {
         let log_id = entry.log_id;
         let term = log_id.committed_leader_id().term;
         let began = self.machine.applications().begin();
@@ -97,6 +111,9 @@ impl StateMachineAdapter {
                     true => self.machine.apply(log_id, |applied| {
                         applied.state.clone().apply_decoded(batch, term, &mut Vec::new())
                     }),
+                    false if self.machine.read(|state| state.may_take_long(&batch)) => {
+                        self.apply_long(log_id, batch, &mut events).await?
+                    }
                     false => self.machine.apply_batch(log_id, batch, &mut events),
                 }
             }
@@ -143,7 +160,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             if planted::is(Bug::EventBeforeChange) {
                 self.tell_early(&entry.0).await;
             }
-            let followed = self.apply_one(entry)?;
+            let followed = self.apply_one(entry).await?;
             self.machine.publish_index(index);
             if followed {
                 if is_awaited {
@@ -240,5 +257,68 @@ fn raised_to(batch: &Batch) -> u32 {
     match &batch.requests[..] {
         [Request { command: Command::RaiseVersion(RaiseVersion { to }), .. }] => *to,
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use bramah_machine::keyspace::{Call, Delete, KeyRange, Operation, Origin, Put, SINCE_VERSION, Step};
+    use bramah_machine::{BatchBuilder, Identity, NEWEST_VERSION};
+    use futures_util::{FutureExt, stream};
+    use openraft::vote::leader_id_adv::LeaderId;
+    use openraft::{Entry, LogId};
+
+    use super::*;
+    use crate::consensus::EncodedBatch;
+    use crate::storage::disk::RealDisk;
+    use crate::storage::log;
+
+    const KEYS: u64 = 6_000;
+
+    fn call(number: u64, step: Step) -> Command {
+        let origin = Origin { sender: 7, number, settled: number - 1 };
+        Command::Keyspace(Box::new(Call { origin, token: None, operation: Operation::Step(step) }))
+    }
+
+    async fn apply(adapter: &mut StateMachineAdapter, index: u64, command: Command) {
+        let mut batch = BatchBuilder::new();
+        batch.push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap()).unwrap();
+        let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
+        let entry = Entry { log_id, payload: EntryPayload::Normal(EncodedBatch(batch.finish(1))) };
+        adapter.apply(stream::iter([Ok((entry, None))])).await.unwrap();
+    }
+
+    /// Otherwise the leader would send no heartbeats meanwhile, and the others would replace it.
+    #[test]
+    fn a_large_deletion_blocks_neither_the_runtime_nor_readers() {
+        let (folder, disk) = (tempfile::tempdir().unwrap(), Arc::new(RealDisk) as Arc<dyn Disk>);
+        let identity = log::Identity { cell_id: 1, replica: 1 };
+        let snapshots = SnapshotStore::open(Arc::clone(&disk), &folder.path().join("s"), identity).unwrap();
+        let mut adapter =
+            StateMachineAdapter::open(disk, snapshots, Bounds::default(), NEWEST_VERSION).unwrap();
+        let machine = adapter.machine();
+        let keys = || machine.read(|state| state.keyspace().store().key_count());
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            apply(&mut adapter, 0, Command::RaiseVersion(RaiseVersion { to: SINCE_VERSION })).await;
+            for number in 1..=KEYS {
+                let (key, value) = (format!("k{number}").into(), Some("v".into()));
+                let put = Put { key, value, lease: Some(0), returns_previous: false };
+                apply(&mut adapter, number, call(number, Step::Put(put))).await;
+            }
+            let mut feed = machine.follow_keyspace().unwrap();
+            feed.next().await;
+            // The only other thread is busy until `release` is dropped.
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || released.recv());
+            let delete = Delete { range: KeyRange::prefix("k".into()), returns_previous: false };
+            let mut deleting = pin!(apply(&mut adapter, KEYS + 1, call(KEYS + 1, Step::Delete(delete))));
+            assert_eq!((deleting.as_mut().now_or_never(), keys()), (None, KEYS));
+            drop(release);
+            deleting.await;
+            assert_eq!((keys(), feed.next().await.events.len() as u64), (0, KEYS));
+        });
     }
 }

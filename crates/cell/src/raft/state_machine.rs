@@ -190,17 +190,43 @@ impl StateMachine {
         events: &mut Vec<Event>,
     ) -> Vec<Outcome> {
         self.apply(log_id, |AppliedState { state, .. }| {
-            let mailbox = self.keyspace.get();
-            let mut effects = mailbox.map(|mailbox| mailbox.effects()).unwrap_or_default();
-            if batch.time_ms > state.time_ms() {
-                self.time_advanced.now();
-            }
+            let (mut effects, before_ms) = (self.no_effects(), state.time_ms());
             let outcomes = state.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
-            if let Some(mailbox) = mailbox {
-                mailbox.post(effects, state);
-            }
+            self.publish_effects(effects, state, before_ms);
             outcomes
         })
+    }
+
+    /// The same on a copy of the state, so that readers need not wait meanwhile. Call it where blocking is allowed.
+    pub(super) fn apply_long_batch(
+        &self,
+        log_id: LogIdOf<TypeConfig>,
+        batch: Batch,
+        events: &mut Vec<Event>,
+    ) -> Vec<Outcome> {
+        let (mut changed, mut effects) = (self.view().state, self.no_effects());
+        let outcomes = changed.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
+        let replaced = self.apply(log_id, |AppliedState { state, .. }| {
+            self.publish_effects(effects, &changed, state.time_ms());
+            std::mem::replace(state, changed)
+        });
+        // Freeing it takes long, too.
+        drop(replaced);
+        outcomes
+    }
+
+    fn no_effects(&self) -> Effects {
+        self.keyspace.get().map(|mailbox| mailbox.effects()).unwrap_or_default()
+    }
+
+    /// Passes on the effects that led to this state from one with the time `before_ms`.
+    fn publish_effects(&self, effects: Effects, state: &State, before_ms: u64) {
+        if state.time_ms() > before_ms {
+            self.time_advanced.now();
+        }
+        if let Some(mailbox) = self.keyspace.get() {
+            mailbox.post(effects, state);
+        }
     }
 
     /// Replaces the state by that of a snapshot from another replica.

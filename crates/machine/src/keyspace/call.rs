@@ -15,7 +15,7 @@ use crate::planted::{self, Bug};
 
 /// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
 const SWEPT_AT_ONCE: usize = 2_000;
-const EXPIRED_AT_ONCE: usize = 250;
+pub(super) const EXPIRED_AT_ONCE: usize = 250;
 
 /// Maximum number of alarms.
 const MAX_ALARMS: usize = 64;
@@ -240,10 +240,8 @@ impl Keyspace {
         self.store.sweep(SWEPT_AT_ONCE);
         let before = events.len();
         for _ in 0..EXPIRED_AT_ONCE {
-            // Times are whole milliseconds, so a lease is over only in the one after its end.
-            let over = self.leases.next_end().filter(|(ends_ms, _)| ends_leases && *ends_ms < now_ms);
-            if over.is_none_or(|(_, id)| self.revoke(id, events).is_err())
-                || events.len() - before > SWEPT_AT_ONCE
+            let over = self.leases.over_at(now_ms).next().filter(|_| ends_leases);
+            if over.is_none_or(|id| self.revoke(id, events).is_err()) || events.len() - before > SWEPT_AT_ONCE
             {
                 break;
             }

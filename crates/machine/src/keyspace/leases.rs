@@ -53,6 +53,12 @@ impl Leases {
         self.by_end.get_min().copied()
     }
 
+    /// The ids of the leases that are over, the oldest first. Times are whole milliseconds, so a lease is over only in
+    /// the one after its end.
+    pub(super) fn over_at(&self, now_ms: u64) -> impl Iterator<Item = i64> {
+        self.by_end.iter().take_while(move |(ends_ms, _)| *ends_ms < now_ms).map(|(_, id)| *id)
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.count() * LEASE_BYTES
     }

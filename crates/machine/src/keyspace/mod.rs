@@ -15,6 +15,7 @@ mod senders;
 mod txn;
 mod records;
 mod call;
+mod effort;
 #[cfg(test)]
 mod tests;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bramah_etcd::framing::decode;
 use bramah_etcd::{Method, Status, pb};
-use bramah_machine::keyspace::{AuthChange, KeyRange, Operation};
+use bramah_machine::keyspace::{AuthChange, KeyRange};
 use bramah_wire::transport;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -59,9 +59,7 @@ impl Etcd {
             Method::RangeStream => self.range_stream(caller, decode(request)?).await?,
             Method::Compact => Answer::of(&self.compact(caller, decode(request)?).await?),
             Method::LeaseGrant => Answer::of(&self.grant(caller, decode(request)?).await?),
-            Method::LeaseRevoke => Answer::of(
-                &self.write_plain(caller, Operation::Revoke(decode::<pb::LeaseId>(request)?.id)).await?,
-            ),
+            Method::LeaseRevoke => Answer::of(&self.revoke(caller, decode(request)?).await?),
             Method::LeaseTimeToLive => Answer::of(&self.time_to_live(caller, decode(request)?).await?),
             Method::LeaseLeases => Answer::of(&self.leases(caller).await?),
             Method::MemberAdd => Answer::of(&self.add_member(caller, decode(request)?).await?),

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_etcd::framing::frame;
+use bramah_etcd::framing;
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
-use futures_util::StreamExt;
-use tokio::time::{Instant, sleep};
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
 use super::service::Etcd;
 use super::writer::CALL_LIMIT;
-
-/// How many keep-alives of one stream may be under way.
-const RENEWALS_AT_ONCE: usize = 256;
 
 /// The pause of a keep-alive for which there is no room.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -27,7 +26,20 @@ impl Etcd {
         request: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseResponse, Status> {
         let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
-        Ok(self.lease_response(id, &self.write(caller, Operation::Grant { id, ttl: request.ttl }).await?))
+        let applied = self.change_lease(caller, Operation::Grant { id, ttl: request.ttl }).await?;
+        Ok(self.lease_response(id, &applied))
+    }
+
+    pub(super) async fn revoke(&self, caller: &Caller, request: pb::LeaseId) -> Result<pb::Done, Status> {
+        let applied = self.change_lease(caller, Operation::Revoke(request.id)).await?;
+        Ok(pb::Done { header: Some(self.header(applied.revision)) })
+    }
+
+    async fn change_lease(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
+        let Ok(Ok(_turn)) = timeout(CALL_LIMIT, self.lease_changes.acquire()).await else {
+            return Err(Error::TooManyRequests.into());
+        };
+        self.write(caller, operation).await
     }
 
     fn lease_response(&self, id: i64, applied: &Applied) -> pb::LeaseResponse {
@@ -37,11 +49,20 @@ impl Etcd {
 
     pub(super) fn keep_alive(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
         let shared = Arc::new((Arc::clone(self), caller.clone()));
-        let renewals = requests.decoded().map(move |request: Result<pb::LeaseId, Status>| {
+        let ids = requests.decoded().map_ok(|request: pb::LeaseId| request.id);
+        let responses = Arc::clone(&self.keep_alives).in_turns(ids, move |ids| {
             let shared = Arc::clone(&shared);
-            async move { shared.0.renew(&shared.1, request?.id).await.map(|response| frame(&response)) }
+            async move { shared.0.renew_all(&shared.1, ids).await }
         });
-        self.streaming(caller, renewals.buffered(RENEWALS_AT_ONCE))
+        self.streaming(caller, responses)
+    }
+
+    async fn renew_all(&self, caller: &Caller, ids: Vec<i64>) -> Result<Bytes, Status> {
+        let mut output = Vec::new();
+        for response in try_join_all(ids.into_iter().map(|id| self.renew(caller, id))).await? {
+            framing::put(&response, &mut output);
+        }
+        Ok(output.into())
     }
 
     /// A lease that does not exist is no error: it has no time to live.

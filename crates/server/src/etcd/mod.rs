@@ -11,6 +11,7 @@ mod audit;
 mod writer;
 mod exchange;
 mod watch;
+mod keep_alives;
 mod service;
 mod upkeep;
 mod translate;

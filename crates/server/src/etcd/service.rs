@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::caller::Caller;
 use super::exchange::Answer;
 use super::failures;
+use super::keep_alives::KeepAlives;
 use super::watch::Hub;
 use super::writer::{CALL_LIMIT, Writer};
 use crate::etcd_options::EtcdOptions;
@@ -25,6 +26,9 @@ use crate::front::calls::Front;
 
 /// How many long reads run at the same time. Others wait for their turn.
 const LONG_READS: usize = 4;
+
+/// How many leases are granted or revoked at the same time. Others wait for their turn, so that writes do not wait for them.
+const LEASE_CHANGES: usize = 128;
 
 /// How many bytes of incomplete requests a replica keeps for all clients together.
 const INCOMPLETE_BYTES: usize = 256 << 20;
@@ -49,6 +53,9 @@ pub(crate) struct Etcd {
     pub(super) incomplete: Arc<Semaphore>,
     /// One password is hashed at a time, because that takes a core for a twentieth of a second.
     pub(super) hashing: Arc<Semaphore>,
+    pub(super) keep_alives: Arc<KeepAlives>,
+    /// The grants and revocations of leases that are under way.
+    pub(super) lease_changes: Semaphore,
     long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
 }
@@ -61,6 +68,8 @@ impl Etcd {
             leadership: front.cell.leadership(),
             incomplete: Arc::new(Semaphore::new(INCOMPLETE_BYTES)),
             hashing: Arc::new(Semaphore::new(1)),
+            keep_alives: Arc::default(),
+            lease_changes: Semaphore::new(LEASE_CHANGES),
             long_reads: Arc::new(Semaphore::new(LONG_READS)),
             has_keyspace: AtomicBool::new(false),
             front,

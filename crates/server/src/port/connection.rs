@@ -24,6 +24,10 @@ const BEGINNING_LIMIT: Duration = Duration::from_secs(30);
 /// How long a client may take no data although there is some for it.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
+/// After reading this much without a pause, a connection lets other tasks run. Its own calls then take their messages, of
+/// which HTTP/2 keeps only some thousand.
+const READ_AT_ONCE: usize = 32 << 10;
+
 /// The beginning of every HTTP/2 connection. The HTTP server sends no pings until it has all of it.
 const HTTP2_BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -67,6 +71,7 @@ pub(super) struct ClientConnection<S> {
     phase: Phase,
     /// Runs while the client takes no data.
     stalled: Option<Pin<Box<Sleep>>>,
+    read_without_pause: usize,
     traffic: Arc<Traffic>,
 }
 
@@ -75,7 +80,7 @@ impl<S> ClientConnection<S> {
         traffic.connections.fetch_add(1, Relaxed);
         let (beginning, deadline) = (Beginning::Http2 { bytes: 0 }, Box::pin(sleep(BEGINNING_LIMIT)));
         let phase = Phase::Silent { beginning, silent: places.arrive(), deadline };
-        ClientConnection { stream, phase, stalled: None, traffic }
+        ClientConnection { stream, phase, stalled: None, read_without_pause: 0, traffic }
     }
 
     /// Finds out what the client speaks. An error is the protocol for which there is no place.
@@ -145,9 +150,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if this.read_without_pause >= READ_AT_ONCE {
+            this.read_without_pause = 0;
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(context, buffer);
         let received = &buffer.filled()[before..];
+        this.read_without_pause = if read.is_ready() { this.read_without_pause + received.len() } else { 0 };
         if !received.is_empty() {
             count(&this.traffic.received_bytes, received.len());
             if let Err(protocol) = this.recognise(received) {

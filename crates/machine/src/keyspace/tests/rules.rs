@@ -261,3 +261,22 @@ fn an_import_cannot_bring_a_revision_that_would_outgrow_snapshots() {
     assert_eq!(cell.refusal(Operation::Import(1, ImportStep::Finish(totals))), Some(Error::OutOfOrder));
     assert_eq!(cell.put("a", ""), 2);
 }
+
+#[test]
+fn calls_that_visit_many_keys_are_known_in_advance() {
+    let mut cell = Replicas::new();
+    cell.call(Operation::Grant { id: 9, ttl: 5 }).unwrap();
+    cell.call(all_of((0..6_000).map(|number| put(&format!("k{number:04}"), "", 9)).collect())).unwrap();
+    let (now_ms, later_ms) = (cell.time_ms, cell.time_ms + 6_000);
+    let half = || Operation::Step(delete("k", "k3"));
+    for (operations, time_ms, is_long) in [
+        (vec![half(), Operation::Renew(9), Operation::Step(put("a", "", 9)), UPKEEP], now_ms, false),
+        (vec![half(), all_of(vec![delete("k3", "l")])], now_ms, true),
+        (vec![Operation::Revoke(9)], now_ms, true),
+        (vec![UPKEEP], later_ms, true),
+    ] {
+        let requests = operations.into_iter().map(|operation| cell.request(operation)).collect();
+        let batch = Batch { time_ms, requests };
+        assert_eq!(cell.state.may_take_long(&batch), is_long, "{batch:?}");
+    }
+}

@@ -68,6 +68,9 @@ async fn a_token_works_at_all_replicas_and_after_a_restart_until_the_password_ch
     assert_eq!(anybody.showing(&ann).count("a").await, 1);
     assert_eq!(anybody.showing(&ann).refusal(methods::PUT, put("a", "")).await, DENIED);
     assert_eq!(anybody.showing(&ann).refusal(methods::RANGE, prefix("b")).await, DENIED);
+    let reversed = |key| pb::RangeRequest { key: bytes(key), range_end: bytes("A"), ..Default::default() };
+    assert_eq!(anybody.showing(&ann).must(methods::RANGE, reversed("a")).await.count, 0);
+    assert_eq!(anybody.showing(&ann).refusal(methods::RANGE, reversed("b")).await, DENIED);
     assert_eq!(anybody.showing(&ann).refusal(methods::HASH_KV, pb::HashKvRequest::default()).await, DENIED);
     assert_eq!(anybody.refusal(methods::RANGE, prefix("a")).await, "etcdserver: user name is empty");
     root.must(methods::USER_CHANGE_PASSWORD, password("ann", "other")).await;

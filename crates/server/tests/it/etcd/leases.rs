@@ -66,3 +66,21 @@ async fn thousands_of_leases_end_each_with_a_revision_while_writes_go_on() {
     .await;
     assert_eq!((etcd.count("k").await, etcd.put("other", "").await), (0, 2 + 2 * written + writes));
 }
+
+/// etcd's Go client sends the keep-alives of all its leases at once, each in a frame of its own.
+#[tokio::test]
+async fn a_flood_of_keep_alives_is_answered_completely_while_writes_go_on() {
+    const FLOOD: usize = 30_000;
+    let (replica, etcd) = alone().await;
+    let (id, other) = (etcd.grant(600).await, Etcd::at(&replica.server.client_address().to_string()).await);
+    let (mut requests, mut responses) = etcd.0.open(methods::LEASE_KEEP_ALIVE).await.unwrap();
+    (0..FLOOD).for_each(|_| requests.send(&pb::LeaseId { id }).unwrap());
+    for answered in 0..FLOOD {
+        assert_eq!(in_time(responses.next()).await.unwrap().unwrap().ttl, 600);
+        if answered == 0 {
+            other.put("other", "").await;
+        }
+    }
+    requests.send(&pb::LeaseId { id }).unwrap();
+    assert_eq!(in_time(responses.next()).await.unwrap().unwrap().header.unwrap().revision, 2);
+}
