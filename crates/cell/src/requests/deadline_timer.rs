@@ -1,27 +1,21 @@
 //! Wakes a task when one of its requests may be overdue. Most are answered long before that, so a quiet replica seldom wakes.
 
-use std::pin::Pin;
-
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 /// A timer that only ever moves to an earlier time.
 #[derive(Default)]
-pub(super) struct DeadlineTimer(Option<Pin<Box<Sleep>>>);
+pub(super) struct DeadlineTimer(Option<Instant>);
 
 impl DeadlineTimer {
     /// Makes [`DeadlineTimer::due`] return at this time, or earlier.
     pub(super) fn set(&mut self, at: Instant) {
-        match &mut self.0 {
-            Some(timer) if timer.deadline() <= at => {}
-            Some(timer) => timer.as_mut().reset(at),
-            None => self.0 = Some(Box::pin(sleep_until(at))),
-        }
+        self.0 = Some(self.0.map_or(at, |earlier| earlier.min(at)));
     }
 
     /// Waits for the earliest time that was set, and forgets all of them. Cancel-safe.
     pub(super) async fn due(&mut self) {
-        match &mut self.0 {
-            Some(timer) => timer.await,
+        match self.0 {
+            Some(at) => sleep_until(at).await,
             None => std::future::pending().await,
         }
         self.0 = None;
