@@ -28,7 +28,7 @@ use crate::events::{EventStream, Follower};
 use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
 use crate::peers::{PeerReport, Reports};
-use crate::raft::{AppliedState, Leadership};
+use crate::raft::{AppliedState, Leadership, LongEntries};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
 use crate::requests::{Barrier, Done, LeaseRenewal, Requests};
@@ -221,6 +221,11 @@ impl Cell {
     /// caller gets a feed.
     pub fn follow_keyspace(&self) -> Option<KeyspaceFeed> {
         self.inner.replica.machine.follow_keyspace()
+    }
+
+    /// Follows the entries that take long to apply. Whoever ends leases must wait for them.
+    pub fn long_entries(&self) -> LongEntries {
+        self.inner.replica.machine.long_entries()
     }
 
     /// An estimate of the time of the cell, which the state has only as of its last entry. It is for display: it runs

@@ -52,7 +52,12 @@ impl Default for LastTime {
 impl LastTime {
     /// Notes that it has just happened.
     pub(crate) fn now(&self) {
-        self.at_ms.store(self.since.elapsed().as_millis() as u64, Ordering::Relaxed);
+        self.at(Instant::now());
+    }
+
+    /// Notes that it has happened at this time.
+    pub(crate) fn at(&self, time: Instant) {
+        self.at_ms.store(time.saturating_duration_since(self.since).as_millis() as u64, Ordering::Relaxed);
     }
 
     /// How long ago it happened, or this was created.

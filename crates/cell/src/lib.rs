@@ -44,7 +44,7 @@ pub use events::{
 pub use keyspace_feed::{KeyspaceFeed, KeyspaceNews};
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 pub use peers::PeerReport;
-pub use raft::Leadership;
+pub use raft::{Leadership, LongEntries};
 pub use requests::leases::is_announcement;
 pub use requests::{Barrier, Done, LeaseRenewal, Outcomes, Requests, Submission};
 pub use status::{Digest, Status};

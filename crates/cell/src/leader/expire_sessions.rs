@@ -11,11 +11,14 @@ use crate::requests::leases::{ANNOUNCER, CHECK_INTERVAL, ExpiryStep, Leases, PRO
 
 /// Runs for as long as it is polled.
 pub(crate) async fn expire_sessions(replica: Arc<Replica>, leases: Arc<Leases>) {
-    let mut leadership = replica.leadership.clone();
+    let (mut leadership, mut long_entries) = (replica.leadership.clone(), replica.machine.long_entries());
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let due = tick.tick().await;
+        if !long_entries.wait().await.is_zero() {
+            tick.reset();
+        }
         let stood_still = due.elapsed();
         match leases.next_step(&mut leadership) {
             ExpiryStep::NotLeading => {}

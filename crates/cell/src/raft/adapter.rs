@@ -300,7 +300,11 @@ mod tests {
             StateMachineAdapter::open(disk, snapshots, Bounds::default(), NEWEST_VERSION).unwrap();
         let machine = adapter.machine();
         let keys = || machine.read(|state| state.keyspace().store().key_count());
-        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .max_blocking_threads(1)
+            .build()
+            .unwrap();
         runtime.block_on(async {
             apply(&mut adapter, 0, Command::RaiseVersion(RaiseVersion { to: SINCE_VERSION })).await;
             for number in 1..=KEYS {
@@ -314,11 +318,13 @@ mod tests {
             let (release, released) = std::sync::mpsc::channel::<()>();
             tokio::task::spawn_blocking(move || released.recv());
             let delete = Delete { range: KeyRange::prefix("k".into()), returns_previous: false };
+            let mut long_entries = machine.long_entries();
             let mut deleting = pin!(apply(&mut adapter, KEYS + 1, call(KEYS + 1, Step::Delete(delete))));
             assert_eq!((deleting.as_mut().now_or_never(), keys()), (None, KEYS));
             drop(release);
             deleting.await;
             assert_eq!((keys(), feed.next().await.events.len() as u64), (0, KEYS));
+            assert!(!long_entries.wait().await.is_zero(), "no lease ends before the renewals have caught up");
         });
     }
 }

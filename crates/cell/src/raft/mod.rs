@@ -2,6 +2,7 @@
 //! begins.
 
 mod state_capture;
+mod long_entries;
 mod state_machine;
 mod snapshot_codec;
 mod adapter;
@@ -13,5 +14,6 @@ pub(crate) use adapter::{CellRaft, StateMachineAdapter};
 pub(crate) use first_entry::{begin_log, has_history};
 pub use leadership::Leadership;
 pub(crate) use leadership::{follow_leadership, is_majority, most_advanced};
+pub use long_entries::LongEntries;
 pub(crate) use state_machine::{AppliedState, StateMachine};
 pub(crate) use ticks::drive_ticks;

@@ -11,7 +11,9 @@ use bramah_machine::{Batch, Event, Outcome, State};
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
+use super::long_entries::LongEntries;
 use super::state_capture::StateCapture;
 use crate::clock::LastTime;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
@@ -77,6 +79,8 @@ pub(crate) struct StateMachine {
     keyspace: OnceLock<Arc<Mailbox>>,
     /// When the time of the state last advanced.
     time_advanced: LastTime,
+    /// Whether an entry is being applied on another thread.
+    is_applying_long: watch::Sender<bool>,
 }
 
 /// For readers.
@@ -139,6 +143,10 @@ impl StateMachine {
         self.read(|state| state.time_ms() + self.time_advanced.ago().as_millis() as u64)
     }
 
+    pub(crate) fn long_entries(&self) -> LongEntries {
+        LongEntries(self.is_applying_long.subscribe())
+    }
+
     /// When the latest entries were applied.
     pub(crate) fn applications(&self) -> &EntryTimes {
         &self.applications
@@ -166,6 +174,7 @@ impl StateMachine {
             applications: EntryTimes::default(),
             keyspace: OnceLock::new(),
             time_advanced: LastTime::default(),
+            is_applying_long: watch::Sender::new(false),
         }
     }
 
@@ -190,9 +199,12 @@ impl StateMachine {
         events: &mut Vec<Event>,
     ) -> Vec<Outcome> {
         self.apply(log_id, |AppliedState { state, .. }| {
-            let (mut effects, before_ms) = (self.no_effects(), state.time_ms());
+            let mut effects = self.no_effects();
+            if batch.time_ms > state.time_ms() {
+                self.time_advanced.now();
+            }
             let outcomes = state.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
-            self.publish_effects(effects, state, before_ms);
+            self.publish_effects(effects, state);
             outcomes
         })
     }
@@ -204,14 +216,19 @@ impl StateMachine {
         batch: Batch,
         events: &mut Vec<Event>,
     ) -> Vec<Outcome> {
-        let (mut changed, mut effects) = (self.view().state, self.no_effects());
+        self.is_applying_long.send_replace(true);
+        let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
         let outcomes = changed.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {
-            self.publish_effects(effects, &changed, state.time_ms());
+            if changed.time_ms() > state.time_ms() {
+                self.time_advanced.at(began);
+            }
+            self.publish_effects(effects, &changed);
             std::mem::replace(state, changed)
         });
         // Freeing it takes long, too.
         drop(replaced);
+        self.is_applying_long.send_replace(false);
         outcomes
     }
 
@@ -219,11 +236,8 @@ impl StateMachine {
         self.keyspace.get().map(|mailbox| mailbox.effects()).unwrap_or_default()
     }
 
-    /// Passes on the effects that led to this state from one with the time `before_ms`.
-    fn publish_effects(&self, effects: Effects, state: &State, before_ms: u64) {
-        if state.time_ms() > before_ms {
-            self.time_advanced.now();
-        }
+    /// Passes on the effects that led to this state.
+    fn publish_effects(&self, effects: Effects, state: &State) {
         if let Some(mailbox) = self.keyspace.get() {
             mailbox.post(effects, state);
         }

@@ -130,6 +130,7 @@ impl Proposer {
         let mut timer = DeadlineTimer::default();
         let mut arrived = Vec::new();
         loop {
+            let mut is_timer_unset = false;
             tokio::select! {
                 Some((batch, result)) = self.proposed.settling.next(), if !self.proposed.settling.is_empty() => {
                     self.settle(batch, result);
@@ -150,16 +151,14 @@ impl Proposer {
                 () = self.scheduler.wait_until_due() => {}
                 () = timer.due() => {
                     self.expire();
-                    if !self.proposed.batches.is_empty() {
-                        timer.set(Instant::now() + TICK);
-                    }
+                    is_timer_unset = true;
                 }
             }
             if let Some(deadline) = self.waiting.earliest_deadline.take() {
                 timer.set(deadline);
             }
             self.dispatch();
-            if !self.waiting.is_empty() {
+            if !self.waiting.is_empty() || (is_timer_unset && !self.proposed.batches.is_empty()) {
                 timer.set(Instant::now() + TICK);
             }
         }

@@ -3,7 +3,7 @@
 use super::Keyspace;
 use super::call::{Call, EXPIRED_AT_ONCE, Operation};
 use super::key_range::KeyRange;
-use super::txn::{Delete, Put, Step};
+use super::txn::{Delete, Step};
 
 /// Deleting this many keys takes about a third of the time between two heartbeats.
 const MANY_KEYS: usize = 5_000;
@@ -44,8 +44,7 @@ impl Effort<'_> {
     fn step(&mut self, step: &Step) -> Option<()> {
         match step {
             Step::Delete(Delete { range, .. }) => self.range(range),
-            Step::Put(Put { lease: Some(id), .. }) if *id != 0 => self.permission_for(*id),
-            _ => Some(()),
+            _ => step.lease().map_or(Some(()), |id| self.permission_for(id)),
         }
     }
 

@@ -211,7 +211,10 @@ impl Txn {
         }
         let mut compares = self.0.iter().flat_map(|branches| &branches.compares);
         compares.try_for_each(|compare| access.permit_read(&compare.range))?;
-        self.steps().try_for_each(|step| step.permit(access))
+        self.steps().try_for_each(|step| step.permit_keys(access))?;
+        // Each once, because a lease may have very many keys.
+        let leases: BTreeSet<i64> = self.steps().filter_map(Step::lease).collect();
+        leases.into_iter().try_for_each(|lease| access.permit_using_lease(lease))
     }
 }
 
@@ -230,14 +233,21 @@ impl<'a> Writes<'a> {
 
 impl Step {
     pub(super) fn permit(&self, access: &Access<'_>) -> Result<(), Error> {
+        self.permit_keys(access)?;
+        self.lease().map_or(Ok(()), |lease| access.permit_using_lease(lease))
+    }
+
+    /// The lease that it gives to a key.
+    pub(super) fn lease(&self) -> Option<i64> {
+        if let Step::Put(put) = self { put.lease.filter(|lease| *lease != 0) } else { None }
+    }
+
+    fn permit_keys(&self, access: &Access<'_>) -> Result<(), Error> {
         let (range, reads) = match self {
             _ if access.is_unlimited() => return Ok(()),
             Step::Nested(_) => return Ok(()),
             Step::Read(query) => return access.permit_read(&query.range),
-            Step::Put(put) => {
-                access.permit_using_lease(put.lease.unwrap_or(0))?;
-                (&KeyRange::key(put.key.clone()), put.returns_previous)
-            }
+            Step::Put(put) => (&KeyRange::key(put.key.clone()), put.returns_previous),
             Step::Delete(delete) => (&delete.range, delete.returns_previous),
         };
         access.permit_write(range)?;

@@ -23,6 +23,9 @@ const MAX_PASSWORD_BYTES: usize = 72;
 const NO_PASSWORD: Status =
     Status::of(Code::Unknown, "auth: authentication failed, password was given for no password user");
 
+/// Far more than the longest name, and the 72 bytes of a password that count.
+const MAX_CREDENTIALS_BYTES: usize = 16 << 10;
+
 impl Etcd {
     pub(super) async fn change_auth(&self, caller: &Caller, change: AuthChange) -> Result<pb::Done, Status> {
         self.write_plain(caller, Operation::Auth(change)).await
@@ -84,6 +87,10 @@ impl Etcd {
         caller: &Caller,
         pb::Password { name, password, .. }: pb::Password,
     ) -> Result<pb::AuthenticateResponse, Status> {
+        // Anybody may call this, and the call may wait for seconds.
+        if name.len() + password.len() > MAX_CREDENTIALS_BYTES {
+            return Err(Status::AUTH_FAILED);
+        }
         self.barrier().await?;
         let auth = self.front.cell.read(|state| state.keyspace().auth().clone());
         if !auth.is_enabled() {

@@ -19,6 +19,7 @@ use super::caller::Caller;
 use super::exchange::Answer;
 use super::service::Etcd;
 use super::watch::{Content, WatchOptions, Watcher};
+use super::writer::Writer;
 
 /// The time to live of the lease that a candidate without one gets.
 const DEFAULT_TTL: i64 = 60;
@@ -29,18 +30,17 @@ const NO_LEADER_KEY: Status = Status::of(Code::Unknown, "\"leader\" field must b
 const EXPIRED: Status = Status::of(Code::Unknown, "mutex: session is expired");
 
 /// Deletes the key of a candidate that stops waiting, unless a newer call has written it since.
-struct Waiting<'a> {
-    etcd: &'a Etcd,
-    caller: &'a Caller,
+struct Waiting {
+    writer: Arc<Writer>,
+    caller: Caller,
     key: Option<(Bytes, i64)>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some((key, revision)) = self.key.take() {
             // If this fails, the key ends with its lease.
-            let _ =
-                self.etcd.writer.send(self.caller, provided(&key, Target::Revision(revision), delete(&key)));
+            let _ = self.writer.send(&self.caller, provided(&key, Target::Revision(revision), delete(&key)));
         }
     }
 }
@@ -51,11 +51,12 @@ fn provided(key: &Bytes, target: Target, step: Step) -> Operation {
     Operation::Txn(Txn(vec![Branches { compares: vec![compare], then: vec![step], otherwise: Vec::new() }]))
 }
 
+/// Without a lease, the key keeps the one that it has.
 fn put(key: &Bytes, value: &Bytes, lease: i64) -> Step {
     Step::Put(Put {
         key: key.clone(),
         value: Some(value.clone()),
-        lease: Some(lease),
+        lease: (lease != 0).then_some(lease),
         returns_previous: true,
     })
 }
@@ -70,7 +71,7 @@ fn candidates(name: &[u8]) -> KeyRange {
 
 impl Etcd {
     pub(super) async fn lock(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         request: pb::LockRequest,
     ) -> Result<pb::LockResponse, Status> {
@@ -91,7 +92,7 @@ impl Etcd {
     }
 
     pub(super) async fn campaign(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         pb::CampaignRequest { name, mut lease, value }: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
@@ -103,14 +104,15 @@ impl Etcd {
         let sign = if lease < 0 { "-" } else { "" };
         let key = Bytes::from([&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
         // Also if the key exists: an earlier call with this lease may be cancelled soon, and must not delete it then.
-        let applied = self.write(caller, Operation::Step(put(&key, &value, lease))).await?;
-        let written = applied.revision;
-        let created = if let Reply::Put(Some(previous)) = applied.reply { previous.created } else { written };
+        // In a task of its own, so that the key is deleted again even if this call is cancelled meanwhile.
+        let entering =
+            tokio::spawn(Arc::clone(self).enter(caller.clone(), key.clone(), put(&key, &value, lease)));
+        let (mut waiting, created, written) = entering.await.map_err(|_| Status::STOPPED)??;
         let own = Version { key: key.clone(), created, ..Version::default() };
         let (mut before, mut revision) = self.candidate_before(caller, &name, &own).await?;
         if before.is_some() {
             let caller = &caller.continuing();
-            let mut waiting = Waiting { etcd: self, caller, key: Some((key.clone(), written)) };
+            waiting.key = Some((key.clone(), written));
             while let Some(other) = before {
                 self.await_deletion(caller, [other.key.clone(), key.clone()], revision).await?;
                 (before, revision) = self.candidate_before(caller, &name, &own).await?;
@@ -118,10 +120,25 @@ impl Etcd {
             // The lease may have ended, and this replica may not know yet.
             self.barrier().await?;
             revision = self.candidate_before(caller, &name, &own).await?.1;
-            waiting.key = None;
         }
+        waiting.key = None;
         let leader = pb::LeaderKey { name, key, rev: own.created, lease };
         Ok(pb::CampaignResponse { header: Some(self.header(revision)), leader: Some(leader) })
+    }
+
+    /// Puts the key of a candidate. Returns the revisions at which it was created and written.
+    async fn enter(
+        self: Arc<Self>,
+        caller: Caller,
+        key: Bytes,
+        put: Step,
+    ) -> Result<(Waiting, i64, i64), Status> {
+        let applied = self.write(&caller, Operation::Step(put)).await?;
+        let written = applied.revision;
+        let created = if let Reply::Put(Some(previous)) = applied.reply { previous.created } else { written };
+        // An older key may hold the lock already.
+        let key = (created == written).then_some((key, written));
+        Ok((Waiting { writer: Arc::clone(&self.writer), caller: caller.continuing(), key }, created, written))
     }
 
     /// The candidate before one that still exists, and the revision at which this holds.

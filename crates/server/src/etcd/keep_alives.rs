@@ -15,8 +15,9 @@ use futures_util::{Stream, StreamExt, stream};
 /// How many keep-alives of all streams are under way, unless more streams than that are busy.
 const TURN: usize = 512;
 
-/// How many keep-alives may wait at a replica. Beyond this, only streams for which none wait are read.
+/// How many keep-alives may wait at a replica, and for one stream. Beyond this, a stream is read only for its next turn.
 const MAX_WAITING: usize = 4 << 20;
+const MAX_OF_STREAM: usize = 256 << 10;
 
 /// What the streams of a replica have in common.
 #[derive(Default)]
@@ -51,6 +52,8 @@ impl KeepAlives {
             match (&mut renewing, &mut queue.end) {
                 (Some(turn), _) => turn.as_mut().poll(context).map(|result| {
                     renewing = None;
+                    // If the client takes no responses, the stream is not polled again.
+                    queue.set_busy(false);
                     Some(result)
                 }),
                 (None, Some(end)) => Poll::Ready(std::mem::replace(end, Ok(())).err().map(Err)),
@@ -66,7 +69,7 @@ impl Queue {
         ids: &mut (impl Stream<Item = Result<i64, Status>> + Unpin),
         context: &mut Context<'_>,
     ) {
-        while self.end.is_none() && (self.ids.is_empty() || self.all.waiting.load(Relaxed) < MAX_WAITING) {
+        while self.end.is_none() && self.has_room() {
             match ids.poll_next_unpin(context) {
                 Poll::Ready(Some(Ok(id))) => {
                     self.all.waiting.fetch_add(1, Relaxed);
@@ -76,6 +79,10 @@ impl Queue {
                 Poll::Pending => return,
             }
         }
+    }
+
+    fn has_room(&self) -> bool {
+        self.ids.len() < if self.all.waiting.load(Relaxed) < MAX_WAITING { MAX_OF_STREAM } else { TURN }
     }
 
     fn next_turn(&mut self) -> Option<Vec<i64>> {
@@ -124,21 +131,24 @@ mod tests {
     #[test]
     fn busy_streams_share_a_turn() {
         let all = Arc::default();
-        let (mut first, mut second) = (turns(&all, 0..2_000), turns(&all, 0..300));
-        assert_eq!(next(&mut first), Some((0..512).collect()));
-        assert_eq!(next(&mut second), Some((0..256).collect()));
+        let (mut first, mut unread) = (turns(&all, 0..1_400), turns(&all, 0..9_000));
+        next(&mut unread);
+        assert_eq!(next(&mut first), Some((0..512).collect()), "a stream that nobody reads is not busy");
+        let mut busy = Arc::clone(&all).in_turns(stream::iter([Ok(1)]), |_| std::future::pending()).boxed();
+        assert_eq!(busy.next().now_or_never(), None::<Option<Result<(), Status>>>);
         assert_eq!(next(&mut first), Some((512..768).collect()));
-        assert_eq!((next(&mut second), next(&mut second)), (Some((256..300).collect()), None));
+        drop(busy);
         assert_eq!(next(&mut first), Some((768..1_280).collect()));
+        assert_eq!((next(&mut first), next(&mut first)), (Some((1_280..1_400).collect()), None));
     }
 
     #[test]
-    fn an_endless_stream_takes_bounded_memory_and_others_go_on() {
+    fn endless_streams_take_bounded_memory_and_others_go_on() {
         let all: Arc<KeepAlives> = Arc::default();
-        let mut endless = turns(&all, 0..);
-        next(&mut endless);
+        let mut endless: Vec<_> = (0..20).map(|_| turns(&all, 0..)).collect();
+        endless.iter_mut().for_each(|stream| _ = next(stream));
         assert_eq!(all.waiting.load(Relaxed), MAX_WAITING - TURN);
-        assert_eq!(next(&mut turns(&all, 7..8)), Some(vec![7]));
+        assert_eq!(next(&mut turns(&all, 0..600)), Some((0..512).collect()));
         drop(endless);
         assert_eq!((all.waiting.load(Relaxed), all.busy_streams.load(Relaxed)), (0, 0));
     }

@@ -12,18 +12,16 @@ use bytes::Bytes;
 use futures_util::stream;
 use prost::Message;
 use prost::encoding::message;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES};
-use super::service::Etcd;
+use super::service::{Etcd, MAX_RESPONSE_BYTES};
 use super::translate::{self, shown};
 
 /// The number of the field `kvs` in the response to a read.
 const KVS_FIELD: u32 = 2;
-
-/// Maximum size of a response in gRPC.
-const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// A longer reply to a write is encoded on another thread.
 const SHORT_REPLY_BYTES: u64 = 2 << 20;
@@ -121,11 +119,12 @@ impl Etcd {
 
     async fn answer(&self, applied: Applied) -> Result<Answer, Status> {
         let (is_long, header) = (applied.reply.is_long(SHORT_REPLY_BYTES), self.header(0));
+        let memory = is_long.then(|| Arc::clone(&self.unsent));
         let encode = move || match translate::response(applied, header)? {
-            Response::ResponseRange(response) => bounded(&response),
-            Response::ResponsePut(response) => bounded(&response),
-            Response::ResponseDeleteRange(response) => bounded(&response),
-            Response::ResponseTxn(response) => bounded(&response),
+            Response::ResponseRange(response) => bounded(&response, memory),
+            Response::ResponsePut(response) => bounded(&response, memory),
+            Response::ResponseDeleteRange(response) => bounded(&response, memory),
+            Response::ResponseTxn(response) => bounded(&response, memory),
         };
         match is_long {
             // A write was done by now, which only this error allows for.
@@ -155,8 +154,21 @@ fn check_length(length: usize) -> Result<(), Status> {
     if length > MAX_RESPONSE_BYTES { Err(translate::REPLY_TOO_LARGE) } else { Ok(()) }
 }
 
-fn bounded(response: &impl Message) -> Result<Answer, Status> {
-    check_length(response.encoded_len()).map(|()| Answer::of(response))
+/// Encodes a response, which takes its length from `memory` until it is sent.
+fn bounded(response: &impl Message, memory: Option<Arc<Semaphore>>) -> Result<Answer, Status> {
+    struct Counted {
+        bytes: Bytes,
+        _taken: OwnedSemaphorePermit,
+    }
+    impl AsRef<[u8]> for Counted {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    let Some(memory) = memory else { return Ok(Answer::of(response)) };
+    let length = u32::try_from(response.encoded_len()).unwrap_or(u32::MAX);
+    let taken = memory.try_acquire_many_owned(length).map_err(|_| translate::REPLY_TOO_LARGE)?;
+    Ok(Answer::One(Bytes::from_owner(Counted { bytes: frame(response), _taken: taken })))
 }
 
 /// Encodes the keys of a response only as its client takes them, so that a large one needs little memory.
@@ -178,4 +190,19 @@ fn encode_lazily(
         (!piece.is_empty()).then(|| Ok(Bytes::from(std::mem::take(&mut piece))))
     });
     Ok(Answer::Pieces(Box::pin(stream::iter(pieces))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_responses_share_their_memory_until_they_are_sent() {
+        let (memory, response) = (Arc::new(Semaphore::new(150)), pb::Name { name: "n".repeat(100) });
+        let encode = || bounded(&response, Some(Arc::clone(&memory)));
+        let first = encode();
+        assert_eq!((first.is_ok(), encode().err()), (true, Some(translate::REPLY_TOO_LARGE)));
+        drop(first);
+        assert!(encode().is_ok());
+    }
 }

@@ -36,10 +36,11 @@ impl Etcd {
     }
 
     async fn change_lease(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
-        let Ok(Ok(_turn)) = timeout(CALL_LIMIT, self.lease_changes.acquire()).await else {
-            return Err(Error::TooManyRequests.into());
+        let in_turn = async {
+            let _turn = self.lease_changes.acquire().await;
+            self.write(caller, operation).await
         };
-        self.write(caller, operation).await
+        timeout(CALL_LIMIT, in_turn).await.unwrap_or(Err(Status::TIMED_OUT))
     }
 
     fn lease_response(&self, id: i64, applied: &Applied) -> pb::LeaseResponse {

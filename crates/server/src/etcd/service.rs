@@ -33,6 +33,9 @@ const LEASE_CHANGES: usize = 128;
 /// How many bytes of incomplete requests a replica keeps for all clients together.
 const INCOMPLETE_BYTES: usize = 256 << 20;
 
+/// Maximum size of a response in gRPC.
+pub(super) const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
+
 /// How long a caller that needs a leader waits for one when its call begins, and later. Most elections take less.
 const FIRST_LEADER_LIMIT: Duration = Duration::from_secs(1);
 const LEADER_LIMIT: Duration = Duration::from_secs(3);
@@ -51,6 +54,8 @@ pub(crate) struct Etcd {
     pub(super) leadership: watch::Receiver<Leadership>,
     /// Limits the memory of requests that have not arrived completely.
     pub(super) incomplete: Arc<Semaphore>,
+    /// Limits the memory of long responses that their clients have not taken yet.
+    pub(super) unsent: Arc<Semaphore>,
     /// One password is hashed at a time, because that takes a core for a twentieth of a second.
     pub(super) hashing: Arc<Semaphore>,
     pub(super) keep_alives: Arc<KeepAlives>,
@@ -67,6 +72,7 @@ impl Etcd {
             hub: Hub::new(front.cell.clone()),
             leadership: front.cell.leadership(),
             incomplete: Arc::new(Semaphore::new(INCOMPLETE_BYTES)),
+            unsent: Arc::new(Semaphore::new(MAX_RESPONSE_BYTES)),
             hashing: Arc::new(Semaphore::new(1)),
             keep_alives: Arc::default(),
             lease_changes: Semaphore::new(LEASE_CHANGES),

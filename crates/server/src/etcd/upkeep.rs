@@ -49,7 +49,9 @@ impl Etcd {
         let replica = Caller { identity, token: None, address: None, needs_leader: false };
         let (mut ages, mut leadership) = (Ages::default(), self.leadership.clone());
         let (mut reachable_since, mut looked) = (Instant::now(), Instant::now());
+        let mut long_entries = self.front.cell.long_entries();
         loop {
+            long_entries.wait().await;
             let (now, state) = (Instant::now(), self.front.cell.view());
             let too_old = ages.note(&state, now, self.options.history_age);
             if leadership.has_changed().unwrap_or(true) || now - looked > GRACE {

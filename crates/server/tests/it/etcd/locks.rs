@@ -67,7 +67,9 @@ async fn observers_see_each_leader_and_each_value_that_it_proclaims() {
     assert_eq!(next().await, "one");
     let resigning = async {
         until(async || etcd.count("e/").await == 2).await;
-        etcd.must(methods::PROCLAIM, proclaim.clone()).await;
+        let leader = proclaim.leader.clone().map(|leader| pb::LeaderKey { lease: 0, ..leader });
+        etcd.must(methods::PROCLAIM, pb::ProclaimRequest { leader, ..proclaim.clone() }).await;
+        assert!(etcd.must(methods::RANGE, prefix("e/")).await.kvs.iter().all(|key| key.lease != 0));
         etcd.must(methods::RESIGN, proclaim.clone()).await;
     };
     tokio::join!(campaign("three"), resigning);
