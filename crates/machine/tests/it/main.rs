@@ -1,5 +1,6 @@
 //! The state of a cell from outside: against a simple model, under retries, through snapshots, fed garbage.
 
+mod cache_model;
 mod dedup;
 mod formats;
 mod fuzz;
