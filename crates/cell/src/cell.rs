@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bramah_machine::{Outcome, Request, SessionId, State};
+use bramah_wire::v1::CacheReply;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 pub use self::counts::Counts;
 use self::tasks::until_stop;
 use crate::backup::{Backup, BackupHeader};
+use crate::caches::{CacheLink, CacheLinks};
 use crate::clock::LastTime;
 use crate::config::Tuning;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
@@ -51,6 +53,7 @@ struct Inner {
     digests: Arc<StateDigests>,
     disk_health: Arc<DiskHealth>,
     reports: Arc<Reports>,
+    caches: Arc<CacheLinks>,
     /// When the runtime of consensus last ran a task.
     pulse: Arc<LastTime>,
     peer_address: SocketAddr,
@@ -192,6 +195,12 @@ impl Cell {
     /// commands up to this number. The state will forget them (guarantee S-6).
     pub fn note_confirmed(&self, session: SessionId, number: u64) {
         self.inner.confirmations.note(session, number);
+    }
+
+    /// Connects the cache of a session with the leader. `deliver` receives the leader's messages until the link is
+    /// dropped. It runs on the thread of consensus, so it must not block.
+    pub fn link_cache(&self, session: SessionId, deliver: impl Fn(CacheReply) + Send + 'static) -> CacheLink {
+        self.inner.caches.link(session, Box::new(deliver))
     }
 
     /// The events of each log entry that this replica applies from now on.

@@ -3,7 +3,7 @@
 //!
 //! The consensus algorithm is Raft, by the library openraft. This crate adds what surrounds it: the log and
 //! the snapshots on disk, the connections between replicas, batches, forwarding to the leader, read indexes,
-//! session leases, events, changes of the members, and checks of disks and states.
+//! session leases, the caches of clients, events, changes of the members, and checks of disks and states.
 //!
 //! The crate knows no protocol for clients, and never lets the time of day decide anything.
 //!
@@ -22,6 +22,7 @@ mod raft;
 pub mod backup;
 mod status;
 mod peers;
+mod caches;
 mod requests;
 mod replica;
 mod leader;
@@ -32,6 +33,7 @@ mod cell;
 pub mod probe;
 pub mod recovery;
 
+pub use caches::{CacheCounts, CacheLink};
 pub use cell::{Cell, Counts};
 pub use clock::WallClock;
 pub use config::{CellConfig, Tuning, World};

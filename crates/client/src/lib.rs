@@ -36,7 +36,7 @@
 //! * The client extends the lease of its session. If the session expires, the client opens another one. Calls that
 //!   were certainly not done go to the new session. Calls that may have been done fail with
 //!   [`Error::SessionExpired`].
-//! * After a minute without an open handle, a watch or a call, the client ends the session. The next call opens
+//! * After a minute without an open handle, a watch, a cached node or a call, the client ends the session. The next call opens
 //!   another one.
 //! * After a lost connection or session, a watch continues where it stopped. If events are missing, it reports a gap.
 //!
@@ -62,7 +62,7 @@
 //! | `http` | calls to services over HTTP/1.1 (`discovery::HttpChannel`); includes `discovery` | no |
 //! | `opentelemetry` | calls belong to the trace of the present `tracing` span, and have spans of their own; without it, see [`in_trace`] | no |
 //!
-//! Files, counters, handles, locks, watches and transactions need no feature.
+//! Files, counters, handles, locks, watches, transactions and the [`Cache`] need no feature.
 
 #![cfg_attr(
     not(all(feature = "discovery", feature = "recipes")),
@@ -90,6 +90,7 @@ mod fuzz;
 pub use api::admin::{AclSet, LockInfo, LockPage, LockParty, Quota, QuotaLimits, SessionEntry, SessionPage};
 pub use api::backup::BackupStream;
 pub use api::builder::{ClientBuilder, IntoAddresses};
+pub use api::cache::{Cache, CacheUsage, CachedHandle};
 pub use api::client::{Client, SessionInfo};
 pub use api::counter::{Counter, IncrementOptions};
 pub use api::files::{Deleted, DirectoryEntry, DirectoryPage, File, SetOptions, Written};

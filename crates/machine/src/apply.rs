@@ -236,6 +236,7 @@ impl State {
             Command::PassTime => Ok(Answer::Done),
             Command::RaiseVersion(command) => command.apply(self),
             Command::ConfirmAnswers(command) => command.apply(self),
+            Command::DeclareCache(command) => command.apply(self, caller.session()?),
             Command::Keyspace(_) => Err(Refusal::invalid("a call of the keyspace has no session and no key")),
             Command::Txn(_) => Err(Refusal::Invalid(Invalid::TxnInTxn)),
         }

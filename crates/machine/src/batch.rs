@@ -252,6 +252,15 @@ pub fn check_requests(count: usize, requests: &[u8]) -> Result<(), BatchError> {
     Ok(())
 }
 
+/// Decodes a sequence for [`BatchBuilder::push_all_encoded`].
+pub fn decode_requests(count: usize, requests: &[u8]) -> Result<Vec<Request>, BatchError> {
+    run(count, requests)?
+        .into_iter()
+        .enumerate()
+        .map(|(index, framed)| decode_request(framed, index))
+        .collect()
+}
+
 /// Encodes outcomes to send them to another replica.
 pub fn encode_outcomes(outcomes: &[Outcome]) -> Result<Vec<u8>, BatchError> {
     postcard::to_stdvec(outcomes).map_err(encoding)

@@ -10,9 +10,10 @@ use thiserror::Error;
 
 use crate::limits::MAX_COUNTED;
 use crate::path::MAX_COMPONENT_BYTES;
+use crate::version::CACHING_VERSION;
 use crate::{
-    HandleId, MAX_CLIENT_BYTES, MAX_DELETED, MAX_KEY_BYTES, MAX_LEASE_MS, MAX_LOCK_DELAY_MS, MAX_QUOTAS,
-    MAX_TXN_PARTS, MIN_LEASE_MS, NodeKind, Path,
+    HandleId, MAX_CACHED_SUBTREES, MAX_CACHED_SUBTREES_BYTES, MAX_CLIENT_BYTES, MAX_DELETED, MAX_KEY_BYTES,
+    MAX_LEASE_MS, MAX_LOCK_DELAY_MS, MAX_QUOTAS, MAX_TXN_PARTS, MIN_LEASE_MS, NodeKind, Path,
 };
 
 /// Why a command is invalid. The order of variants and fields is part of the durable format
@@ -121,6 +122,19 @@ pub enum Invalid {
         /// The ACL that lists nobody.
         acl: String,
     },
+    /// The version of the cell has no caching.
+    #[error(
+        "caching needs version {CACHING_VERSION} of the cell, which works at version {version}; upgrade all replicas, or read without a cache"
+    )]
+    NoCaching {
+        /// The version of the cell.
+        version: u32,
+    },
+    /// A session has declared as many subtrees as it may.
+    #[error(
+        "a session caches at most {MAX_CACHED_SUBTREES} subtrees, whose paths have at most {MAX_CACHED_SUBTREES_BYTES} bytes together; cache a directory further up instead"
+    )]
+    TooManyCachedSubtrees,
 }
 
 /// The parts of a transaction.

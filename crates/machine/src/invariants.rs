@@ -42,6 +42,7 @@ impl State {
         self.handles_belong_to_sessions()?;
         self.locks_belong_to_nodes()?;
         self.quotas_are_counted()?;
+        self.declarations_belong_to_sessions()?;
         self.keys_expire_in_order("idempotency key", &self.keys)?;
         self.keys_expire_in_order("session nonce", &self.nonces)
     }
@@ -61,6 +62,12 @@ impl State {
         if let Err(broken) = checked {
             panic!("the state of the cell is inconsistent: {broken}");
         }
+    }
+
+    fn declarations_belong_to_sessions(&self) -> Check {
+        self.declarations.by_session.keys().try_for_each(|id| {
+            ensure(self.session(*id).is_some(), || format!("session {id} may cache, but does not exist"))
+        })
     }
 
     fn counts_are_sane(&self) -> Check {

@@ -30,11 +30,13 @@ mod tree;
 mod handle;
 mod lock_delay;
 mod lock;
+mod declarations;
 pub mod keyspace;
 mod state;
 mod caller;
 mod command;
 mod permissions;
+pub mod caching;
 mod batch;
 mod invariants;
 mod snapshot;
@@ -49,13 +51,13 @@ pub use acl_text::text_lines;
 pub use apply::Moment;
 pub use batch::{
     Batch, BatchBuilder, BatchError, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES, append_to_run,
-    check_requests, decode_outcomes, encode_outcomes, max_batch_bytes,
+    check_requests, decode_outcomes, decode_requests, encode_outcomes, max_batch_bytes,
 };
 pub use command::{
     Acquire, CancelAcquire, CloseHandles, Command, Comparison, ConfirmAnswers, CreateDirectory, Creation,
-    Delete, DeleteTree, EndSession, ExpireSession, Guard, Increment, MAX_CONTENTS_BYTES, OnHandle, OpenNode,
-    OpenSession, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, SetAcl, SetContents, SetQuota,
-    SetSequencer, Txn, TxnOperation, Verb,
+    DeclareCache, Delete, DeleteTree, EndSession, ExpireSession, Guard, Increment, MAX_CONTENTS_BYTES,
+    OnHandle, OpenNode, OpenSession, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, SetAcl,
+    SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
 pub use event::{Change, Event};
 pub use handle::{
@@ -68,8 +70,8 @@ pub use keys::{
     MAX_SESSION_NONCES_BYTES, SESSION_NONCE_RETENTION_MS,
 };
 pub use limits::{
-    MAX_CLIENT_BYTES, MAX_DELETED, MAX_KEY_BYTES, MAX_LEASE_MS, MAX_LOCK_DELAY_MS, MAX_QUOTAS, MAX_TXN_PARTS,
-    MIN_LEASE_MS,
+    MAX_CACHED_SUBTREES, MAX_CACHED_SUBTREES_BYTES, MAX_CLIENT_BYTES, MAX_DELETED, MAX_KEY_BYTES,
+    MAX_LEASE_MS, MAX_LOCK_DELAY_MS, MAX_QUOTAS, MAX_TXN_PARTS, MIN_LEASE_MS,
 };
 pub use lock::{Lock, MAX_WAITERS, Waiter};
 pub use node::{File, Kind, Node};

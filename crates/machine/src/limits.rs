@@ -18,3 +18,7 @@ pub(crate) const MAX_COUNTED: usize = 100_000;
 pub const MAX_QUOTAS: usize = 10_000;
 /// Maximum number of guards of a transaction, and of operations in each of its lists.
 pub const MAX_TXN_PARTS: usize = 128;
+/// Maximum number of subtrees that one session may cache.
+pub const MAX_CACHED_SUBTREES: usize = 16;
+/// Maximum length of their paths together, in bytes.
+pub const MAX_CACHED_SUBTREES_BYTES: usize = 2048;

@@ -94,10 +94,20 @@ pub enum Bug {
     RenewalIgnored,
     /// Copies of calls of the keyspace are done again.
     KeyspaceCallRepeated,
+    /// A write does not wait until caches have dropped what it changes.
+    InvalidationNotAwaited,
+    /// A path may be cached while a write to it is under way.
+    CachedDuringWrite,
+    /// A new leader does not wait for the caches that its predecessor allowed.
+    CachesForgotten,
+    /// A leader waits for a silent cache for only three quarters of its lease.
+    CacheLeaseCutShort,
+    /// The clock of a cache stands still while its machine is suspended.
+    SleepNotCounted,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 44] = [
+pub const ALL: [(Bug, &str); 49] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -142,6 +152,11 @@ pub const ALL: [(Bug, &str); 44] = [
     (Bug::CompactedReadDiffers, "compacted-read-differs"),
     (Bug::RenewalIgnored, "renewal-ignored"),
     (Bug::KeyspaceCallRepeated, "keyspace-call-repeated"),
+    (Bug::InvalidationNotAwaited, "invalidation-not-awaited"),
+    (Bug::CachedDuringWrite, "cached-during-write"),
+    (Bug::CachesForgotten, "caches-forgotten"),
+    (Bug::CacheLeaseCutShort, "cache-lease-cut-short"),
+    (Bug::SleepNotCounted, "sleep-not-counted"),
 ];
 
 #[cfg(feature = "planted")]

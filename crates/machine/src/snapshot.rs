@@ -17,6 +17,7 @@
 //! records           keys of sessions' openings, in the order in which they expire
 //! records           lock-delays of deleted nodes, in the order of their names; not in version 2
 //! records           the keyspace, from version 3 of the rules on: see `keyspace.rs`
+//! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -25,6 +26,7 @@
 
 mod records;
 mod keyspace;
+mod declarations;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use thiserror::Error;
 use self::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter, check, check_order};
 use crate::acl::Principal;
 use crate::acl_files::AclFiles;
+use crate::declarations::Declarations;
 use crate::handle::{Handle, Handles};
 use crate::keys::{KeptAnswer, Keys};
 use crate::keyspace::{Keyspace, SINCE_VERSION};
@@ -45,6 +48,7 @@ use crate::planted::{self, Bug};
 use crate::quota::{Quota, Quotas};
 use crate::session::{Session, Sessions};
 use crate::tree::{Revisions, Tree};
+use crate::version::CACHING_VERSION;
 use crate::{NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, SECRET_BYTES, SessionId, State};
 
 const MAGIC: [u8; 8] = *b"bramahST";
@@ -214,6 +218,9 @@ impl State {
         if self.version >= SINCE_VERSION {
             keyspace::write(&self.keyspace, &mut records)?;
         }
+        if self.version >= CACHING_VERSION {
+            declarations::write(&self.declarations, &mut records)?;
+        }
         records.finish()
     }
 
@@ -300,6 +307,10 @@ impl State {
         let keyspace =
             if rules.version >= SINCE_VERSION { keyspace::read(&mut records)? } else { Keyspace::default() };
         tree.quotas.keyspace_bytes = keyspace.bytes();
+        let declarations = match rules.version {
+            CACHING_VERSION.. => declarations::read(&mut records)?,
+            _ => Declarations::default(),
+        };
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
         let mut state = State {
@@ -310,6 +321,7 @@ impl State {
             keys,
             nonces,
             keyspace,
+            declarations,
             time_ms,
             highest_term,
             version: rules.version,

@@ -10,6 +10,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::acl::Principal;
+use crate::declarations::Declarations;
 use crate::handle::Handles;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Keyspace};
@@ -41,6 +42,7 @@ pub struct State {
     /// The keys for opening sessions.
     pub(crate) nonces: Keys,
     pub(crate) keyspace: Keyspace,
+    pub(crate) declarations: Declarations,
     /// The time of the cell: the latest that a leader stamped, so it never goes back.
     pub(crate) time_ms: u64,
     /// The highest term of the applied entries.
@@ -71,6 +73,7 @@ impl State {
             keys: Keys::of_callers(),
             nonces: Keys::of_openings(),
             keyspace: Keyspace::default(),
+            declarations: Declarations::default(),
             time_ms: 0,
             highest_term: 0,
             version: OLDEST_VERSION,

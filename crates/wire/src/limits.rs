@@ -38,3 +38,9 @@ pub const MAX_WATCHES_PER_SESSION: usize = 10_000;
 
 /// Maximum length of a token in bytes.
 pub const MAX_TOKEN_BYTES: usize = 1024;
+
+/// Maximum number of paths in a `CacheRequest`.
+pub const MAX_PATHS_PER_CACHE_REQUEST: usize = 1024;
+
+/// Maximum size of an encoded `CacheRequest` in bytes.
+pub const MAX_CACHE_REQUEST_BYTES: usize = 256 << 10;

@@ -3,6 +3,7 @@
 use bramah_metrics::HistogramValues;
 
 use super::Cell;
+use crate::caches::CacheCounts;
 use crate::events::WatchCounts;
 use crate::storage::log::LogCounts;
 
@@ -28,6 +29,10 @@ pub struct Counts {
     pub lock_waiters: u64,
     /// The watches at this replica.
     pub watches: WatchCounts,
+    /// Sessions in the cell that have declared subtrees to cache.
+    pub caching_sessions: u64,
+    /// The caches of clients, while this replica leads.
+    pub caches: CacheCounts,
 }
 
 impl Cell {
@@ -36,6 +41,8 @@ impl Cell {
         let replica = &self.inner.replica;
         let (handles, locks, lock_waiters) =
             self.read(|state| (state.handle_count(), state.lock_count(), state.waiter_count()));
+        let caching_sessions = self.read(|state| state.cached_subtrees().len() as u64);
+        let caches = *self.inner.caches.counts.lock();
         Counts {
             log: replica.log.counts(),
             sync_times: replica.log.sync_times(),
@@ -46,6 +53,8 @@ impl Cell {
             locks: locks as u64,
             lock_waiters: lock_waiters as u64,
             watches: replica.machine.hub().counts(),
+            caching_sessions,
+            caches,
         }
     }
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::tasks::Tasks;
 use super::{Cell, Inner};
+use crate::caches::{CacheLinks, Relay};
 use crate::clock::{CellTime, LastTime};
 use crate::config::{CellConfig, World};
 use crate::error::StartError;
@@ -26,7 +27,7 @@ use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_hist
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
 use crate::requests::{
-    BatchScheduler, Forwarders, Intake, ProposedBatches, Proposer, ReadIndexes, WaitingRequests,
+    BatchScheduler, CacheGate, Forwarders, Intake, ProposedBatches, Proposer, ReadIndexes, WaitingRequests,
 };
 use crate::spans::SpanRecorder;
 use crate::storage::data_folder::{DataFolder, Entrance, Owner};
@@ -187,7 +188,9 @@ async fn build(
         ended_because: OnceLock::new(),
         folder,
     });
-    let cell = services(&replica, snapshots, Participation::new(entrance, experienced), peer_address);
+    let (caches, incoming, outgoing) = CacheLinks::new(replica.id());
+    let cell = services(&replica, snapshots, Participation::new(entrance, experienced), peer_address, caches);
+    let caches = || Arc::clone(&cell.caches);
     let last_heard = Arc::new(LastTime::default());
     let (return_to, returned) = mpsc::unbounded_channel();
     let forwarders = Forwarders::new(replica.network.clone(), return_to, spans.clone());
@@ -205,6 +208,13 @@ async fn build(
             spans,
             scheduler: BatchScheduler::new(replica.config.tuning.batches_in_flight),
             waiting: WaitingRequests::default(),
+            gate: CacheGate::new(
+                replica.id(),
+                Arc::clone(&replica.machine),
+                replica.intake.clone(),
+                caches(),
+                incoming,
+            ),
             proposed: ProposedBatches::default(),
             pause_until: Instant::now(),
             version_attempted: cell.reconfiguration.versions().attempted(),
@@ -217,6 +227,12 @@ async fn build(
             forwarders,
             leases: Arc::clone(&cell.leases),
             addresses: replica.network.addresses.clone(),
+        },
+        relay: Relay {
+            links: caches(),
+            outgoing,
+            network: replica.network.clone(),
+            leadership: replica.leadership.clone(),
         },
         barriers_asked,
         leadership: publish,
@@ -232,6 +248,7 @@ async fn build(
             digests: Arc::clone(&cell.digests),
             disk_health: Arc::clone(&cell.disk_health),
             reports: Arc::clone(&cell.reports),
+            caches: caches(),
         },
         entrance,
     };
@@ -244,6 +261,7 @@ fn services(
     snapshots: SnapshotStore,
     participation: Participation,
     peer_address: SocketAddr,
+    caches: Arc<CacheLinks>,
 ) -> Inner {
     let Replica { config, world, machine, log, network, leader_transfer, .. } = &**replica;
     let newest_version = config.tuning.newest_version;
@@ -263,6 +281,7 @@ fn services(
         reconfiguration: Arc::new(reconfiguration),
         digests: Arc::new(StateDigests::new(Arc::clone(machine), Arc::clone(&world.disk))),
         reports: Arc::default(),
+        caches,
         pulse: Arc::default(),
         disk_health: Arc::new(DiskHealth::new(log.clone(), snapshots, config.tuning.slow_disk)),
         peer_address,

@@ -6,6 +6,7 @@ use bramah_wire::transport::Listener;
 use tokio::sync::{mpsc, watch};
 
 use super::Inner;
+use crate::caches::Relay;
 use crate::clock::LastTime;
 use crate::leader::{close_handles, end_lock_delays, expire_sessions};
 use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
@@ -19,6 +20,7 @@ use crate::upkeep::{beat, compact_log, compare_states, forget_confirmed_answers,
 pub(super) struct Tasks {
     pub(super) proposer: Proposer,
     pub(super) read_indexes: ReadIndexes,
+    pub(super) relay: Relay,
     pub(super) barriers_asked: mpsc::UnboundedReceiver<BarrierRequest>,
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) last_heard: Arc<LastTime>,
@@ -42,6 +44,7 @@ impl Tasks {
         // The proposer and the service for peers still have something to do when the replica stops.
         tokio::spawn(self.proposer.run());
         tokio::spawn(until_stop(stop(), self.read_indexes.run(self.barriers_asked)));
+        tokio::spawn(until_stop(stop(), self.relay.run()));
         tokio::spawn(serve(self.peer_service, listener, max_connections, stop()));
 
         tokio::spawn(until_stop(stop(), expire_sessions(replica(), Arc::clone(&cell.leases))));

@@ -15,13 +15,15 @@ use std::time::Duration;
 use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::transport::{self, Listener};
 use bramah_wire::v1::introduce_reply::Standing as WireStanding;
+use bramah_wire::v1::peer_caches_server::{PeerCaches, PeerCachesServer};
 use bramah_wire::v1::peer_reports_server::{PeerReports, PeerReportsServer};
 use bramah_wire::v1::peer_server::{Peer as PeerApi, PeerServer};
 use bramah_wire::v1::readmit_request::Phase;
 use bramah_wire::v1::{
     ChangeReply, ChangeRequest, DifferReply, DifferRequest, DigestReply, DigestRequest, ForwardReply,
     ForwardRequest, HealthReply, HealthRequest, IntroduceReply, IntroduceRequest, PeerMessage, ReadmitReply,
-    ReadmitRequest, SnapshotChunk, SnapshotOffsetReply, SnapshotOffsetRequest,
+    ReadmitRequest, RelayedCacheReplies, RelayedCacheRequests, SnapshotChunk, SnapshotOffsetReply,
+    SnapshotOffsetRequest,
 };
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
@@ -34,6 +36,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::append::{check_space, end_when_disk_is_full, without_repeats};
 use self::forwarded::answer_forwarded;
 use self::votes::{follow, is_ready_to_vote};
+use crate::caches::{CacheLinks, answer_relayed};
 use crate::clock::LastTime;
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
@@ -63,6 +66,7 @@ pub(crate) struct PeerService {
     pub(crate) digests: Arc<StateDigests>,
     pub(crate) disk_health: Arc<DiskHealth>,
     pub(crate) reports: Arc<Reports>,
+    pub(crate) caches: Arc<CacheLinks>,
 }
 
 /// Serves the other replicas until `stop` turns true.
@@ -74,6 +78,7 @@ pub(crate) async fn serve(
 ) {
     let service = Arc::new(service);
     let reports = PeerReportsServer::from_arc(Arc::clone(&service));
+    let caches = PeerCachesServer::from_arc(Arc::clone(&service));
     let service = PeerServer::from_arc(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -83,6 +88,7 @@ pub(crate) async fn serve(
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
         .add_service(service)
         .add_service(reports)
+        .add_service(caches)
         .serve_with_incoming_shutdown(transport::incoming(listener, max_connections), async move {
             let _ = stop.wait_for(|stop| *stop).await;
         })
@@ -153,6 +159,19 @@ impl PeerReports for PeerService {
         let body =
             self.reports.own().await.ok_or_else(|| Status::unimplemented("this replica gives no reports"))?;
         Ok(Response::new(PeerMessage { cell_id, body, ..PeerMessage::default() }))
+    }
+}
+
+#[tonic::async_trait]
+impl PeerCaches for PeerService {
+    type RelayStream = Replies<RelayedCacheReplies>;
+
+    async fn relay(
+        &self,
+        request: Request<Streaming<RelayedCacheRequests>>,
+    ) -> Result<Response<Self::RelayStream>, Status> {
+        let replies = answer_relayed(self.network.cell_id, Arc::clone(&self.caches), request.into_inner());
+        Ok(Response::new(replies.boxed()))
     }
 }
 

@@ -10,6 +10,6 @@ mod reports;
 pub(crate) use addresses::PeerAddresses;
 pub(crate) use introduction::{introduce, is_wrong_port, who_is_at};
 pub(crate) use leader_transfer::LeaderTransfer;
-pub(crate) use network::PeerNetwork;
+pub(crate) use network::{PeerNetwork, channel};
 pub use reports::PeerReport;
 pub(crate) use reports::Reports;

@@ -82,7 +82,7 @@ pub(super) fn client(transport: &Arc<dyn Transport>, address: &str) -> Result<Pe
         .max_encoding_message_size(MAX_MESSAGE_BYTES))
 }
 
-pub(super) fn channel(transport: &Arc<dyn Transport>, address: &str) -> Result<Channel, Status> {
+pub(crate) fn channel(transport: &Arc<dyn Transport>, address: &str) -> Result<Channel, Status> {
     transport::channel_lazy(Arc::clone(transport), address, TIMEOUTS)
         .map_err(|error| Status::unavailable(format!("{address}: {error}")))
 }

@@ -10,12 +10,14 @@ use bramah_machine::planted::{self, Bug};
 use bramah_machine::{BatchBuilder, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::batch_scheduler::{BatchScheduler, InFlight};
+use super::cache_gate::{CacheGate, LeaderId, Passed};
 use super::deadline_timer::DeadlineTimer;
 use super::forward::{Forwarders, Lane};
 use super::submission::Submission;
@@ -46,7 +48,7 @@ enum BatchFailure {
 type Executed = (u64, Vec<Outcome>);
 
 /// The number of a batch, and what became of it.
-type Settled = (u64, Result<Executed, BatchFailure>);
+type Settled = (u64, Passed, Result<Executed, BatchFailure>);
 
 /// The batches that were proposed and have no outcomes yet.
 #[derive(Default)]
@@ -115,6 +117,7 @@ pub(crate) struct Proposer {
     pub(crate) spans: SpanRecorder,
     pub(crate) scheduler: BatchScheduler,
     pub(crate) waiting: WaitingRequests,
+    pub(crate) gate: CacheGate,
     pub(crate) proposed: ProposedBatches,
     /// Nothing is proposed or forwarded before this, because openraft or the leader has just refused
     /// something.
@@ -131,7 +134,8 @@ impl Proposer {
         let mut arrived = Vec::new();
         loop {
             tokio::select! {
-                Some((batch, result)) = self.proposed.settling.next(), if !self.proposed.settling.is_empty() => {
+                Some((batch, passed, result)) = self.proposed.settling.next(), if !self.proposed.settling.is_empty() => {
+                    self.gate.settled(passed);
                     self.settle(batch, result);
                 }
                 () = stopped(&mut self.stop) => return self.end(),
@@ -148,6 +152,7 @@ impl Proposer {
                     self.leave_old_leader();
                 }
                 () = self.scheduler.wait_until_due() => {}
+                () = self.gate.work() => {}
                 () = timer.due() => {
                     self.expire();
                     if !self.proposed.batches.is_empty() {
@@ -155,11 +160,14 @@ impl Proposer {
                     }
                 }
             }
+            // This must not mark the change as seen, or the loop would not call `leave_old_leader`.
+            let returned = self.gate.follow(&self.leadership.borrow());
+            returned.into_iter().rev().for_each(|submission| self.waiting.push_front(submission));
             if let Some(deadline) = self.waiting.earliest_deadline.take() {
                 timer.set(deadline);
             }
             self.dispatch();
-            if !self.waiting.is_empty() {
+            if self.has_waiting() {
                 timer.set(Instant::now() + TICK);
             }
         }
@@ -184,14 +192,17 @@ impl Proposer {
             .leave_unless(leadership.leader.as_ref().map(|(id, _)| *id).filter(|_| !leadership.here));
     }
 
+    fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty() || self.gate.ready_requests() > 0
+    }
+
     fn dispatch(&mut self) {
-        if self.waiting.is_empty() {
+        if !self.has_waiting() {
             return;
         }
-        // This must not mark the change as seen, or the loop would not call `leave_old_leader`.
         let leadership = self.leadership.borrow().clone();
         if leadership.here {
-            self.propose(leadership.term);
+            self.propose();
         } else {
             self.refuse_unless_leading();
             if let Some((id, member)) = leadership.leader
@@ -218,18 +229,16 @@ impl Proposer {
         }
     }
 
-    fn propose(&mut self, term: u64) {
+    fn propose(&mut self) {
         while self.batch_is_due() && Instant::now() >= self.pause_until {
             if let Space::Short { free, needed } = self.log.space() {
-                for submission in self.waiting.take() {
+                for submission in self.gate.take_all().into_iter().chain(self.waiting.take()) {
                     submission.fail(ProposeError::NoSpace { free, needed });
                 }
                 return;
             }
-            if self.awaits_version() {
-                return;
-            }
-            self.propose_batch(term);
+            let Some(leader) = self.gate.leader().filter(|_| !self.awaits_version()) else { return };
+            self.propose_batch(leader);
         }
     }
 
@@ -241,13 +250,15 @@ impl Proposer {
 
     fn batch_is_due(&mut self) -> bool {
         let (entries, requests) = (self.proposed.batches.len(), self.proposed.requests);
-        self.scheduler.is_due(self.waiting.requests, InFlight { entries, requests })
+        self.scheduler
+            .is_due(self.waiting.requests + self.gate.ready_requests(), InFlight { entries, requests })
     }
 
-    fn propose_batch(&mut self, term: u64) {
-        let (builder, submissions) = self.next_batch();
+    fn propose_batch(&mut self, leader: LeaderId) {
+        let (term, mut passed) = (leader.term, Passed::default());
+        let (builder, submissions) = self.next_batch(&mut passed);
         if builder.is_empty() {
-            return;
+            return self.gate.settled(passed);
         }
         self.scheduler.entry_sent(builder.len(), submissions.len());
         let state_ms = self.machine.read(State::time_ms);
@@ -258,18 +269,9 @@ impl Proposer {
             Box::pin(async move {
                 if let Some(outcomes) = too_early {
                     tokio::spawn(async move { raft.client_write(batch).await });
-                    return (id, Ok((0, outcomes)));
+                    return (id, passed, Ok((0, outcomes)));
                 }
-                let result = match raft.client_write(batch).await {
-                    Ok(response) => Ok((response.log_id.index, response.data)),
-                    Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                        Err(BatchFailure::Refused)
-                    }
-                    // Removed from the log here, but another replica may still have it in its own.
-                    Err(RaftError::APIError(_)) => Err(BatchFailure::Unknown),
-                    Err(RaftError::Fatal(fatal)) => Err(BatchFailure::Stopped(fatal.to_string())),
-                };
-                (id, result)
+                (id, passed, execute(&raft, leader, batch).await)
             })
         });
     }
@@ -280,17 +282,21 @@ impl Proposer {
         state.apply_batch(&batch.0, term, &mut Vec::new()).unwrap_or_default()
     }
 
-    fn next_batch(&mut self) -> (BatchBuilder, Vec<Submission>) {
+    fn next_batch(&mut self, passed: &mut Passed) -> (BatchBuilder, Vec<Submission>) {
         let mut builder = BatchBuilder::new();
         let mut submissions = Vec::new();
-        while let Some(submission) = self.waiting.submissions.front() {
+        while let Some(submission) = self.gate.first_ready().or(self.waiting.submissions.front()) {
             let fits = builder.len() + submission.count as usize <= MAX_BATCH_REQUESTS
                 && builder.len_bytes() + submission.requests.len() <= MAX_BATCH_BYTES;
             if !fits && !builder.is_empty() {
                 break;
             }
+            let ready = self.gate.take_ready(passed);
+            let Some(mut submission) = ready.or_else(|| self.gate.admit(self.waiting.pop_front()?, passed))
+            else {
+                continue;
+            };
             let pushed = builder.push_all_encoded(submission.count as usize, &submission.requests);
-            let Some(mut submission) = self.waiting.pop_front() else { break };
             submission.traced.note_proposed();
             match pushed {
                 Ok(()) => submissions.push(submission),
@@ -373,7 +379,8 @@ impl Proposer {
         while let Ok(submission) = self.submitted.try_recv() {
             self.waiting.push_back(submission);
         }
-        self.waiting.take().into_iter().for_each(|submission| submission.fail(stopping(false)));
+        let unproposed = self.gate.take_all().into_iter().chain(self.waiting.take());
+        unproposed.for_each(|submission| submission.fail(stopping(false)));
         for (_, batch) in self.proposed.batches.drain() {
             unexpired(batch).for_each(|submission| submission.fail(stopping(true)));
         }
@@ -398,6 +405,20 @@ impl ProposedBatches {
     fn overdue(&mut self, now: Instant) -> Vec<Submission> {
         let places = self.batches.values_mut().flatten();
         places.filter_map(|(_, place)| place.take_if(|submission| submission.deadline <= now)).collect()
+    }
+}
+
+/// Has an entry appended, but only if this replica is still this `leader`, and waits until it is applied.
+async fn execute(raft: &CellRaft, leader: LeaderId, batch: EncodedBatch) -> Result<Executed, BatchFailure> {
+    let (responder, outcomes) = ProgressResponder::complete_only();
+    let written = raft.write(batch).with_leader(leader).responder(responder).await;
+    written.map_err(|fatal| BatchFailure::Stopped(fatal.to_string()))?;
+    match outcomes.await {
+        Ok(Ok(response)) => Ok((response.log_id.index, response.data)),
+        Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(BatchFailure::Refused),
+        // Removed from the log here, but another replica may still have it in its own.
+        Ok(Err(_)) => Err(BatchFailure::Unknown),
+        Err(_) => Err(BatchFailure::Stopped("the consensus engine has stopped".to_owned())),
     }
 }
 

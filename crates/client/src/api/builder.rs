@@ -9,6 +9,7 @@ use bramah_wire::transport::{Tcp, Transport};
 
 use super::client::Client;
 use crate::error::Error;
+use crate::session::cache::clock::{self, Clock};
 use crate::session::runtime::Runtime;
 use crate::session::security::{Security, split_scheme};
 use crate::session::settings::{Route, Settings, check_address, check_deadline, invalid};
@@ -17,6 +18,9 @@ use crate::session::token::Token;
 /// The grace period of Chubby (§2.8), and the longest that can be set.
 const GRACE: Duration = Duration::from_secs(45);
 const MAX_GRACE: Duration = Duration::from_secs(600);
+
+/// The default size of the cache.
+const CACHE_BYTES: usize = 64 << 20;
 
 /// The addresses of a cell's replicas, each as `host:port`. With `https://` before one of them, the client connects to
 /// all by TLS.
@@ -81,6 +85,8 @@ pub struct ClientBuilder {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) security: Security,
     seed: Option<u64>,
+    cache_bytes: usize,
+    cache_clock: Clock,
 }
 
 impl Default for ClientBuilder {
@@ -96,6 +102,8 @@ impl Default for ClientBuilder {
             transport: Arc::new(Tcp),
             security: Security::default(),
             seed: None,
+            cache_bytes: CACHE_BYTES,
+            cache_clock: clock::system(),
         }
     }
 }
@@ -173,6 +181,19 @@ impl ClientBuilder {
         self
     }
 
+    /// How much memory all [caches](Client::cache) of the client may take together. Default: 64 MiB.
+    pub fn cache_bytes(mut self, bytes: usize) -> Self {
+        self.cache_bytes = bytes;
+        self
+    }
+
+    /// The clock by which the lease of the cache ends. It returns the time since any fixed moment, never goes back, and
+    /// must run on while the machine is suspended. Default: `CLOCK_BOOTTIME` on Linux, [`std::time::Instant`] elsewhere.
+    pub fn cache_clock(mut self, clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        self.cache_clock = Arc::new(clock);
+        self
+    }
+
     /// Makes all random choices repeatable. This is for simulations only: two clients with the same seed would share
     /// a session.
     pub fn seed(mut self, seed: u64) -> Self {
@@ -219,6 +240,8 @@ impl ClientBuilder {
             token: self.token,
             transport,
             seed: self.seed,
+            cache_bytes: self.cache_bytes,
+            cache_clock: self.cache_clock,
         })
     }
 

@@ -1,6 +1,7 @@
 //! The client.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bramah_wire::v1::operation::Operation;
@@ -11,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::Error;
 use crate::node::canonical;
+use crate::session::cache::store::Store;
 use crate::session::events::{self, SessionEvent, SessionState};
 use crate::session::handles::Handles;
 use crate::session::lock_state::LockState;
@@ -42,6 +44,10 @@ pub(crate) struct Shared {
     pub(crate) queue: Arc<Queue>,
     pub(crate) view: Arc<Mutex<SessionView>>,
     pub(crate) handles: Arc<Handles>,
+    /// `None` for a client without a session.
+    pub(crate) cache: Option<Arc<Store>>,
+    /// How many subtrees the application reads from it.
+    pub(crate) caches: AtomicUsize,
     pub(crate) events: broadcast::WeakSender<SessionEvent>,
     pub(crate) grace: Duration,
     pub(crate) token: Token,
@@ -92,10 +98,27 @@ impl Client {
         let handles = Arc::<Handles>::default();
         let (grace, token) = (settings.grace, settings.token.clone());
         let opening = Opening::new(deadline, reply);
-        let context = TaskContext { queue: queue.clone(), view: view.clone(), handles: handles.clone() };
+        let cache = Arc::new(Store::new(settings.cache_clock.clone(), settings.cache_bytes));
+        let context = TaskContext {
+            queue: queue.clone(),
+            view: view.clone(),
+            handles: handles.clone(),
+            cache: cache.clone(),
+        };
         let session = Session::new(settings, context, events, opening, sender);
-        let unfinished = Arc::default();
-        let shared = Shared { queue, view, handles, events: weak_events, grace, token, unfinished, done };
+        let (cache, caches, unfinished) = (Some(cache), AtomicUsize::new(0), Arc::default());
+        let shared = Shared {
+            queue,
+            view,
+            handles,
+            cache,
+            caches,
+            events: weak_events,
+            grace,
+            token,
+            unfinished,
+            done,
+        };
         let client = Self { shared: Arc::new(shared), deadline };
         client.runtime().spawn(session.run());
         opened.await.unwrap_or_else(|_| Err(Error::closed(false)))?;
@@ -110,6 +133,8 @@ impl Client {
             queue: queue.clone(),
             view: Arc::default(),
             handles: Arc::default(),
+            cache: None,
+            caches: AtomicUsize::new(0),
             events: broadcast::channel(1).0.downgrade(),
             grace: settings.grace,
             token: settings.token.clone(),

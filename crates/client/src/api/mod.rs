@@ -28,3 +28,4 @@ pub(crate) mod locking;
 pub(crate) mod txn;
 
 pub(crate) mod lock;
+pub(crate) mod cache;

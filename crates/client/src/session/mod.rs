@@ -13,6 +13,7 @@ pub(crate) mod timer;
 pub(crate) mod token;
 
 pub(crate) mod events;
+pub(crate) mod cache;
 pub(crate) mod settings;
 pub(crate) mod security;
 pub(crate) mod view;

@@ -11,6 +11,7 @@ use prost::Message;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use super::cache::protocol::CacheCommand;
 use super::calls::{Answer, Call, KeepTrying, Reply, describe, has_effect};
 use super::inbox::Inbox;
 use super::lock_state::{FollowUp, LockState};
@@ -40,7 +41,7 @@ pub(crate) struct Queue {
 }
 
 /// What the public types ask of the task besides calls. The queue does not limit these requests, because the number
-/// of watches and handles does.
+/// of watches, handles and callers does.
 pub(crate) enum TaskRequest {
     Watch {
         number: u64,
@@ -58,6 +59,7 @@ pub(crate) enum TaskRequest {
     },
     /// Make a call that no caller waits for.
     Call(FollowUp),
+    Cache(CacheCommand),
 }
 
 /// What the task has taken from the queue. The task keeps it, to use its memory again.

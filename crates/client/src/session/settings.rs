@@ -6,6 +6,7 @@ use std::time::Duration;
 use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::transport::Transport;
 
+use super::cache::clock::Clock;
 use super::token::Token;
 use crate::error::Error;
 
@@ -32,6 +33,8 @@ pub(crate) struct Settings {
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) seed: Option<u64>,
+    pub(crate) cache_bytes: usize,
+    pub(crate) cache_clock: Clock,
 }
 
 pub(crate) fn check_deadline(deadline: Duration) -> Result<(), Error> {

@@ -14,10 +14,12 @@ mod on_handle;
 mod txn;
 mod raise_version;
 mod confirm_answers;
+mod declare_cache;
 
 pub use confirm_answers::ConfirmAnswers;
 pub use counter::{Increment, ResetCounter};
 pub use create_directory::CreateDirectory;
+pub use declare_cache::DeclareCache;
 pub use delete::{Delete, DeleteTree};
 pub use lock::{Acquire, CancelAcquire, Release, SetSequencer};
 pub use on_handle::{OnHandle, Verb};
@@ -99,4 +101,6 @@ pub enum Command {
     ConfirmAnswers(ConfirmAnswers),
     /// Changes the keyspace. It has no session and no key, because it recognises its copies itself.
     Keyspace(Box<Call>),
+    /// Allows a session to cache a subtree.
+    DeclareCache(DeclareCache),
 }

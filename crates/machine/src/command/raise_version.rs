@@ -57,7 +57,7 @@ mod tests {
         let mut cell = Cell::new();
         let to = NEWEST_VERSION + 1;
         let told = cell.refused(raise(to)).to_string();
-        assert!(told.ends_with("not 4; run the newer program"), "{told}");
+        assert!(told.ends_with(&format!("not {to}; run the newer program")), "{told}");
         let request = Request { identity: Identity::Anonymous, command: raise(to) };
         let refused = BatchError::UnknownRules { index: 0, found: to };
         assert_eq!(request.encode(), Err(refused.clone()));

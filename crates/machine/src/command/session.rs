@@ -116,6 +116,7 @@ impl State {
         for handle in handles {
             self.close_handle((id, handle), cause, events);
         }
+        self.declarations.remove(id);
         self.sessions.end(id)
     }
 }

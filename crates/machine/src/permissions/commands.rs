@@ -53,6 +53,7 @@ pub(crate) fn check_sender(request: &Request) -> Result<(), Refusal> {
         | Command::PassTime
         | Command::RaiseVersion(_)
         | Command::ConfirmAnswers(_)
+        | Command::DeclareCache(_)
         | Command::Keyspace(_) => return Ok(()),
     };
     Err(Refusal::Invalid(refused))
@@ -91,6 +92,7 @@ impl Permissions<'_> {
                 self.permit_names(path, names, None)
             }
             Command::SetQuota(SetQuota { path, .. }) => self.permit_existing(path, Right::ChangeAcl),
+            Command::DeclareCache(declare) => self.permit(&declare.path, READ),
             // The arguments of these are checked first. They then call `permit_tree`, `permit_opening`,
             // `permit_fencing`, or `permit_guard` and this function for each operation.
             Command::DeleteTree(_) | Command::OpenNode(_) | Command::SetSequencer(_) | Command::Txn(_) => {

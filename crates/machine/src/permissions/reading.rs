@@ -1,12 +1,17 @@
 //! What fronts show of the state: they read everything for callers through here.
 
+use std::sync::Arc;
+
 use super::{Permissions, READ};
 use crate::acl::{AclNames, Principal, Right};
 use crate::planted::{self, Bug};
 use crate::{
-    Change, DirectoryEntry, Event, FileContents, Handle, HandleId, Lock, Path, Quota, Refusal, Sequencer,
-    SessionId, Stat, State, Usage,
+    Change, DirectoryEntry, Event, FileContents, Handle, HandleId, Lock, Node, Path, Quota, Refusal,
+    Sequencer, SessionId, Stat, State, Usage,
 };
+
+/// In a cell with ACLs, a directory with more children is not cached, because the leader checks each of them.
+const MAX_CACHED_CHILDREN: usize = 1_000;
 
 /// A name that the principal may read, whether or not the node exists.
 #[derive(Clone, Debug)]
@@ -100,6 +105,21 @@ impl<'a> Permissions<'a> {
         }
     }
 
+    /// Whether the principal may cache a name. It would hear of each write to a child of a directory, and delay it, so it
+    /// must be allowed to read all children, too.
+    pub(crate) fn may_cache(&self, path: &Path) -> bool {
+        if !self.state.uses_acls() {
+            return true;
+        }
+        let following = self.state.tree.nodes.range(path.child_bound("")..);
+        let children = following.take_while(|(child, _)| child.is_child_of(path));
+        let own = self.state.node(path).map(|node| &node.acl);
+        let is_readable = |(examined, (_, child)): (usize, (_, &Arc<Node>))| {
+            examined < MAX_CACHED_CHILDREN && (own == Some(&child.acl) || self.may(&child.acl, Right::Read))
+        };
+        self.permit(path, READ).is_ok() && children.enumerate().all(is_readable)
+    }
+
     pub(super) fn may_read_now(&self, path: &Path) -> bool {
         self.state.node(path).is_some_and(|node| self.may(&node.acl, Right::Read))
     }
@@ -110,7 +130,7 @@ impl<'a> Permissions<'a> {
             return false;
         }
         let now = || self.state.node(&directory.child_bound(&entry.name));
-        let same = |node: &&crate::Node| node.instance == entry.stat.instance;
+        let same = |node: &&Node| node.instance == entry.stat.instance;
         !is_old || now().filter(same).is_none_or(|node| self.may(&node.acl, Right::Read))
     }
 }

@@ -199,6 +199,7 @@ fn newer_commands_keep_their_format() {
     for (command, bytes) in [
         (Command::RaiseVersion(RaiseVersion { to: 2 }), "001502"),
         (Command::ConfirmAnswers(confirm), "001601ac0207"),
+        (Command::DeclareCache(bramah_machine::DeclareCache { path: "/a".parse().unwrap() }), "0018022f61"),
     ] {
         assert_eq!(hex(&anonymous(command).encode().unwrap()), bytes);
     }

@@ -1,6 +1,7 @@
 //! The state of a cell from outside: against a simple model, under retries, through snapshots, fed garbage.
 
 mod cache_model;
+mod caching;
 mod dedup;
 mod formats;
 mod fuzz;

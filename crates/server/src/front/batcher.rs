@@ -62,15 +62,22 @@ pub(super) fn stopped(under_way: bool) -> v1::Failure {
 async fn run(cell: Cell, mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>) {
     while let Some((first, deadline)) = queue.recv().await {
         tokio::task::yield_now().await;
+        let mut is_alone = may_wait_for_caches(&first, &cell);
         let mut batch = Batch::of(first, deadline);
         while let Ok((call, deadline)) = queue.try_recv() {
-            match batch.fits(&call, deadline) {
+            let was_alone = std::mem::replace(&mut is_alone, may_wait_for_caches(&call, &cell));
+            match !was_alone && !is_alone && batch.fits(&call, deadline) {
                 true => batch.push(call),
                 false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(&cell),
             }
         }
         batch.send(&cell);
     }
+}
+
+/// The leader holds a submission back as a whole, so such a write must not share one with those of other callers.
+fn may_wait_for_caches(call: &Waiting, cell: &Cell) -> bool {
+    matches!(call, Waiting::Write(request, _) if cell.read(|state| state.may_wait_for_caches(request)))
 }
 
 struct Batch {

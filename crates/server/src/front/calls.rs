@@ -89,7 +89,7 @@ impl Front {
         if matches!(&deduplication, Deduplication::Key(key) if key.len() > MAX_KEY_BYTES) {
             return Err(translate::invalid("an idempotency key can have at most 120 bytes"));
         }
-        match translate::work(operation, self.cell.name())? {
+        match translate::work_for(&self.cell, operation)? {
             Work::Read(read) => {
                 let _span = self.observer.begin_read(&sender, traceparent);
                 self.read_barrier(deadline).await?;

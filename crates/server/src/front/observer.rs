@@ -282,6 +282,7 @@ fn describe(command: &Command, path_of: impl Fn(HandleId) -> Option<Path>) -> Ch
         Command::ResetCounter(reset) => on("reset_counter", &reset.path),
         Command::SetAcl(set) => on("set_acl", &set.path),
         Command::SetQuota(set) => on("set_quota", &set.path),
+        Command::DeclareCache(declare) => on("declare_cache", &declare.path),
         Command::OpenNode(open) => on("open_node", &open.path),
         Command::CloseHandles(close) => match &close.handles[..] {
             [handle] => through("close_handles", *handle),

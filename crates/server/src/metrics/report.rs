@@ -32,6 +32,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
     write_clients(&mut text, sources, &counts);
+    write_caches(&mut text, &counts);
     sources.requests.write(&mut text);
     text.finish()
 }
@@ -162,6 +163,39 @@ fn write_keyspace(text: &mut MetricsText, sources: &Sources<'_>) {
         ("keyspace_watches", "Watches of the keyspace at this replica", sources.keyspace_watches as u64),
     ] {
         text.single(name, Kind::Gauge, help, value);
+    }
+}
+
+fn write_caches(text: &mut MetricsText, counts: &Counts) {
+    let caches = &counts.caches;
+    for (name, kind, help, value) in [
+        (
+            "cache_sessions",
+            Kind::Gauge,
+            "Sessions that have declared subtrees to cache",
+            counts.caching_sessions,
+        ),
+        ("cache_paths", Kind::Gauge, "Paths that clients may have cached, at the leader", caches.paths),
+        (
+            "cache_held_requests",
+            Kind::Gauge,
+            "Requests that wait for caches, at the leader",
+            caches.held_requests,
+        ),
+        (
+            "cache_invalidations_total",
+            Kind::Counter,
+            "Paths that caches were told to drop",
+            caches.invalidations,
+        ),
+        (
+            "cache_leases_awaited_total",
+            Kind::Counter,
+            "Caches that did not answer within their lease",
+            caches.leases_awaited,
+        ),
+    ] {
+        text.single(name, kind, help, value);
     }
 }
 

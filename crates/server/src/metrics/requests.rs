@@ -67,7 +67,9 @@ impl RequestKind {
                 RequestKind::Handle
             }
             Operation::Acquire(_) | Operation::CancelAcquire(_) | Operation::Release(_) => RequestKind::Lock,
-            Operation::SetAcl(_) | Operation::SetQuota(_) => RequestKind::Administration,
+            Operation::SetAcl(_) | Operation::SetQuota(_) | Operation::DeclareCache(_) => {
+                RequestKind::Administration
+            }
         }
     }
 }

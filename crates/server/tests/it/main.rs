@@ -3,6 +3,7 @@
 mod api;
 mod audit;
 mod backups;
+mod cache;
 mod discovery;
 mod ephemeral_node;
 mod etcd;

@@ -21,6 +21,58 @@ pub struct SessionRequest {
     /// The numbers of watches to end.
     #[prost(uint64, repeated, tag = "7")]
     pub unwatches: ::prost::alloc::vec::Vec<u64>,
+    /// For the leader, about the cache of the session.
+    #[prost(message, optional, tag = "8")]
+    pub cache: ::core::option::Option<CacheRequest>,
+}
+/// The cache of a session talks to the leader in *epochs* (docs/caching.md). An epoch begins with an empty cache, and
+/// belongs to one leader and one stream. Both sides number their messages in each epoch from 1. Replicas may drop these
+/// messages; a side that notices a gap ends the epoch.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CacheRequest {
+    /// Grows with each epoch of the session.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// The first message of an epoch says that the client has dropped everything from earlier ones.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The leader of the epoch, as in `Leader`.
+    #[prost(uint64, tag = "3")]
+    pub leader: u64,
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// The client has acted on the messages of the leader up to this number.
+    #[prost(uint64, tag = "5")]
+    pub acknowledged: u64,
+    /// Paths that the client no longer caches. They count before `register`.
+    #[prost(string, repeated, tag = "6")]
+    pub evicted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths that the client wants to cache, without the name of the cell. The two lists have at most 1,024 paths together.
+    #[prost(string, repeated, tag = "7")]
+    pub register: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Asks for a lease. The client waits for the answer before it asks again.
+    #[prost(bool, tag = "8")]
+    pub renew: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CacheReply {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The epoch is over, or this is not its leader. Nothing else is set, not even `number`.
+    #[prost(bool, tag = "3")]
+    pub reset: bool,
+    /// The client must drop these paths, and acknowledge this message: writes wait for that.
+    #[prost(string, repeated, tag = "4")]
+    pub invalidated: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each path of `register` in the oldest unanswered request: whether the client may keep what it reads there from now
+    /// on, until the path is invalidated.
+    #[prost(bool, repeated, tag = "5")]
+    pub registered: ::prost::alloc::vec::Vec<bool>,
+    /// The client may use its cache for this many milliseconds after it asked for the lease; 0: no information.
+    #[prost(uint32, tag = "6")]
+    pub lease_ms: u32,
 }
 /// The events that a client wants to receive.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -282,6 +334,9 @@ pub struct SessionReply {
     /// `handles` contains all open handles of the session, because changes may have been left out: all others are closed.
     #[prost(bool, tag = "11")]
     pub all_handles: bool,
+    /// From the leader, about the cache of the session.
+    #[prost(message, repeated, tag = "12")]
+    pub cache: ::prost::alloc::vec::Vec<CacheReply>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Opened {
@@ -345,7 +400,7 @@ pub struct CallReply {
 pub struct Operation {
     #[prost(
         oneof = "operation::Operation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub operation: ::core::option::Option<operation::Operation>,
 }
@@ -404,6 +459,8 @@ pub mod operation {
         ListSessions(super::ListSessions),
         #[prost(message, tag = "25")]
         GetQuota(super::GetQuota),
+        #[prost(message, tag = "26")]
+        DeclareCache(super::DeclareCache),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -671,6 +728,12 @@ pub struct SetQuota {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetQuota {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+}
+/// Allows the session to cache the node and everything below it, until the session ends. At most 16 subtrees.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclareCache {
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
 }
@@ -2025,6 +2088,35 @@ pub mod bramah_server {
     impl<T> tonic::server::NamedService for BramahServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RelayedCacheRequests {
+    #[prost(fixed64, tag = "1")]
+    pub cell_id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub requests: ::prost::alloc::vec::Vec<RelayedCacheRequest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayedCacheRequest {
+    /// The follower's number for the stream of the client.
+    #[prost(uint64, tag = "1")]
+    pub link: u64,
+    #[prost(uint64, tag = "2")]
+    pub session: u64,
+    #[prost(message, optional, tag = "3")]
+    pub request: ::core::option::Option<CacheRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RelayedCacheReplies {
+    #[prost(message, repeated, tag = "1")]
+    pub replies: ::prost::alloc::vec::Vec<RelayedCacheReply>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayedCacheReply {
+    #[prost(uint64, tag = "1")]
+    pub link: u64,
+    #[prost(message, optional, tag = "2")]
+    pub reply: ::core::option::Option<CacheReply>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerMessage {
@@ -3889,6 +3981,315 @@ pub mod peer_reports_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "bramah.v1.PeerReports";
     impl<T> tonic::server::NamedService for PeerReportsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod peer_caches_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Carries the messages between the caches of a follower's clients and the leader, from version 4 of the cell on.
+    #[derive(Debug, Clone)]
+    pub struct PeerCachesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl PeerCachesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> PeerCachesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PeerCachesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PeerCachesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        pub async fn relay(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::RelayedCacheRequests,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RelayedCacheReplies>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/bramah.v1.PeerCaches/Relay",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("bramah.v1.PeerCaches", "Relay"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod peer_caches_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PeerCachesServer.
+    #[async_trait]
+    pub trait PeerCaches: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Relay method.
+        type RelayStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::RelayedCacheReplies, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn relay(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::RelayedCacheRequests>>,
+        ) -> std::result::Result<tonic::Response<Self::RelayStream>, tonic::Status>;
+    }
+    /// Carries the messages between the caches of a follower's clients and the leader, from version 4 of the cell on.
+    #[derive(Debug)]
+    pub struct PeerCachesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PeerCachesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PeerCachesServer<T>
+    where
+        T: PeerCaches,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/bramah.v1.PeerCaches/Relay" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelaySvc<T: PeerCaches>(pub Arc<T>);
+                    impl<
+                        T: PeerCaches,
+                    > tonic::server::StreamingService<super::RelayedCacheRequests>
+                    for RelaySvc<T> {
+                        type Response = super::RelayedCacheReplies;
+                        type ResponseStream = T::RelayStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::RelayedCacheRequests>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as PeerCaches>::relay(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelaySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PeerCachesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "bramah.v1.PeerCaches";
+    impl<T> tonic::server::NamedService for PeerCachesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -38,6 +38,8 @@ pub(crate) fn has_effect(operation: &Op) -> bool {
             | Op::ListLocks(_)
             | Op::ListSessions(_)
             | Op::GetQuota(_)
+            // It does no harm to do it twice.
+            | Op::DeclareCache(_)
     )
 }
 
@@ -76,6 +78,7 @@ fn verb_and_object(operation: &v1::Operation) -> (&'static str, String) {
         Some(Op::SetAcl(op)) => ("set the ACL of", op.path.clone()),
         Some(Op::SetQuota(op)) => ("set the quota of", op.path.clone()),
         Some(Op::GetQuota(op)) => ("get the quota of", op.path.clone()),
+        Some(Op::DeclareCache(op)) => ("cache", op.path.clone()),
         Some(Op::Txn(op)) => ("do", format!("a transaction of {} operations", op.then.len())),
         Some(Op::CheckSequencer(op)) => {
             ("check a sequencer of", op.sequencer.as_ref().map_or(String::new(), |it| it.path.clone()))

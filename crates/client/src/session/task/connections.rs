@@ -155,6 +155,7 @@ impl Session {
         // This connection replaces any earlier one, so unanswered calls are sent again here.
         self.calls.connection_lost();
         self.watches.connection_lost();
+        self.cache.connection_lost();
         self.identity.opened(&opened);
         self.calls.session_opened(opened.session);
         self.handles.session_opened(opened.session);
@@ -193,6 +194,7 @@ impl Session {
         self.view.lock().channel = None;
         self.calls.connection_lost();
         self.watches.connection_lost();
+        self.cache.connection_lost();
         self.lease.connection_lost();
         self.silence.nothing_owed();
     }

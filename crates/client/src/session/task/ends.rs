@@ -44,6 +44,7 @@ impl Session {
             return;
         }
         if self.lease.enter_jeopardy() {
+            self.cache.empty();
             let grace = (until + grace).saturating_duration_since(now);
             self.report(SessionEvent::Jeopardy { session, grace });
         }
@@ -75,6 +76,8 @@ impl Session {
 
     fn begin_end(&mut self, until: Instant, now: Instant) {
         self.cancel_attempt();
+        // Once the session has ended, no write waits for its cache.
+        self.cache.empty();
         self.end.begin_ending(until);
         if self.link.is_none() {
             self.end_session(now);
@@ -107,6 +110,7 @@ impl Session {
 
     fn forget_session(&mut self, message: &str, now: Instant) {
         self.drop_link();
+        self.cache.empty();
         let end = match self.end.closing_since() {
             Some(_) => Ended::ClientClosed,
             None => Ended::SessionExpired(message.to_owned()),

@@ -77,6 +77,7 @@ impl Session {
         self.check_opening(now);
         self.check_end(now);
         self.make_own_calls(now);
+        self.cache.tick(self.leader.get().filter(|_| self.link.is_some()), now);
         self.flush(now);
         self.connect(now);
         self.queue.release(self.calls.take_released());
@@ -114,6 +115,9 @@ impl Session {
             // The handle belongs to an earlier session, so it is closed already.
             TaskRequest::CloseHandle { .. } => {}
             TaskRequest::Call(call) => self.own_calls.follow_up([call]),
+            TaskRequest::Cache(command) => {
+                self.cache.perform(command, !self.lease.is_in_jeopardy() && !self.end.is_ending());
+            }
         }
     }
 
@@ -152,6 +156,7 @@ impl Session {
         if !reply.members.is_empty() {
             self.addresses.update_members(&reply.members);
         }
+        reply.cache.into_iter().for_each(|reply| self.cache.replied(reply, now));
         self.calls.answered(reply.answers, now, &mut self.budget, &mut self.random);
         self.handle_states(reply.handles, reply.all_handles, now);
         self.watches.replied(reply.events, reply.watches, reply.revision, now);
@@ -198,7 +203,10 @@ impl Session {
 
     /// Sends what is waiting, in as few messages as the connection accepts.
     fn flush(&mut self, now: Instant) {
-        self.blocked = false;
+        self.blocked = !self.flush_cache(now);
+        if self.blocked {
+            return;
+        }
         let mut end = self.end.must_send_end();
         let open = !self.end.is_ending() && self.end.refused_since().is_none();
         let calls = open && !self.lease.is_in_jeopardy();
@@ -231,6 +239,7 @@ impl Session {
                 end,
                 watches,
                 unwatches,
+                cache: None,
             });
             if keep_alive {
                 self.lease.keep_alive_sent(now);
@@ -243,6 +252,25 @@ impl Session {
         }
     }
 
+    /// Sends the messages of the cache, which go first because writes of others wait for them. Returns `false` if the
+    /// connection has no room.
+    fn flush_cache(&mut self, now: Instant) -> bool {
+        let Some(link) = &self.link else { return true };
+        while self.cache.has_unsent(now) {
+            match link.requests.try_reserve() {
+                Ok(place) => {
+                    place.send(v1::SessionRequest {
+                        cache: self.cache.next_request(now),
+                        ..Default::default()
+                    });
+                }
+                Err(TrySendError::Full(())) => return false,
+                Err(TrySendError::Closed(())) => break,
+            }
+        }
+        true
+    }
+
     /// When the task has to act next if no event comes before.
     fn next_due(&self) -> Option<Instant> {
         let verification = self.own_calls.verify_at().filter(|_| self.link.is_some());
@@ -251,6 +279,7 @@ impl Session {
             self.connection_due(),
             self.end_due(),
             self.watches.next_due(),
+            self.cache.next_due(!self.blocked),
             verification,
         ];
         times.into_iter().flatten().min()
@@ -262,6 +291,7 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.queue.close();
         self.drain_queue();
+        self.cache.empty();
         self.handles.session_over(&Ended::ClientClosed);
         self.calls.fail_all(Error::closed);
         self.watches.fail_all(&Error::closed(false));

@@ -17,6 +17,8 @@ use super::own_calls::OwnCalls;
 use super::reconnect::Reconnect;
 use super::silence::Silence;
 use crate::session::addresses::Addresses;
+use crate::session::cache::protocol::CacheProtocol;
+use crate::session::cache::store::Store;
 use crate::session::calls::Calls;
 use crate::session::events::SessionEvent;
 use crate::session::handles::Handles;
@@ -34,6 +36,7 @@ pub(crate) struct TaskContext {
     pub(crate) queue: Arc<Queue>,
     pub(crate) view: Arc<Mutex<SessionView>>,
     pub(crate) handles: Arc<Handles>,
+    pub(crate) cache: Arc<Store>,
 }
 
 /// A connection that is being made.
@@ -75,6 +78,7 @@ pub(crate) struct Session {
     pub(super) budget: RetryBudget,
     pub(super) own_calls: OwnCalls,
     pub(super) watches: Watches,
+    pub(super) cache: CacheProtocol,
 
     // The session.
     pub(super) identity: Identity,
@@ -104,7 +108,7 @@ impl Session {
         opening: Opening,
         done: watch::Sender<()>,
     ) -> Self {
-        let TaskContext { queue, view, handles } = context;
+        let TaskContext { queue, view, handles, cache } = context;
         let now = Instant::now();
         let mut random = settings.seed.map_or_else(rand::make_rng, StdRng::seed_from_u64);
         let first = match settings.route {
@@ -127,6 +131,7 @@ impl Session {
             budget: RetryBudget::new(now),
             own_calls: OwnCalls::default(),
             watches: Watches::default(),
+            cache: CacheProtocol::new(cache),
             identity,
             lease: Lease::default(),
             opening,
@@ -145,7 +150,7 @@ impl Session {
     /// Whether nothing uses the session (guarantee S-1).
     pub(super) fn is_idle(&self) -> bool {
         let has_calls = !self.calls.is_empty() || !self.own_calls.is_empty();
-        !has_calls && self.watches.is_empty() && self.handles.is_empty()
+        !has_calls && self.watches.is_empty() && self.handles.is_empty() && self.cache.is_empty()
     }
 
     /// Sends the event to the application.

@@ -5,6 +5,7 @@ mod replies;
 mod completion_queue;
 mod keep_alives;
 mod notifications;
+mod cache;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
+use self::cache::CacheStream;
 pub(super) use self::completion_queue::CompletionQueue;
 pub(super) use self::keep_alives::KeepAlives;
 use self::notifications::{MAX_WATCH_STATES, Notifier};
@@ -129,6 +131,7 @@ async fn begin(
             out,
             backlog,
             notifier,
+            cache: CacheStream::default(),
             first_reply,
         },
         head,
@@ -149,6 +152,7 @@ struct Session {
     out: mpsc::UnboundedSender<Outgoing>,
     backlog: Arc<Backlog>,
     notifier: Notifier,
+    cache: CacheStream,
     /// The first reply to the client.
     first_reply: v1::SessionReply,
 }
@@ -273,6 +277,9 @@ impl Session {
         if message.calls.len() > MAX_CALLS_PER_MESSAGE {
             return Some(translate::invalid("a message can have at most 4,096 calls: send several messages"));
         }
+        if let Some(why) = message.cache.as_ref().and_then(cache::reason_to_refuse) {
+            return Some(why);
+        }
         if !message.calls.is_empty() && waiting(&self.backlog.in_flight) > 2 * MAX_IN_FLIGHT {
             return Some(translate::invalid("the client sends calls faster than it reads the answers"));
         }
@@ -287,6 +294,9 @@ impl Session {
 
     /// Processes a message. Returns whether the client wants to end the session.
     fn process(&self, message: v1::SessionRequest) -> bool {
+        if let Some(request) = message.cache {
+            self.cache.link(&self.cell, self.id, &self.out, &self.backlog).send(request);
+        }
         if message.keep_alive {
             self.cell.note_confirmed(self.id, message.confirmed);
             self.process_keep_alive();
@@ -327,7 +337,7 @@ impl Session {
         for v1::SessionCall { number, deadline_ms, operation, traceparent } in calls {
             let call = Call { number, kind: RequestKind::of(operation.as_ref()) };
             self.backlog.in_flight.fetch_add(1, Ordering::Relaxed);
-            let work = self.admit(number).and_then(|()| translate::work(operation, self.cell.name()));
+            let work = self.admit(number).and_then(|()| translate::work_for(&self.cell, operation));
             match work {
                 Ok(Work::Read(read)) => {
                     let deadline = translate::deadline(deadline_ms);

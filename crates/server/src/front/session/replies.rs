@@ -39,6 +39,7 @@ pub(super) enum Outgoing {
     /// The answer of a long read. When the stream has taken it, another long read may begin.
     LongRead(v1::Answer, OwnedSemaphorePermit),
     Lease(u32),
+    Cache(v1::CacheReply),
     Leader(v1::Leader),
     Members(Vec<v1::Member>),
     Ended(v1::Failure),
@@ -78,6 +79,13 @@ pub(super) struct Backlog {
     pub(super) in_flight: AtomicUsize,
     pub(super) keep_alives: AtomicUsize,
     pub(super) watch_states: AtomicUsize,
+    /// The sum of [`cache_bytes`] of the leader's messages for the cache.
+    pub(super) cache_bytes: AtomicUsize,
+}
+
+/// About how much memory a message for the cache takes.
+pub(super) fn cache_bytes(reply: &v1::CacheReply) -> usize {
+    size_of::<Outgoing>() + size_of_val(&reply.invalidated[..]) + reply.encoded_len()
 }
 
 /// Packs everything that is ready into one reply at a time. Ends after the reply that ends the session.
@@ -147,6 +155,7 @@ struct Packer {
     /// One for each reply.
     leases: VecDeque<u32>,
     notifications: VecDeque<Notification>,
+    cache: VecDeque<v1::CacheReply>,
     backlog: Arc<Backlog>,
 }
 
@@ -157,7 +166,10 @@ impl Packer {
     }
 
     fn nothing_waits(&self) -> bool {
-        self.answers.is_empty() && self.leases.is_empty() && self.notifications.is_empty()
+        self.answers.is_empty()
+            && self.leases.is_empty()
+            && self.notifications.is_empty()
+            && self.cache.is_empty()
     }
 
     fn put(&mut self, out: Outgoing) {
@@ -175,6 +187,7 @@ impl Packer {
             Outgoing::LongRead(answer, turn) => self.answers.push_back(PendingAnswer::LongRead(answer, turn)),
             Outgoing::Lease(lease_ms) => self.leases.push_back(lease_ms),
             Outgoing::Notifications(notifications) => self.notifications.extend(notifications),
+            Outgoing::Cache(reply) => self.cache.push_back(reply),
             Outgoing::Leader(leader) => self.leader = Some(leader),
             Outgoing::Members(members) => self.members = members,
             Outgoing::Ended(failure) => self.ended = Some(failure),
@@ -214,6 +227,7 @@ impl Packer {
             members: std::mem::take(&mut self.members),
             ..v1::SessionReply::default()
         };
+        self.pack_cache(&mut reply);
         self.pack_answers(&mut reply);
         self.pack_notifications(&mut reply);
         self.backlog.in_flight.fetch_sub(reply.answers.len(), Ordering::Relaxed);
@@ -228,6 +242,17 @@ impl Packer {
         }
         // A KeepAlive is answered even if the lease could not be renewed.
         (lease.is_some() || reply != v1::SessionReply::default()).then_some(reply)
+    }
+
+    fn pack_cache(&mut self, reply: &mut v1::SessionReply) {
+        let mut bytes = 0;
+        while bytes < REPLY_BYTES
+            && let Some(message) = self.cache.pop_front()
+        {
+            bytes += cache_bytes(&message);
+            reply.cache.push(message);
+        }
+        self.backlog.cache_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     fn pack_answers(&mut self, reply: &mut v1::SessionReply) {

@@ -9,8 +9,10 @@ mod reads;
 
 use std::time::Duration;
 
-use bramah_machine::{Identity, Principal};
+use bramah_cell::Cell;
+use bramah_machine::{Command, Identity, Principal, State};
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
+use bramah_wire::v1;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -19,6 +21,15 @@ pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failu
 pub(crate) use operations::{Read, Work, work};
 pub(crate) use outcomes::{outcome, sequencer};
 pub(crate) use reads::{Caller, read};
+
+/// Translates an operation for this cell, unless some of its members could not read the command.
+pub(crate) fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<Work, v1::Failure> {
+    let work = work(operation, cell.name())?;
+    if let Work::Write(Command::DeclareCache(_)) = work {
+        cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
+    }
+    Ok(work)
+}
 
 /// The deadline for the cell.
 pub(crate) fn deadline(deadline_ms: u32) -> Instant {

@@ -1,10 +1,10 @@
 //! Translates the operations of callers: to a command or a read.
 
 use bramah_machine::{
-    AclNames, Acquire, CancelAcquire, CloseHandles, Command, Comparison, CreateDirectory, Creation, Delete,
-    DeleteTree, Guard, HandleId, Increment, MAX_HANDLES_PER_SESSION, MAX_TXN_PARTS, Mode, NodeKind, OnHandle,
-    OpenNode, Path, Quota, Release, ResetCounter, Sequencer, SessionId, SetAcl, SetContents, SetQuota,
-    SetSequencer, Txn, TxnOperation, Verb,
+    AclNames, Acquire, CancelAcquire, CloseHandles, Command, Comparison, CreateDirectory, Creation,
+    DeclareCache, Delete, DeleteTree, Guard, HandleId, Increment, MAX_HANDLES_PER_SESSION, MAX_TXN_PARTS,
+    Mode, NodeKind, OnHandle, OpenNode, Path, Quota, Release, ResetCounter, Sequencer, SessionId, SetAcl,
+    SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
 use bramah_wire::v1;
 use bramah_wire::v1::counter_compares::Comparison as WireComparison;
@@ -141,6 +141,7 @@ impl Names<'_> {
                 let quota = Quota { nodes: o.nodes, bytes: o.bytes };
                 Command::SetQuota(SetQuota { path: self.path(&o.path)?, quota })
             }
+            Operation::DeclareCache(o) => Command::DeclareCache(DeclareCache { path: self.path(&o.path)? }),
             Operation::Txn(o) => Command::Txn(self.txn(o)?),
             Operation::OpenNode(o) => Command::OpenNode(self.open_node(o)?),
             Operation::SetSequencer(o) => {

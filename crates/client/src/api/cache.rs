@@ -1,0 +1,392 @@
+//! Reads from a cache in the client that are never stale (guarantees C-1 to C-5; Chubby §2.7).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bramah_wire::v1;
+use bramah_wire::v1::operation::Operation;
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::admin::done;
+use super::client::Client;
+use super::files::{DirectoryEntry, File};
+use super::handle::Handle;
+use crate::error::Error;
+use crate::node::{AclNames, Stat};
+use crate::session::cache::protocol::CacheCommand;
+use crate::session::cache::store::{Registration, Store};
+use crate::session::queue::TaskRequest;
+
+/// How long a read waits for the leader to register its path, and at most a quarter of its deadline. It is then made
+/// without the cache.
+const REGISTRATION_LIMIT: Duration = Duration::from_secs(1);
+/// No node has a longer path.
+const MAX_PATH_BYTES: usize = 4096;
+/// What an open handle counts in the cache. With the default size, a cache leaves the session more than half of its
+/// 10,000 handles.
+const HANDLE_BYTES: usize = 16 << 10;
+
+/// Reads the nodes of a subtree from the memory of the client; made by [`Client::cache`]. Clones are cheap.
+///
+/// These reads are linearizable, like all others: the cell holds a write back until every client has dropped what it
+/// changes, or until the lease of that client's cache is over, which takes up to 5 s. What is not in the cache is read from
+/// the cell.
+#[derive(Clone)]
+pub struct Cache(Arc<Subtree>);
+
+struct Subtree {
+    client: Client,
+    store: Arc<Store>,
+    path: String,
+    /// The session that has declared the subtree.
+    declared_in: AtomicU64,
+    misses: AtomicU64,
+}
+
+impl Drop for Subtree {
+    /// Nobody should wait for a cache that nobody reads.
+    fn drop(&mut self) {
+        if self.client.shared.caches.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.command(CacheCommand::Empty);
+        }
+    }
+}
+
+/// How much is cached; see [`Cache::usage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CacheUsage {
+    /// The number of paths in all caches of the client.
+    pub paths: usize,
+    /// Their size, which [`ClientBuilder::cache_bytes`](crate::ClientBuilder::cache_bytes) limits.
+    pub bytes: usize,
+    /// How many reads of this cache and its clones had to ask the cell.
+    pub misses: u64,
+}
+
+impl Client {
+    /// Returns a cache for the node at `subtree` and everything below it. The node need not exist. Reads through the client
+    /// itself are never cached.
+    ///
+    /// ```no_run
+    /// # async fn example(client: bramah_client::Client) -> Result<(), bramah_client::Error> {
+    /// let settings = client.cache("/shop/settings").await?;
+    /// let colour = settings.get("/shop/settings/colour").await?;
+    /// println!("{:?}", colour.contents);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] without the right to read the node; [`Error::InvalidArgument`] for a client without a
+    /// session, for more than 16 subtrees in a session, and if the version of the cell has no caching.
+    pub async fn cache(&self, subtree: impl AsRef<str>) -> Result<Cache, Error> {
+        let Some(store) = self.shared.cache.clone() else {
+            let message = "a client without a session cannot cache: use one with a session".into();
+            return Err(Error::InvalidArgument { message });
+        };
+        self.shared.caches.fetch_add(1, Ordering::Relaxed);
+        let (path, (declared_in, misses)) = (self.canonical(subtree.as_ref()), Default::default());
+        let subtree = Subtree { client: self.clone(), store, path, declared_in, misses };
+        subtree.declare(self.deadline()).await?;
+        Ok(Cache(Arc::new(subtree)))
+    }
+}
+
+impl Cache {
+    /// As [`Client::get`]. That the file does not exist is cached, too.
+    ///
+    /// # Errors
+    /// As [`Client::get`]. Every read fails with [`Error::InvalidArgument`] if the path is outside the subtree.
+    pub async fn get(&self, path: &str) -> Result<Arc<File>, Error> {
+        self.0.read(path, Result::clone).await?
+    }
+
+    /// As [`Client::stat`].
+    ///
+    /// # Errors
+    /// As [`Client::stat`].
+    pub async fn stat(&self, path: &str) -> Result<Arc<Stat>, Error> {
+        self.0.read(path, Result::clone).await?
+    }
+
+    /// Whether the node exists. Unlike [`Error::NotFound`], the answer allocates nothing.
+    ///
+    /// # Errors
+    /// Those of [`Client::stat`] other than [`Error::NotFound`].
+    pub async fn exists(&self, path: &str) -> Result<bool, Error> {
+        self.0.read(path, Result::<Arc<Stat>, Error>::is_ok).await
+    }
+
+    /// As [`Client::list`].
+    ///
+    /// # Errors
+    /// As [`Client::list`].
+    pub async fn list(&self, path: &str) -> Result<Arc<[DirectoryEntry]>, Error> {
+        self.0.read(path, Result::clone).await?
+    }
+
+    /// As [`Counter::get`](crate::Counter::get).
+    ///
+    /// # Errors
+    /// As [`Counter::get`](crate::Counter::get).
+    pub async fn value(&self, path: &str) -> Result<i64, Error> {
+        self.0.read(path, Result::clone).await?
+    }
+
+    /// Opens a handle for reading. While the node does not change, all callers share one handle, and only the first one
+    /// asks the cell. A handle on an ephemeral node is never shared or kept, because it keeps the node alive (guarantee C-4).
+    ///
+    /// # Errors
+    /// As [`Client::open`].
+    pub async fn open(&self, path: &str) -> Result<CachedHandle, Error> {
+        let OpenNode { handle, .. } = self.0.read(path, Result::clone).await??;
+        Ok(CachedHandle { cache: self.clone(), handle })
+    }
+
+    /// The top of the subtree, without the name of the cell.
+    #[must_use]
+    pub fn subtree(&self) -> &str {
+        &self.0.path
+    }
+
+    /// How much is cached, and how often that was not enough.
+    #[must_use]
+    pub fn usage(&self) -> CacheUsage {
+        let (paths, bytes) = self.0.store.size();
+        CacheUsage { paths, bytes, misses: self.0.misses.load(Ordering::Relaxed) }
+    }
+}
+
+impl std::fmt::Debug for Cache {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Cache").field("subtree", &self.0.path).finish_non_exhaustive()
+    }
+}
+
+impl Subtree {
+    fn contains(&self, path: &str) -> bool {
+        let rest = path.strip_prefix(self.path.trim_end_matches('/'));
+        rest.is_some_and(|rest| rest.starts_with('/') || path == self.path)
+    }
+
+    fn command(&self, command: CacheCommand) {
+        // This fails only if the client is closed, and then its cache is empty.
+        let _ = self.client.shared.queue.request(TaskRequest::Cache(command));
+    }
+
+    async fn declare(&self, allowed: Duration) -> Result<(), Error> {
+        self.command(CacheCommand::Enable);
+        let declare = Operation::DeclareCache(v1::DeclareCache { path: self.path.clone() });
+        let answered = self.client.shared.queue.call(declare, allowed, None).await?;
+        self.declared_in.store(answered.session, Ordering::Relaxed);
+        done(answered.outcome)
+    }
+
+    /// Looks at the answer of the cell about a node. The outer error says that there is no such answer.
+    async fn read<T: Cached, R>(
+        &self,
+        path: &str,
+        look: impl Fn(&Result<T, Error>) -> R,
+    ) -> Result<R, Error> {
+        match self.contains(path).then(|| self.store.get(path, &look)).flatten() {
+            Some(hit) => Ok(hit),
+            // Boxed, so that a hit need not move the state of a call.
+            None => Box::pin(self.miss(path, look)).await,
+        }
+    }
+
+    async fn miss<T: Cached, R>(
+        &self,
+        given: &str,
+        look: impl Fn(&Result<T, Error>) -> R,
+    ) -> Result<R, Error> {
+        let path = self.client.canonical(given);
+        if !self.contains(&path) {
+            let message = format!(
+                "{given} is not in {}, the subtree of this cache; read it through the client",
+                self.path
+            );
+            return Err(Error::InvalidArgument { message });
+        }
+        if let Some(hit) = self.store.get(&path, &look) {
+            return Ok(hit);
+        }
+        self.misses.fetch_add(1, Ordering::Relaxed);
+        let (registration, client) = self.client.runtime().run(self.register_in_time(&path)).await?;
+        let (bytes, answer) = match T::read(&client, &path).await {
+            Ok(found) => (found.bytes(), Ok(found)),
+            Err(error @ (Error::NotFound { .. } | Error::WrongKind { .. })) => {
+                (Some(error.to_string().len()), Err(error))
+            }
+            Err(error) => return Err(error),
+        };
+        let seen = look(&answer);
+        if let (Some(registration), Some(bytes)) = (registration, bytes) {
+            self.store.keep(&path, registration, answer, size_of::<Result<T, Error>>() + bytes);
+        }
+        Ok(seen)
+    }
+
+    /// Also returns a client with the time that is left for the read.
+    async fn register_in_time(&self, path: &str) -> Result<(Option<Registration>, Client), Error> {
+        let (began, limit) = (Instant::now(), REGISTRATION_LIMIT.min(self.client.deadline() / 4));
+        let registration = timeout(limit, self.register(path, limit)).await.ok().flatten();
+        let waited = Duration::from_millis(began.elapsed().min(limit).as_millis() as u64);
+        Ok((registration, self.client.with_deadline(self.client.deadline() - waited)?))
+    }
+
+    /// Has the leader note that this client caches the path. Whatever is read after that may be kept.
+    async fn register(&self, path: &str, limit: Duration) -> Option<Registration> {
+        if let Some(registration) = self.store.registration(path) {
+            return Some(registration);
+        }
+        let session = self.client.shared.view.lock().session;
+        if session != self.declared_in.load(Ordering::Relaxed) {
+            self.declare(limit).await.ok()?;
+        }
+        let (caller, registered) = oneshot::channel();
+        (path.len() <= MAX_PATH_BYTES).then(|| self.command(CacheCommand::Register(path.into(), caller)))?;
+        registered.await.ok()
+    }
+}
+
+/// What can be read of a node and kept.
+trait Cached: Sized + Send + Sync + 'static {
+    fn read(client: &Client, path: &str) -> impl Future<Output = Result<Self, Error>> + Send;
+
+    /// The memory that it refers to; `None` if it must not be kept.
+    fn bytes(&self) -> Option<usize>;
+}
+
+fn bytes_of(stat: &Stat) -> usize {
+    let AclNames { read, write, change_acl } = &stat.acl;
+    size_of::<Stat>() + read.len() + write.len() + change_acl.len()
+}
+
+impl Cached for Arc<File> {
+    async fn read(client: &Client, path: &str) -> Result<Self, Error> {
+        let File { contents, stat } = client.get(path).await?;
+        // The contents share their memory with the rest of their message.
+        Ok(Arc::new(File { contents: Bytes::copy_from_slice(&contents), stat }))
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        Some(size_of::<Bytes>() + self.contents.len() + bytes_of(&self.stat))
+    }
+}
+
+impl Cached for Arc<Stat> {
+    async fn read(client: &Client, path: &str) -> Result<Self, Error> {
+        client.stat(path).await.map(Arc::new)
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        Some(bytes_of(self))
+    }
+}
+
+impl Cached for Arc<[DirectoryEntry]> {
+    async fn read(client: &Client, path: &str) -> Result<Self, Error> {
+        client.list(path).await.map(Arc::from)
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        Some(self.iter().map(|entry| size_of::<String>() + entry.name.len() + bytes_of(&entry.stat)).sum())
+    }
+}
+
+impl Cached for i64 {
+    async fn read(client: &Client, path: &str) -> Result<Self, Error> {
+        client.counter(path).get().await
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        Some(0)
+    }
+}
+
+#[derive(Clone)]
+struct OpenNode {
+    handle: Arc<Handle>,
+    is_permanent: bool,
+}
+
+impl Cached for OpenNode {
+    async fn read(client: &Client, path: &str) -> Result<Self, Error> {
+        let began = Instant::now();
+        let handle = client.open(path).await?;
+        let stat = client
+            .runtime()
+            .run(async { timeout(client.deadline().saturating_sub(began.elapsed()), handle.stat()).await });
+        let is_permanent = matches!(stat.await, Ok(Ok(Stat { ephemeral: false, .. })));
+        Ok(Self { handle: Arc::new(handle), is_permanent })
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        self.is_permanent.then_some(HANDLE_BYTES)
+    }
+}
+
+/// A handle for reading that callers may share; made by [`Cache::open`]. It cannot take a lock, be bound to one, or be
+/// poisoned, because the others would notice (guarantee C-4). Like a [`Handle`], it belongs to one session and to one
+/// instance of its node.
+#[derive(Clone, Debug)]
+pub struct CachedHandle {
+    cache: Cache,
+    handle: Arc<Handle>,
+}
+
+impl CachedHandle {
+    /// As [`Handle::path`].
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle.path()
+    }
+
+    /// As [`Handle::instance`].
+    #[must_use]
+    pub fn instance(&self) -> u64 {
+        self.handle.instance()
+    }
+
+    /// As [`Handle::number`].
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.handle.number()
+    }
+
+    /// As [`Handle::contents`], from the cache.
+    ///
+    /// # Errors
+    /// As [`Handle::contents`].
+    pub async fn contents(&self) -> Result<Arc<File>, Error> {
+        match self.cache.get(self.path()).await {
+            Ok(file) if file.stat.instance == self.instance() => {
+                self.handle.lock_state.check().map(|()| file)
+            }
+            Err(error) if !is_about_node(&error) => Err(error),
+            _ => Box::pin(self.handle.contents()).await.map(Arc::new),
+        }
+    }
+
+    /// As [`Handle::stat`], from the cache.
+    ///
+    /// # Errors
+    /// As [`Handle::stat`].
+    pub async fn stat(&self) -> Result<Arc<Stat>, Error> {
+        match self.cache.stat(self.path()).await {
+            Ok(stat) if stat.instance == self.instance() => self.handle.lock_state.check().map(|()| stat),
+            Err(error) if !is_about_node(&error) => Err(error),
+            _ => Box::pin(self.handle.stat()).await.map(Arc::new),
+        }
+    }
+}
+
+/// Whether the error concerns what is at a path now, which need not be the node of a handle.
+fn is_about_node(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. } | Error::WrongKind { .. } | Error::PermissionDenied { .. })
+}

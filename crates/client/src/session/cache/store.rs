@@ -1,0 +1,197 @@
+//! What a client has cached. A hit takes a shared lock, looks at the clock, and allocates nothing.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+
+use super::clock::Clock;
+
+/// Maximum number of cached paths. The leader remembers about as many for a session.
+const MAX_PATHS: usize = 50_000;
+/// What a path takes besides its text and its answers.
+const PATH_OVERHEAD: usize = 256;
+
+/// Names one registration of a path. An answer may be kept only if the registration from before its read still holds.
+pub(crate) type Registration = u64;
+
+/// A path that is registered at the leader.
+struct Slot {
+    registration: Registration,
+    /// Its key in `Slots::order`.
+    place: u64,
+    was_used: AtomicBool,
+    /// At most one of each type.
+    answers: Vec<Box<dyn Any + Send + Sync>>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Slots {
+    /// The end of the lease, by the clock of the store.
+    usable_until: Duration,
+    by_path: HashMap<Arc<str>, Slot>,
+    /// The order of eviction. A path that was used gets a second chance at the end.
+    order: BTreeMap<u64, Arc<str>>,
+    /// Numbers places and registrations.
+    counter: u64,
+    bytes: usize,
+    /// Paths that the leader still believes to be here.
+    evicted: BTreeSet<Arc<str>>,
+}
+
+pub(crate) struct Store {
+    clock: Clock,
+    max_bytes: usize,
+    slots: RwLock<Slots>,
+}
+
+/// For callers.
+impl Store {
+    pub(crate) fn new(clock: Clock, max_bytes: usize) -> Self {
+        Self { clock, max_bytes, slots: RwLock::default() }
+    }
+
+    /// Looks at the answer of this type for a path, if there is one and the lease is valid (guarantee C-2).
+    pub(crate) fn get<T: Any, R>(&self, path: &str, look: impl FnOnce(&T) -> R) -> Option<R> {
+        let slots = self.slots.read();
+        let slot = slots.by_path.get(path)?;
+        let answer = slot.answers.iter().find_map(|answer| answer.downcast_ref())?;
+        if self.now() >= slots.usable_until {
+            return None;
+        }
+        // Readers on several cores would otherwise all write the same memory.
+        if !slot.was_used.load(Ordering::Relaxed) {
+            slot.was_used.store(true, Ordering::Relaxed);
+        }
+        Some(look(answer))
+    }
+
+    pub(crate) fn registration(&self, path: &str) -> Option<Registration> {
+        self.slots.read().by_path.get(path).map(|slot| slot.registration)
+    }
+
+    /// Keeps the answer of a read that began after `registration`, unless the path was invalidated since.
+    pub(crate) fn keep<T: Any + Send + Sync>(
+        &self,
+        path: &str,
+        registration: Registration,
+        answer: T,
+        bytes: usize,
+    ) {
+        let slots = &mut *self.slots.write();
+        let Some(slot) = slots.by_path.get_mut(path).filter(|slot| slot.registration == registration) else {
+            return;
+        };
+        if slot.bytes + bytes > self.max_bytes || slot.answers.iter().any(|kept| kept.is::<T>()) {
+            return;
+        }
+        slot.answers.push(Box::new(answer));
+        (slot.bytes, slots.bytes) = (slot.bytes + bytes, slots.bytes + bytes);
+        slots.evict_to(self.max_bytes);
+    }
+
+    /// The number of paths, and their size.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let slots = self.slots.read();
+        (slots.by_path.len(), slots.bytes)
+    }
+}
+
+/// For the protocol.
+impl Store {
+    pub(super) fn now(&self) -> Duration {
+        (self.clock)()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.size().0 == 0
+    }
+
+    pub(super) fn extend_lease(&self, until: Duration) {
+        self.slots.write().usable_until = until;
+    }
+
+    pub(super) fn register(&self, path: Arc<str>) -> Registration {
+        let slots = &mut *self.slots.write();
+        slots.remove(&path);
+        let (place, bytes) = (slots.enqueue(Arc::clone(&path)), PATH_OVERHEAD + path.len());
+        let was_used = AtomicBool::new(false);
+        slots.by_path.insert(path, Slot { registration: place, place, was_used, answers: Vec::new(), bytes });
+        slots.bytes += bytes;
+        slots.evict_to(self.max_bytes);
+        place
+    }
+
+    pub(super) fn invalidate(&self, paths: &[String]) {
+        let mut slots = self.slots.write();
+        paths.iter().for_each(|path| slots.remove(path));
+    }
+
+    /// Drops everything, and the lease.
+    pub(super) fn clear(&self) {
+        let mut slots = self.slots.write();
+        let empty = Slots { counter: slots.counter, ..Slots::default() };
+        let _freed_after_the_lock = std::mem::replace(&mut *slots, empty);
+        drop(slots);
+    }
+
+    pub(super) fn evictions(&self) -> usize {
+        self.slots.read().evicted.len()
+    }
+
+    /// Takes out evicted paths while `fits` accepts them. Those that are `registered` again are not reported any more,
+    /// because a later report would undo that.
+    pub(super) fn take_evicted(
+        &self,
+        registered: &[Arc<str>],
+        mut fits: impl FnMut(&str) -> bool,
+    ) -> Vec<String> {
+        let evicted = &mut self.slots.write().evicted;
+        for path in registered {
+            evicted.remove(path);
+        }
+        let mut taken = Vec::new();
+        while evicted.first().is_some_and(|path| fits(path)) {
+            taken.extend(evicted.pop_first().map(|path| path.to_string()));
+        }
+        taken
+    }
+}
+
+impl Slots {
+    fn enqueue(&mut self, path: Arc<str>) -> u64 {
+        self.counter += 1;
+        self.order.insert(self.counter, path);
+        self.counter
+    }
+
+    fn remove(&mut self, path: &str) {
+        if let Some(slot) = self.by_path.remove(path) {
+            self.order.remove(&slot.place);
+            self.bytes -= slot.bytes;
+        }
+    }
+
+    /// Guarantee C-5.
+    fn evict_to(&mut self, max_bytes: usize) {
+        while (self.bytes > max_bytes || self.by_path.len() > MAX_PATHS)
+            && let Some((_, path)) = self.order.pop_first()
+        {
+            match self.by_path.get_mut(&path) {
+                Some(slot) if slot.was_used.load(Ordering::Relaxed) => {
+                    self.counter += 1;
+                    (slot.place, slot.was_used) = (self.counter, AtomicBool::new(false));
+                    self.order.insert(slot.place, path);
+                }
+                _ => {
+                    self.remove(&path);
+                    self.evicted.insert(path);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Which nodes a command touches, and which cached paths that may change.
+
+use crate::acl::ACL_DIRECTORY;
+use crate::{
+    Acquire, CancelAcquire, Command, HandleId, Identity, Kind, OnHandle, Path, Release, Request, SessionId,
+    State, TxnOperation, Verb,
+};
+
+/// A node that a command may change or create, together with its missing ancestors.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Touch {
+    /// The node.
+    pub path: Path,
+    /// The command may also delete the node, everything below it, and the ephemeral directories above it, or change who
+    /// may read there.
+    pub subtree: bool,
+}
+
+impl Touch {
+    pub(super) fn new(path: &Path, subtree: bool) -> Touch {
+        // The files of ACLs decide who may read anywhere.
+        match path.as_str().strip_prefix(ACL_DIRECTORY) {
+            Some(rest) if rest.starts_with('/') || (rest.is_empty() && subtree) => Touch::everything(),
+            _ => Touch { path: path.clone(), subtree },
+        }
+    }
+
+    pub(super) fn everything() -> Touch {
+        Touch { path: Path::root(), subtree: true }
+    }
+
+    /// Whether this may change what is cached for a path.
+    ///
+    /// The command is applied to a later state than `state`. So the answer uses only facts that cannot change without a
+    /// touch of their own that affects `cached`: what is at the path, and which grandchildren it has.
+    pub fn affects(&self, cached: &Path, state: &State) -> bool {
+        if !self.path.is_below(cached) {
+            return self.path == *cached || (self.subtree && cached.is_below(&self.path));
+        }
+        match state.node(cached).map(|node| &node.kind) {
+            None => true,
+            Some(Kind::Directory { .. }) => self.affects_listing(cached, state),
+            Some(Kind::File(_) | Kind::Counter(_)) => false,
+        }
+    }
+
+    /// A listing has the metadata of the children, which counts their children in turn.
+    fn affects_listing(&self, directory: &Path, state: &State) -> bool {
+        let Some(steps_up) = (self.path.depth() - directory.depth()).checked_sub(2) else { return true };
+        let grandchild = std::iter::successors(Some(self.path.clone()), Path::parent).nth(steps_up);
+        match grandchild.and_then(|grandchild| state.node(&grandchild)) {
+            None => true,
+            Some(node) => self.subtree && (steps_up == 0 || node.ephemeral.is_some()),
+        }
+    }
+}
+
+/// The session whose handles a request may use, and with whose other requests it must stay in order.
+pub(super) fn session_of(request: &Request) -> Option<SessionId> {
+    match (&request.command, &request.identity) {
+        (Command::EndSession(end), _) => Some(end.session),
+        (Command::ExpireSession(expire), _) => Some(expire.session),
+        (Command::RevokeHandle(revoke), _) => Some(revoke.session),
+        (_, Identity::Session { session, .. }) => Some(*session),
+        _ => None,
+    }
+}
+
+/// Collects the touches of one request.
+pub(super) struct Collector<'a> {
+    state: &'a State,
+    session: Option<SessionId>,
+    touches: &'a mut Vec<Touch>,
+    /// The request may use a handle that is not in the state yet.
+    uses_newer_handles: bool,
+}
+
+impl<'a> Collector<'a> {
+    /// Adds the touches of a request. Returns whether it may also touch the nodes that its session is about to open.
+    pub(super) fn collect(state: &'a State, request: &Request, touches: &'a mut Vec<Touch>) -> bool {
+        let mut collector =
+            Collector { state, session: session_of(request), touches, uses_newer_handles: false };
+        collector.command(&request.command);
+        collector.uses_newer_handles
+    }
+
+    fn command(&mut self, command: &Command) {
+        match command {
+            Command::SetContents(set) => self.touch(&set.path, false),
+            Command::CreateDirectory(create) => self.touch(&create.path, false),
+            Command::Increment(increment) => self.touch(&increment.path, false),
+            Command::ResetCounter(reset) => self.touch(&reset.path, false),
+            Command::Delete(delete) => self.touch(&delete.path, true),
+            Command::DeleteTree(delete) => self.touch(&delete.path, true),
+            Command::SetAcl(set) => self.touch(&set.path, true),
+            Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).for_each(|part| self.operation(part)),
+            Command::OpenNode(open) => {
+                if let Some(creation) = &open.create {
+                    self.touch(&open.path, creation.acl.is_some());
+                }
+            }
+            Command::OnHandle(OnHandle { handle, verb }) => {
+                self.through(*handle, matches!(verb, Verb::Delete { .. } | Verb::SetAcl { .. }));
+            }
+            // Each may grant the lock, whose generation is part of the metadata.
+            Command::Acquire(Acquire { handle, .. })
+            | Command::CancelAcquire(CancelAcquire { handle })
+            | Command::Release(Release { handle }) => self.through(*handle, false),
+            Command::CloseHandles(close) => close.handles.iter().for_each(|handle| self.close(*handle)),
+            Command::RevokeHandle(revoke) => self.close(revoke.handle),
+            Command::EndSession(_) | Command::ExpireSession(_) => self.close_all(),
+            // Lock-delays end with any command, so nothing that they may change is cached.
+            Command::PassTime
+            | Command::OpenSession(_)
+            | Command::SetSequencer(_)
+            | Command::SetQuota(_)
+            | Command::RaiseVersion(_)
+            | Command::ConfirmAnswers(_)
+            | Command::Keyspace(_)
+            | Command::DeclareCache(_) => {}
+        }
+    }
+
+    fn operation(&mut self, operation: &TxnOperation) {
+        match operation {
+            TxnOperation::SetContents(set) => self.touch(&set.path, false),
+            TxnOperation::CreateDirectory(create) => self.touch(&create.path, false),
+            TxnOperation::Increment(increment) => self.touch(&increment.path, false),
+            TxnOperation::ResetCounter(reset) => self.touch(&reset.path, false),
+            TxnOperation::Delete(delete) => self.touch(&delete.path, true),
+            TxnOperation::DeleteTree(delete) => self.touch(&delete.path, true),
+            TxnOperation::SetAcl(set) => self.touch(&set.path, true),
+        }
+    }
+
+    fn touch(&mut self, path: &Path, subtree: bool) {
+        self.touches.push(Touch::new(path, subtree));
+    }
+
+    fn handle(&mut self, id: HandleId) -> Option<&'a crate::Handle> {
+        self.uses_newer_handles |= id.0 > self.state.handles.opened;
+        self.state.handle(self.session?, id)
+    }
+
+    fn through(&mut self, id: HandleId, subtree: bool) {
+        if let Some(handle) = self.handle(id) {
+            self.touch(&handle.path, subtree);
+        }
+    }
+
+    /// An ephemeral node goes with its last handle. A handle that may write may hold the lock by then, and pass it on.
+    fn close(&mut self, id: HandleId) {
+        let Some(handle) = self.handle(id) else { return };
+        let Ok(node) = self.state.check_alive(handle, id) else { return };
+        if node.ephemeral.is_some() || handle.mode.write {
+            self.touch(&handle.path, node.ephemeral.is_some());
+        }
+    }
+
+    fn close_all(&mut self) {
+        self.uses_newer_handles = true;
+        let state = self.state;
+        for (id, _) in self.session.into_iter().flat_map(|session| state.handles_of(session)) {
+            self.close(id);
+        }
+    }
+}
+
+impl State {
+    /// Whether a request may have to wait for caches: because it touches a subtree that some session has declared, or
+    /// because it stays behind an earlier request of its session.
+    pub fn may_wait_for_caches(&self, request: &Request) -> bool {
+        if !self.has_cached_subtrees() || session_of(request).is_some() {
+            return self.has_cached_subtrees();
+        }
+        let (declared, mut touches) = (&self.declarations.by_path, Vec::new());
+        Collector::collect(self, request, &mut touches);
+        touches.iter().any(|Touch { path, subtree }| {
+            let first_below = || declared.range(path.child_bound("")..).next();
+            std::iter::successors(Some(path.clone()), Path::parent).any(|at| declared.contains_key(&at))
+                || (*subtree && first_below().is_some_and(|(first, _)| first.is_below(path)))
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! `DeclareCache`: a session may cache the nodes of a subtree from now on (guarantee C-3).
+
+use serde::{Deserialize, Serialize};
+
+use crate::version::CACHING_VERSION;
+use crate::{Answer, Invalid, Outcome, Path, Refusal, SessionId, State};
+
+/// Allows the session to cache a node and everything below it, until the session ends. The node need not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeclareCache {
+    /// The top of the subtree.
+    pub path: Path,
+}
+
+impl DeclareCache {
+    pub(crate) fn apply(self, state: &mut State, session: SessionId) -> Outcome {
+        state.check_caching()?;
+        let subtree = state.tree.own(self.path);
+        state.declarations.add(session, subtree).map_err(Refusal::Invalid)?;
+        Ok(Answer::Done)
+    }
+}
+
+impl State {
+    /// Refuses caching in a cell whose version does not have it. A front asks before it proposes [`DeclareCache`],
+    /// because the programs of earlier versions cannot read that command.
+    pub fn check_caching(&self) -> Result<(), Refusal> {
+        match self.version {
+            CACHING_VERSION.. => Ok(()),
+            version => Err(Refusal::Invalid(Invalid::NoCaching { version })),
+        }
+    }
+
+    /// Whether any session may cache anything.
+    pub fn has_cached_subtrees(&self) -> bool {
+        !self.declarations.by_session.is_empty()
+    }
+
+    /// The sessions that may cache, each with its subtrees.
+    pub fn cached_subtrees(&self) -> impl ExactSizeIterator<Item = (SessionId, &[Path])> {
+        self.declarations.by_session.iter().map(|(session, subtrees)| (*session, &**subtrees))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Cell, path};
+    use crate::{AclNames, Command, MAX_CACHED_SUBTREES, RaiseVersion, SetAcl};
+
+    fn declare(text: &str) -> Command {
+        Command::DeclareCache(DeclareCache { path: path(text) })
+    }
+
+    fn declared(state: &State) -> Vec<(SessionId, Vec<&str>)> {
+        let all = state.cached_subtrees();
+        all.map(|(session, subtrees)| (session, subtrees.iter().map(Path::as_str).collect())).collect()
+    }
+
+    /// Guarantee C-3.
+    #[test]
+    fn declarations_survive_a_snapshot_and_end_with_their_session() {
+        let mut cell = Cell::newest();
+        let (first, second) = (cell.open_session(), cell.open_session());
+        for (session, subtree) in [(first, "/b"), (first, "/b/inside"), (first, "/a"), (second, "/b")] {
+            assert_eq!(cell.by(session, declare(subtree)), Ok(Answer::Done));
+        }
+        let mut snapshot = Vec::new();
+        cell.state.write_snapshot(&mut snapshot).unwrap();
+        cell.state = State::read_snapshot(&mut &snapshot[..]).unwrap();
+        assert_eq!(declared(&cell.state), [(first, vec!["/b", "/a"]), (second, vec!["/b"])]);
+
+        cell.die(first);
+        assert_eq!(declared(&cell.state), [(second, vec!["/b"])]);
+        cell.die(second);
+        assert!(!cell.state.has_cached_subtrees() && cell.state.declarations.by_path.is_empty());
+    }
+
+    #[test]
+    fn the_number_and_the_length_of_subtrees_are_limited() {
+        let mut cell = Cell::newest();
+        let (many, long) = (cell.open_session(), cell.open_session());
+        for number in 0..MAX_CACHED_SUBTREES {
+            cell.by(many, declare(&format!("/{number}"))).unwrap();
+        }
+        let too_many = Err(Refusal::Invalid(Invalid::TooManyCachedSubtrees));
+        assert_eq!(cell.by(many, declare("/more")), too_many);
+        assert_eq!(cell.by(many, declare("/0/inside")), Ok(Answer::Done));
+        assert_eq!(cell.by(long, declare(&format!("/{}", "x".repeat(255)).repeat(9))), too_many);
+    }
+
+    #[test]
+    fn it_needs_the_version_a_session_and_the_right_to_read() {
+        let mut cell = Cell::with(&["/secret"]);
+        cell.run(Command::RaiseVersion(RaiseVersion { to: CACHING_VERSION - 1 })).unwrap();
+        let session = cell.open_session();
+        assert_eq!(cell.by(session, declare("/a")), Err(Refusal::Invalid(Invalid::NoCaching { version: 3 })));
+
+        cell.run(Command::RaiseVersion(RaiseVersion { to: CACHING_VERSION })).unwrap();
+        assert_eq!(cell.refused(declare("/a")), Refusal::Invalid(Invalid::NoSession));
+        let names = AclNames { read: "nobody".into(), ..AclNames::default() };
+        cell.run(Command::SetAcl(SetAcl { path: path("/secret"), names, if_generation: None })).unwrap();
+        assert!(matches!(cell.by(session, declare("/secret")), Err(Refusal::NotPermitted { .. })));
+        assert!(!cell.state.has_cached_subtrees());
+    }
+}
