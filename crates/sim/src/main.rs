@@ -27,7 +27,7 @@ Options:
   --seed N          seed of all randomness
   --seconds N       simulated duration of the faults in seconds (30)
   --replicas N      3 or 5 (depends on the seed)
-  --faults A,B      only these faults; 'all', or 'none' (depends on the seed)
+  --faults A,B      only these faults; 'all', 'caches' or 'none' (depends on the seed)
   --far-apart 1     replicas on different continents, with suitable timeouts; 0: near each other
   --think MS        maximum pause of a worker between two calls (300)
   --leader-crashes N  instead of faults, crash this many leaders, and measure the time until clients are served again
@@ -186,6 +186,7 @@ fn print(out: &mut impl Write, report: &Report) -> Result<()> {
         report.events,
     )?;
     writeln!(out, "outcomes: {:?}", report.outcomes)?;
+    writeln!(out, "reads from caches: {}", report.cache_hits)?;
     writeln!(out, "keyspace: {:?}", report.keyspace)?;
     let faults: Vec<String> = report.faults.iter().map(|(name, times)| format!("{name} {times}")).collect();
     writeln!(out, "faults: {}", faults.join(", "))?;

@@ -118,6 +118,16 @@ impl Host {
         self.pace_changes += 1;
     }
 
+    pub(super) fn wake(&mut self, now_ms: u64) -> u64 {
+        let slept_ms = self.process.as_mut().map_or(0, |process| {
+            let slept_ms = now_ms.saturating_sub(process.ran_to_ms);
+            process.ran_to_ms += slept_ms;
+            slept_ms
+        });
+        self.set_pace(now_ms, Pace::Rate(1.0));
+        slept_ms
+    }
+
     /// When it must run next, even if it receives nothing.
     pub(super) fn due_ms(&self, quantum_ms: u64) -> Option<u64> {
         let ran_to = self.process.as_ref()?.ran_to_ms;

@@ -88,6 +88,12 @@ impl Engine {
         self.hosts[id].set_pace(now, pace);
     }
 
+    /// Lets a stopped process continue as after a suspension: its clock has missed the time since it last ran. Returns
+    /// that time in milliseconds.
+    pub fn wake(&mut self, id: HostId) -> u64 {
+        self.hosts[id].wake(self.now_ms)
+    }
+
     /// Changes the wall clock of a host, as an operator or a wrong time source would.
     pub fn move_wall_clock(&mut self, id: HostId, by_ms: i64) {
         self.hosts[id].move_wall_clock(by_ms);

@@ -4,6 +4,7 @@
 //! requires that each fault has one within a number of seeds.
 
 mod applications_die;
+mod cache_drift;
 mod clock_jump;
 mod clock_rate;
 mod compacted_deletion;
@@ -18,9 +19,11 @@ mod failing_disk;
 mod flapping;
 mod flipped_bit;
 mod full_disk;
+mod interrupted_invalidation;
 mod largest_answers;
 mod leader_change;
 mod loss;
+mod lost_acknowledgements;
 mod members_change;
 mod one_way;
 mod overtaken_leader;
@@ -31,12 +34,15 @@ mod power_cut;
 mod reset_connections;
 mod rolling_restart;
 mod rolling_upgrade;
+mod silent_cache;
 mod silent_session;
+mod slow_cache;
 mod slow_disk;
 mod slow_replica;
 mod slow_syncs;
 mod stalled_watcher;
 
+mod suspended_cache;
 mod selection;
 
 pub use crate::storm::Fault;
@@ -58,6 +64,22 @@ pub const BESIDES: [(&str, &str); 5] = [
 
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
+    of_cell().into_iter().chain(of_caches()).collect()
+}
+
+/// The faults of clients that cache. Only a storm with one of these has such clients.
+fn of_caches() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(cache_drift::CacheDrift),
+        Box::new(interrupted_invalidation::InterruptedInvalidation),
+        Box::new(lost_acknowledgements::LostAcknowledgements),
+        Box::new(silent_cache::SilentCache),
+        Box::new(slow_cache::SlowCache),
+        Box::new(suspended_cache::SuspendedCache),
+    ]
+}
+
+fn of_cell() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(applications_die::ApplicationsDie),
         Box::new(clock_jump::ClockJump),

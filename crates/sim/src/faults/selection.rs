@@ -6,19 +6,20 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::all;
+use super::{Fault, all, of_caches, of_cell};
 use crate::storm::{Plan, Report, Storm, UnknownFault};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all` or `none`.
+    /// Selects the faults: names separated by commas, `all`, `caches` or `none`.
     ///
     /// # Errors
     /// If a name is unknown.
     pub fn choose_faults(&mut self, names: &str) -> Result<(), UnknownFault> {
-        let known: Vec<String> = all().iter().map(|fault| fault.name().to_owned()).collect();
+        let known = names_of(&all());
         self.faults = match names {
             "none" => Vec::new(),
             "all" => known,
+            "caches" => names_of(&of_caches()),
             _ => {
                 let chosen: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
                 match chosen.iter().find(|name| !known.contains(name)) {
@@ -48,6 +49,11 @@ impl Plan {
             Bug::StarvedWatchLosesEvents => &["stalled watcher"],
             Bug::RevisionFalls => &["compacted deletion"],
             Bug::KeyspaceCallRepeated => &["reset connections", "slow syncs", "delay"],
+            Bug::InvalidationNotAwaited => &["lost acknowledgements"],
+            Bug::CachedDuringWrite => &["silent cache", "slow syncs", "slow disk"],
+            Bug::CachesForgotten => &["interrupted invalidation"],
+            Bug::CacheLeaseCutShort => &["cache drift"],
+            Bug::SleepNotCounted => &["suspended cache"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
@@ -56,12 +62,15 @@ impl Plan {
     /// Derives the options from a seed.
     pub fn of_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
-        let names: Vec<String> = all().iter().map(|fault| fault.name().to_owned()).collect();
+        let names = names_of(&of_cell());
         // Some storms have a few frequent faults, others all of them.
         let some = if random.random_ratio(1, 3) { names.len() } else { random.random_range(2..7) };
         let mut chosen = names;
         while chosen.len() > some {
             chosen.swap_remove(random.random_range(0..chosen.len()));
+        }
+        if seed % 4 == 2 {
+            chosen.extend(names_of(&of_caches()));
         }
         Self {
             seed,
@@ -79,8 +88,14 @@ impl Plan {
 impl Storm {
     /// Runs a storm from its beginning to its checks, with the faults that the plan names.
     pub fn run(plan: Plan) -> Report {
-        let mut faults = all();
-        faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
-        Self::run_with(plan, &faults)
+        let [faults, cache_faults] = [of_cell(), of_caches()].map(|mut faults| {
+            faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
+            faults
+        });
+        Self::run_with(plan, &faults, &cache_faults)
     }
+}
+
+fn names_of(faults: &[Box<dyn Fault>]) -> Vec<String> {
+    faults.iter().map(|fault| fault.name().to_owned()).collect()
 }

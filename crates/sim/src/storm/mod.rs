@@ -15,9 +15,12 @@ mod locks;
 mod caller;
 mod keyspace;
 mod client;
+mod caching_client;
 mod secrets;
 mod controls;
 mod temporary_clients;
+mod caching_hosts;
+mod silent_cache;
 mod failover;
 mod heavy_clients;
 mod lock_delay;
@@ -102,6 +105,7 @@ pub struct Storm {
     serial: u64,
     stopping: Arc<AtomicBool>,
     applications: Vec<HostId>,
+    caching_hosts: Vec<caching_hosts::CachingHost>,
     /// The trials in a healthy cell, when all faults are over.
     trials: BTreeMap<&'static str, Trial>,
     /// Additional duration of each sync.
@@ -131,11 +135,14 @@ impl std::fmt::Debug for Storm {
 }
 
 impl Storm {
-    /// Runs a storm from its beginning to its checks, with these faults.
-    pub(crate) fn run_with(plan: Plan, faults: &[Box<dyn Fault>]) -> Report {
+    /// Runs a storm from its beginning to its checks, with these faults of the cell and of caches.
+    pub(crate) fn run_with(plan: Plan, faults: &[Box<dyn Fault>], cache_faults: &[Box<dyn Fault>]) -> Report {
         let mut storm = Storm::begin(plan);
+        if !cache_faults.is_empty() && storm.plan.leader_crashes == 0 {
+            storm.start_caching_applications();
+        }
         match storm.plan.leader_crashes {
-            0 => storm.run_faults(faults),
+            0 => storm.run_faults(faults, cache_faults),
             crashes => storm.crash_leaders(crashes),
         }
         storm.end_faults();
@@ -158,6 +165,7 @@ impl Storm {
             serial: 0,
             stopping: Arc::default(),
             applications: Vec::new(),
+            caching_hosts: Vec::new(),
             trials: BTreeMap::new(),
             sync_ms: 0,
             temporary_hosts: Vec::new(),
@@ -219,13 +227,18 @@ impl Storm {
     }
 
     /// Starts faults until the time is over.
-    fn run_faults(&mut self, faults: &[Box<dyn Fault>]) {
+    fn run_faults(&mut self, faults: &[Box<dyn Fault>], cache_faults: &[Box<dyn Fault>]) {
         self.run_for(START_UP_MS);
         let end = self.now_ms() + self.plan.seconds * 1_000;
         while self.now_ms() < end {
             if !faults.is_empty() {
                 let which = self.random.random_range(0..faults.len());
                 self.strike(faults[which].as_ref());
+            }
+            // Most of these hold up the writes to cached files for seconds.
+            if !cache_faults.is_empty() && self.random.random_ratio(1, 3) {
+                let which = self.random.random_range(0..cache_faults.len());
+                self.strike(cache_faults[which].as_ref());
             }
             let pause = self.random.random_range(PAUSE_MS.0..=PAUSE_MS.1);
             self.run_for(pause.min(end - self.now_ms()));

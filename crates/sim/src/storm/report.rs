@@ -44,6 +44,8 @@ pub struct Report {
     pub undecided: u64,
     /// How much of the keyspace was checked.
     pub keyspace: KeyspaceCounts,
+    /// Number of the operations that a cache answered.
+    pub cache_hits: u64,
     /// What must never happen, but did.
     pub anomalies: Vec<String>,
     /// How many faults of each kind had an effect.
@@ -113,6 +115,7 @@ pub(super) fn check(storm: Storm) -> Report {
             watch_responses: keyspace[1].checked,
             lease_events: keyspace[2].checked,
         },
+        cache_hits: storm.cache_hits(),
         anomalies,
         faults: storm.fired.iter().map(|(name, times)| ((*name).to_owned(), *times)).collect(),
         failovers_us: storm.failovers_us.clone(),
