@@ -47,6 +47,11 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --turns N    number of turns of each system (3); the results are medians
                          --kills N    for `failover`: how many leaders to kill in each system (9)
                          --json       print one JSON object on one line at the end
+  bench --peer etcd --suite cache  cached reads, and writes to a file that up to 1,000 clients cache
+                         --seconds S  duration of each measurement (4)
+                         --turns N    number of turns of each system (3; with --quick 1); the results are medians
+                         --picture FILE  draw the times of the writes, as SVG
+                         --json       print one JSON object on one line at the end
   bench --peer nginx   the same with bramah proxy and nginx, each alone on one core; installs Debian packages
                          --quick      in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated

@@ -470,6 +470,10 @@ pub enum Workload {
     Probe,
     /// With --protocol etcd: overwrite a random key by the transaction that Kubernetes uses
     Update,
+    /// One thread reads random files from the cache of a client
+    CachedRead,
+    /// One caller writes a file that all clients cache, ten times a second or at --rate, and another one other files
+    CachedWrite,
 }
 
 /// Which replicas the connections of a benchmark go to.

@@ -126,7 +126,14 @@ pub(super) fn measure_at(
     read(raw).with_context(|| format!("{} under {}", cell.name(), load.key))
 }
 
-fn run(rate: Option<f64>, generator: &Path, cell: &Cell<'_>, load: Load, times: Times) -> Result<Value> {
+/// Returns what the generator reports.
+pub(super) fn run(
+    rate: Option<f64>,
+    generator: &Path,
+    cell: &Cell<'_>,
+    load: Load,
+    times: Times,
+) -> Result<Value> {
     let mut command = Command::new(generator);
     let protocol = if load.suite == Suite::Etcd { "etcd" } else { cell.name() };
     command

@@ -13,6 +13,7 @@ mod dns;
 mod failover;
 mod http;
 mod costs;
+mod cache;
 pub(crate) mod soak;
 
 use std::ffi::OsString;
@@ -63,6 +64,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     if has("--suite", costs::SUITE) {
         return costs::run(arguments, program);
+    }
+    if has("--suite", cache::SUITE) {
+        return cache::run(arguments, program);
     }
     let plan = Plan::read(arguments)?;
     processes::end_all_on_signal()?;
@@ -183,7 +187,7 @@ fn read_suite(name: &str) -> Result<Suite> {
         "locks" => Ok(Suite::Locks),
         "http" => Ok(Suite::Http),
         "etcd" => Ok(Suite::Etcd),
-        _ => bail!("{name:?} is not a suite; use files, locks, http or etcd"),
+        _ => bail!("{name:?} is not a suite; use files, locks, http, etcd or cache"),
     }
 }
 

@@ -33,6 +33,10 @@ impl Bramah {
         Ok(Self { client, names })
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Creates the directory for the files.
     pub(crate) async fn make_folder(&self) -> Result<(), String> {
         self.client.mkdir_all(KEY_FOLDER).await.map(drop).map_err(|error| error.to_string())

@@ -54,6 +54,11 @@ impl Plan {
             end: begin + Duration::from_secs_f64(args.seconds),
         }
     }
+
+    /// The same without a rate.
+    pub(crate) fn unpaced(self) -> Self {
+        Self { interval: None, ..self }
+    }
 }
 
 fn values(length: usize) -> Arc<[Bytes]> {

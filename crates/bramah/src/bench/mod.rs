@@ -8,6 +8,7 @@ mod etcd;
 mod generator;
 mod report;
 mod idle;
+mod cache;
 mod probe;
 
 use std::sync::Arc;
@@ -55,6 +56,11 @@ async fn bench(shared: &Shared, args: &BenchArgs) -> Result<(), Failure> {
             Err(Failure::usage("--workload idle works only with --protocol bramah"))
         }
         (Workload::Update, Protocol::Bramah) => Err(Failure::usage(target::ONLY_FOR_ETCD)),
+        (Workload::CachedRead, Protocol::Bramah) => cache::read(shared, args, names).await,
+        (Workload::CachedWrite, Protocol::Bramah) => cache::write(shared, args, names).await,
+        (Workload::CachedRead | Workload::CachedWrite, Protocol::Etcd) => {
+            Err(Failure::usage("--workload cached-read and cached-write work only with --protocol bramah"))
+        }
         (Workload::Probe, _) => probe_any(shared, args, names).await,
         (_, Protocol::Bramah) => {
             let access = Access::new(shared, args, names);

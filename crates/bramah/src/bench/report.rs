@@ -87,14 +87,16 @@ fn workload(workload: Workload) -> &'static str {
         Workload::Idle => "idle",
         Workload::Probe => "probe",
         Workload::Update => "update",
+        Workload::CachedRead => "cached-read",
+        Workload::CachedWrite => "cached-write",
     }
 }
 
 /// The unit of the count.
 fn operations_name(workload: Workload) -> &'static str {
     match workload {
-        Workload::Write | Workload::Probe => "writes",
-        Workload::Read => "reads",
+        Workload::Write | Workload::Probe | Workload::CachedWrite => "writes",
+        Workload::Read | Workload::CachedRead => "reads",
         Workload::Update => "updates",
         Workload::Increment => "increments",
         Workload::LockOwn | Workload::LockOne => "locks acquired and released",

@@ -280,6 +280,11 @@ fn every_bench_measures_something() {
             "{report}"
         );
     }
+    let briefly = ["--clients", "4", "--seconds", "0.2", "--warmup", "0", "--keys", "50"];
+    let [reads, writes] = ["cached-read", "cached-write"]
+        .map(|workload| cell.json(&[&["bench", "--workload", workload][..], &briefly].concat()));
+    assert!(reads["latency_ns"]["p50"].as_u64() > Some(0), "{reads}");
+    assert!(writes["checked_reads"].as_u64() >= Some(4) && writes["stale_reads"] == 0, "{writes}");
     let output = cell.run(&["bench", "--workload", "probe", "--seconds", "0.3", "--route", "leader"]);
     let lines: Vec<Value> =
         stdout(&output).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
