@@ -5,6 +5,7 @@
 
 mod workspace;
 mod processes;
+mod http;
 mod go_programs;
 mod licences;
 mod features;
@@ -51,6 +52,11 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (4)
                          --turns N    number of turns of each system (3; with --quick 1); the results are medians
                          --picture FILE  draw the times of the writes, as SVG
+                         --json       print one JSON object on one line at the end
+  bench --peer etcd --suite sessions  many live sessions: at rest, under a flood of writes, and through a leader kill
+                         --sessions N  how many (100000)
+                         --applications N  among how many applications, whose sessions share connections (1)
+                         --seconds S  how long they rest (600; with --quick 20)
                          --json       print one JSON object on one line at the end
   bench --peer nginx   the same with bramah proxy and nginx, each alone on one core; installs Debian packages
                          --quick      in less than five minutes

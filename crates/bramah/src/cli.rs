@@ -474,6 +474,8 @@ pub enum Workload {
     CachedRead,
     /// One caller writes a file that all clients cache, ten times a second or at --rate, and another one other files
     CachedWrite,
+    /// Keep --clients sessions, or leases of etcd, alive as --connections applications would, and count those that are lost
+    Sessions,
 }
 
 /// Which replicas the connections of a benchmark go to.

@@ -215,6 +215,11 @@ impl Cell {
         self.inner.replica.machine.hub().follow(session)
     }
 
+    /// Whether somebody [follows](Cell::follow) a session at this replica, as each of its streams does.
+    pub fn is_followed(&self, session: SessionId) -> bool {
+        self.inner.replica.machine.hub().has_follower(session)
+    }
+
     /// The task that passes events to followers until the replica stops. Spawn it once, on the runtime that
     /// serves clients.
     pub fn dispatch_events(&self) -> impl Future<Output = ()> + Send + 'static {

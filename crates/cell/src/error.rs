@@ -80,14 +80,6 @@ pub enum ProposeError {
         /// Whether the request was already in progress.
         under_way: bool,
     },
-    /// The deadline passed while a client still had in its cache what the requests change. Nothing was done.
-    #[error(
-        "the deadline passed after {waited:.1?} while a client that caches the node did not answer; nothing was done. The lease of a cache lasts up to 5 s, so try again, or allow more time"
-    )]
-    Cached {
-        /// How long the request waited.
-        waited: Duration,
-    },
 }
 
 /// Only the replica that made an earlier attempt knows what that attempt may have done, so this variant never

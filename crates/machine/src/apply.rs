@@ -61,6 +61,15 @@ impl State {
         outcomes
     }
 
+    /// Whether applying this entry may take long, because it deletes or compares many keys.
+    pub fn may_take_long(&self, batch: &Batch) -> bool {
+        let calls = batch.requests.iter().filter_map(|request| match &request.command {
+            Command::Keyspace(call) => Some(&**call),
+            _ => None,
+        });
+        self.keyspace.may_take_long(calls, batch.time_ms.max(self.time_ms))
+    }
+
     /// Applies a request as if it were alone in a log entry.
     pub fn apply(&mut self, request: Request, moment: Moment, events: &mut Vec<Event>) -> Outcome {
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);

@@ -9,7 +9,7 @@ use crate::lock_delay::MAX_ORPHANED_DELAYS;
 use crate::node::{Kind, Node};
 use crate::planted::{self, Bug};
 use crate::quota::Quotas;
-use crate::session::{MAX_KEPT_ANSWERS, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD, MAX_SESSIONS, Session};
+use crate::session::{MAX_KEPT_ANSWERS, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD, Session, session_limit};
 use crate::shares::{SharedLimit, Shares};
 use crate::{
     Change, Event, HandleId, MAX_CONTENTS_BYTES, MAX_KEY_BYTES, MAX_QUOTAS, MAX_TXN_PARTS, NEWEST_VERSION,
@@ -193,9 +193,10 @@ impl State {
 
     fn sessions_have_openers(&self) -> Check {
         let sessions = &self.sessions.sessions;
-        // Some are reserved for principals with few sessions: one tenth more.
-        let most = if self.version > 1 { MAX_SESSIONS + MAX_SESSIONS / 10 } else { MAX_SESSIONS };
-        ensure(sessions.len() <= most, || "there are too many sessions".to_owned())?;
+        let limit = session_limit(self.version);
+        ensure(sessions.len() as u64 <= limit.most + limit.reserve, || {
+            "there are too many sessions".to_owned()
+        })?;
         let mut openers = Shares::default();
         sessions.values().for_each(|session| openers.add(&session.principal, 1));
         ensure(openers == self.sessions.openers, || {

@@ -84,7 +84,7 @@ pub use quota::{Quota, Usage};
 pub use sequencer::Sequencer;
 pub use session::{
     Identity, KEPT_SHARE_BYTES, MAX_KEPT_ANSWERS, MAX_KEPT_BYTES, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD,
-    MAX_SESSIONS, SECRET_BYTES, SESSIONS_SHARE, Session,
+    MAX_SESSIONS, SECRET_BYTES, SESSIONS_SHARE, Session, max_sessions,
 };
 pub use snapshot::SnapshotError;
 pub use stat::{DirectoryEntry, FileContents, NodeKind, Stat};

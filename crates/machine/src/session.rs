@@ -14,7 +14,7 @@ use crate::{Answer, Invalid, Outcome, Refusal, SessionId};
 
 /// Length of the secret of a session in bytes.
 pub const SECRET_BYTES: usize = 16;
-/// Maximum number of sessions in a cell.
+/// Maximum number of sessions in a cell up to version 3 of the rules; see [`max_sessions`].
 pub const MAX_SESSIONS: usize = 100_000;
 /// Maximum number of unconfirmed answers that are kept for one session.
 pub const MAX_KEPT_PER_SESSION: u32 = 4096;
@@ -28,7 +28,7 @@ pub const MAX_KEPT_BYTES: u64 = 256 * 1024 * 1024;
 /// How many bytes of unconfirmed answers are always kept for a session, whatever others have: enough for some
 /// thirty answers.
 pub const KEPT_SHARE_BYTES: u64 = 4 * 1024;
-/// The number of sessions that each principal may open even if there are [`MAX_SESSIONS`].
+/// The number of sessions that each principal may open even if there are [`max_sessions`].
 pub const SESSIONS_SHARE: u64 = 100;
 /// How far the number of a command may be ahead of the confirmed ones. Reads use numbers, too, but leave no
 /// answer, so this is far more than [`MAX_KEPT_PER_SESSION`].
@@ -38,9 +38,17 @@ pub const MAX_NUMBERS_AHEAD: u64 = 1_000_000;
 /// longest answers.
 const ANSWER_LIMIT: DynamicLimit = DynamicLimit { most: MAX_KEPT_BYTES, share: KEPT_SHARE_BYTES };
 
-/// Includes a reserve for principals with few sessions, for when others have opened as many as possible.
-const SESSION_LIMIT: SharedLimit =
-    SharedLimit { most: MAX_SESSIONS as u64, share: SESSIONS_SHARE, reserve: MAX_SESSIONS as u64 / 10 };
+/// Maximum number of sessions in a cell of this version.
+pub const fn max_sessions(version: u32) -> usize {
+    if version < 4 { MAX_SESSIONS } else { 500_000 }
+}
+
+/// From version 2 on, this includes a reserve for principals with few sessions, for when others have opened as many as
+/// possible.
+pub(crate) fn session_limit(version: u32) -> SharedLimit {
+    let most = max_sessions(version) as u64;
+    SharedLimit { most, share: SESSIONS_SHARE, reserve: if version < 2 { 0 } else { most / 10 } }
+}
 
 /// Up to this many confirmed numbers are looked up one by one.
 const FEW_NUMBERS: u64 = 8;
@@ -170,8 +178,7 @@ impl Sessions {
     /// Opens a session and returns its id.
     pub(crate) fn open(&mut self, session: Session, version: u32) -> Result<SessionId, Refusal> {
         let (own, all) = (self.openers.of(&session.principal), self.sessions.len() as u64);
-        let room = if version < 2 { all < SESSION_LIMIT.most } else { SESSION_LIMIT.admits(own, all) };
-        if !room {
+        if !session_limit(version).admits(own, all) {
             return Err(Refusal::TooManySessions { sessions: all });
         }
         self.opened += 1;
@@ -603,5 +610,6 @@ mod tests {
             open("ann", 2).unwrap();
         }
         assert!(open("ann", 2).is_err() && open("bob", 2).is_ok());
+        assert!(open("", 3).is_err() && open("", 4).is_ok());
     }
 }

@@ -18,11 +18,13 @@ mod encryption;
 pub mod probe;
 mod warnings;
 mod metrics;
+mod keep_alive_batcher;
 mod front;
 mod etcd;
 mod overview;
 mod http;
 mod port;
+mod relay;
 mod server;
 mod in_place;
 #[cfg(feature = "testing")]
@@ -37,11 +39,14 @@ pub use certificates::CertificateInfo;
 pub use etcd_options::EtcdOptions;
 pub use in_place::InPlace;
 pub use options::{PortTls, ServerOptions};
+pub use relay::{CellProxy, CellProxyConfig};
 pub use revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
 pub use traces::TraceOptions;
 
 /// A certificate and its key, in PEM files.
 pub use bramah_wire::tls::CertificateFiles;
+/// How connections to a cell are encrypted.
+pub use bramah_wire::tls::ConnectSettings;
 
 pub use principals::{KeyFileError, MIN_TOKEN_KEY_BYTES, TokenError, TokenKey};
 

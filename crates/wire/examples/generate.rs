@@ -5,10 +5,11 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const PROTOS: [&str; 4] = [
+const PROTOS: [&str; 5] = [
     "bramah/v1/bramah.proto",
     "bramah/v1/peer.proto",
     "bramah/backup/v1/backup.proto",
+    "bramah/leases/v1/leases.proto",
     "grpc/health/v1/health.proto",
 ];
 
@@ -18,7 +19,11 @@ pub(crate) fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let files = PROTOS.map(|file| protos.join(file));
     let descriptors = protox::compile(files, [protos])?;
     // `Bytes` for every bytes field, so that contents are not copied between the socket and the log.
-    tonic_prost_build::configure().bytes(".").out_dir(into).compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .codec_path("crate::codec::Codec")
+        .out_dir(into)
+        .compile_fds(descriptors)?;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! The protocols between a client and a cell, and between the replicas of a cell.
 //!
 //! [`v1`] contains the messages and services generated from `proto/`. [`transport`] makes connections, so
-//! that a simulated network can replace TCP, and `tls` encrypts them. [`limits`] contains the limits for both
+//! that a simulated network can replace TCP, [`pool`] shares them, and `tls` encrypts them. [`limits`] contains the limits for both
 //! sides. `registry` describes an instance of a service, as it is stored in the cell. [`trace_context`] is the
 //! place of a call in a trace.
 
@@ -10,8 +10,10 @@ pub mod limits;
 pub mod registry;
 pub mod trace_context;
 pub mod transport;
+pub mod pool;
 #[cfg(feature = "tls")]
 pub mod tls;
+mod codec;
 
 /// Version 1 of the protocol: messages, clients and servers generated from `proto/bramah/v1`.
 ///
@@ -25,6 +27,12 @@ pub mod v1 {
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod backup {
     include!("generated/bramah.backup.v1.rs");
+}
+
+/// KeepAlives in bulk, generated from `proto/bramah/leases/v1`.
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod leases {
+    include!("generated/bramah.leases.v1.rs");
 }
 
 /// The gRPC health protocol, for health checks of instances.

@@ -152,6 +152,18 @@ pub async fn channel(
     endpoint(address, timeouts)?.connect_with_connector(Connector::new(transport, address, timeouts)).await
 }
 
+/// The same as [`channel`], with these windows for each stream and for the connection.
+pub(crate) async fn shared_channel(
+    transport: Arc<dyn Transport>,
+    address: &str,
+    timeouts: Timeouts,
+    (of_stream, of_connection): (u32, u32),
+) -> Result<Channel, Error> {
+    let endpoint = endpoint(address, timeouts)?.initial_stream_window_size(of_stream);
+    let connector = Connector::new(transport, address, timeouts);
+    endpoint.initial_connection_window_size(of_connection).connect_with_connector(connector).await
+}
+
 /// The same as [`channel`], but connects for the first call, and again after a connection failed.
 ///
 /// # Errors

@@ -14,6 +14,7 @@ mod failover;
 mod http;
 mod costs;
 mod cache;
+mod sessions;
 pub(crate) mod soak;
 
 use std::ffi::OsString;
@@ -67,6 +68,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     if has("--suite", cache::SUITE) {
         return cache::run(arguments, program);
+    }
+    if has("--suite", sessions::SUITE) {
+        return sessions::run(arguments, program);
     }
     let plan = Plan::read(arguments)?;
     processes::end_all_on_signal()?;
@@ -187,7 +191,7 @@ fn read_suite(name: &str) -> Result<Suite> {
         "locks" => Ok(Suite::Locks),
         "http" => Ok(Suite::Http),
         "etcd" => Ok(Suite::Etcd),
-        _ => bail!("{name:?} is not a suite; use files, locks, http, etcd or cache"),
+        _ => bail!("{name:?} is not a suite; use files, locks, http, etcd, cache or sessions"),
     }
 }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::http;
 use super::programs::{free_addresses, isolated, port, within};
 use super::setting::{Setting, command, on_path};
 use crate::go_programs;
+use crate::http;
 use crate::processes::{self, Output, Process};
 
 /// What simulated nodes and pods do, below `kustomize/stage` in the sources of kwok.

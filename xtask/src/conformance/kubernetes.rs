@@ -9,11 +9,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::control_plane::{ControlPlane, is_ready};
-use super::http;
 use super::programs::{read, within};
 use super::setting::Setting;
 use super::stores::Cluster;
 use super::tally::Tally;
+use crate::http;
 use crate::processes::{Output, Process};
 
 const NODES: usize = 50;

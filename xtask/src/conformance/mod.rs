@@ -2,7 +2,6 @@
 
 mod tally;
 mod programs;
-mod http;
 mod stores;
 mod setting;
 mod side_by_side;

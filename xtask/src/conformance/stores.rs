@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::http;
 use super::programs::{free_addresses, isolated, within};
+use crate::http;
 use crate::processes::{Output, Process};
 
 /// A program that serves etcd's protocol.

@@ -126,7 +126,8 @@ pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<Strin
     failures.extend(total.too_undecided());
     let faults = names(program, "--list-faults", MIN_FAULTS)?;
     checks += faults.len() as u64;
-    let idle = faults.iter().filter(|fault| !total.faults.contains_key(*fault));
+    let idle =
+        faults.iter().filter(|fault| !total.faults.contains_key(*fault) && !counts_alone(program, fault));
     failures.extend(idle.map(|fault| format!("fault {fault:?} had no effect in {} seeds", total.seeds)));
     checks += total.keyspace.len() as u64;
     let unchecked = total.keyspace.iter().filter(|(_, count)| **count == 0);
@@ -135,6 +136,16 @@ pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<Strin
     let changing = REPEATED_SEEDS.iter().filter(|seed| !is_repeatable(program, **seed, &total));
     failures.extend(changing.map(|seed| format!("seed {seed} gave another storm when it ran again")));
     Ok((checks - failures.len() as u64, failures))
+}
+
+/// Whether a fault has an effect, and the cell survives it, in a short storm without other faults. Among others, some
+/// faults seldom find the situation that they need.
+fn counts_alone(program: &Path, fault: &str) -> bool {
+    let arguments = ["--seconds", "12", "--far-apart", "0", "--faults", fault].map(str::to_owned);
+    one(program, 2, &arguments).is_ok_and(|report| {
+        report["faults"][fault].as_u64() > Some(0)
+            && report["anomalies"].as_array().is_some_and(Vec::is_empty)
+    })
 }
 
 /// Whether a seed gives the same storm again, including the order of its packets. Its first run shared the machine with

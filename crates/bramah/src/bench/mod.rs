@@ -8,6 +8,7 @@ mod etcd;
 mod generator;
 mod report;
 mod idle;
+mod sessions;
 mod cache;
 mod probe;
 
@@ -61,6 +62,7 @@ async fn bench(shared: &Shared, args: &BenchArgs) -> Result<(), Failure> {
         (Workload::CachedRead | Workload::CachedWrite, Protocol::Etcd) => {
             Err(Failure::usage("--workload cached-read and cached-write work only with --protocol bramah"))
         }
+        (Workload::Sessions, _) => sessions::run(shared, args).await,
         (Workload::Probe, _) => probe_any(shared, args, names).await,
         (_, Protocol::Bramah) => {
             let access = Access::new(shared, args, names);

@@ -89,6 +89,7 @@ fn workload(workload: Workload) -> &'static str {
         Workload::Update => "update",
         Workload::CachedRead => "cached-read",
         Workload::CachedWrite => "cached-write",
+        Workload::Sessions => "sessions",
     }
 }
 
@@ -101,7 +102,7 @@ fn operations_name(workload: Workload) -> &'static str {
         Workload::Increment => "increments",
         Workload::LockOwn | Workload::LockOne => "locks acquired and released",
         Workload::Watch => "events delivered",
-        Workload::Idle => "sessions",
+        Workload::Idle | Workload::Sessions => "sessions",
     }
 }
 

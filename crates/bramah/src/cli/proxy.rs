@@ -11,6 +11,32 @@ use super::LogArgs;
 use super::path::parse_path;
 use crate::input;
 
+/// The flags that would mean nothing with `--cell`.
+const NOT_FOR_A_CELL: [&str; 22] = [
+    "service",
+    "to",
+    "mode",
+    "udp_responses",
+    "policy",
+    "hash_by",
+    "workers",
+    "upstream_http",
+    "admin",
+    "trust_forwarded",
+    "upstream_tls",
+    "max_requests",
+    "max_head",
+    "max_headers",
+    "max_body",
+    "head_timeout",
+    "idle_timeout",
+    "request_timeout",
+    "try_timeout",
+    "stream_timeout",
+    "connect_timeout",
+    "tries",
+];
+
 /// `bramah proxy`.
 #[derive(Debug, Args)]
 pub struct ProxyArgs {
@@ -26,6 +52,10 @@ pub struct ProxyArgs {
     /// Addresses of the instances, HOST:PORT separated by commas, instead of a service
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_instance)]
     pub to: Vec<String>,
+    /// Serve the sessions of the cell at --addresses, as a replica without a vote or a log would. Of the other flags,
+    /// only --listen, --max-connections, --drain, --tls-cert, --tls-key and those for the log apply
+    #[arg(long, conflicts_with_all = NOT_FOR_A_CELL)]
+    pub cell: bool,
     /// What to forward: HTTP/1.1, HTTP/2 and gRPC requests, with upgrades; TCP connections; or UDP datagrams
     #[arg(long, value_enum, ignore_case = true, default_value_t = ProxyMode::Http)]
     pub mode: ProxyMode,

@@ -11,6 +11,7 @@ pub mod scheduled_backups;
 pub mod server;
 pub mod cert;
 pub mod dev;
+mod cell_proxy;
 pub mod proxy;
 pub mod tree;
 pub mod show_tree;

@@ -30,6 +30,9 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
     }
     log::start(&args.log.log_level, log_format(&args.log, args.listen))?;
     let mut signals = Signals::install()?;
+    if args.cell {
+        return super::cell_proxy::run(shared, &args, signals).await;
+    }
     let mut hang_up = signal(SignalKind::hangup())
         .map_err(|error| Failure::refused(format!("cannot listen for signals: {error}")))?;
     // The source must exist until the end.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{PATIENCE, TestCell, assert_fails, bramah, first_line, run, wait};
+use crate::support::{PATIENCE, TestCell, assert_fails, bramah, first_line, run, stdout, wait};
 
 /// A server that answers every request with its name, on a thread that ends with the test's process.
 fn server(name: &'static str) -> u16 {
@@ -77,6 +77,30 @@ impl Drop for Proxy {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+#[test]
+fn commands_work_through_a_proxy_for_the_cell_until_it_is_stopped() {
+    let cell = TestCell::start(1);
+    let mut proxy = Proxy::start(&cell, &["--cell"]);
+    let address = proxy.address("listen").to_string();
+    assert!(run(&["--addresses", &address, "counter", "incr", "/hits"]).status.success());
+    assert_eq!(cell.json(&["counter", "incr", "/hits"])["value"], 2);
+    let sessions = run(&[
+        "--addresses",
+        &address,
+        "bench",
+        "--workload",
+        "sessions",
+        "--clients",
+        "5",
+        "--seconds",
+        "0.1",
+    ]);
+    assert!(stdout(&sessions).contains(r#""lost":0"#), "{sessions:?}");
+    kill_process(Pid::from_child(&proxy.child), Signal::TERM).expect("it is ours");
+    assert!(wait(&mut proxy.child, PATIENCE).success());
+    assert_fails(&run(&["proxy", "--cell", "--to", "127.0.0.1:1"]), 2, &["--cell", "--to"]);
 }
 
 /// The code of the answer and how many records it has (RFC 1035 §4.1.1).

@@ -1,4 +1,7 @@
-//! Which sessions may have cached which paths, and which writes wait until they have dropped them.
+//! Which sessions may have cached which paths, and how a write finds those for which it has to wait.
+//!
+//! A write may concern a million paths, so it goes through them a few at a time: once to invalidate them, and once more to
+//! wait for each. No path that it affects is registered meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -12,28 +15,33 @@ pub(crate) type Ticket = u64;
 struct Holding {
     path: Path,
     holders: BTreeSet<SessionId>,
-    /// If there are any, all holders were told to drop the path, and nobody can join them.
+    /// All holders were told to drop the path, and nobody can join them.
+    is_invalidated: bool,
     waiting: Vec<Ticket>,
 }
 
-impl Holding {
-    fn of(path: &Path) -> Self {
-        Self { path: path.clone(), holders: BTreeSet::new(), waiting: Vec::new() }
-    }
-
-    /// Returns whether the ticket did not wait here yet.
-    fn block(&mut self, ticket: Ticket) -> bool {
-        let is_new = self.waiting.last() != Some(&ticket);
-        self.waiting.extend(is_new.then_some(ticket));
-        is_new
-    }
+/// How far a write has got with the paths that one of its touches concerns.
+#[derive(Default)]
+pub(super) struct Cursor {
+    /// The last of the paths below the touched node that is dealt with.
+    after: Option<Path>,
+    /// Whether the write has met a path that it affects.
+    pub(super) has_found: bool,
 }
 
-/// What a submission has to wait for.
-#[derive(Default)]
-pub(super) struct Blocked {
-    /// How often its ticket will appear among the unblocked ones.
-    pub(super) times: usize,
+/// Why a scan has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scanned {
+    All,
+    /// The ticket is woken when this path is released.
+    Waits,
+    OutOfSteps,
+}
+
+/// One turn of a write.
+pub(super) struct Turn<'a> {
+    pub(super) state: &'a State,
+    pub(super) steps_left: usize,
     /// Who must be told to drop which path.
     pub(super) invalidations: Vec<(SessionId, Path)>,
 }
@@ -41,68 +49,84 @@ pub(super) struct Blocked {
 #[derive(Default)]
 pub(super) struct Holdings {
     paths: PathMap<Holding>,
-    /// Subtrees of which their holders may have cached anything under an earlier leader.
-    inherited: PathMap<Holding>,
-    /// A ticket for each holding that it waited for and that is gone.
-    pub(super) unblocked: Vec<Ticket>,
+    /// Tickets whose path was released.
+    pub(super) woken: Vec<Ticket>,
 }
 
 impl Holdings {
     /// Returns `false` if the path is being invalidated.
     pub(super) fn hold(&mut self, session: SessionId, path: &Path) -> bool {
-        let holding = self.paths.get_or_insert_with(path, || Holding::of(path));
-        let is_open = holding.waiting.is_empty();
-        holding.holders.extend(is_open.then_some(session));
-        is_open
+        let new = || Holding {
+            path: path.clone(),
+            holders: BTreeSet::new(),
+            is_invalidated: false,
+            waiting: Vec::new(),
+        };
+        let holding = self.paths.get_or_insert_with(path, new);
+        holding.holders.extend((!holding.is_invalidated).then_some(session));
+        !holding.is_invalidated
     }
 
     pub(super) fn release(&mut self, session: SessionId, path: &Path) {
-        self.unblocked.extend(release(&mut self.paths, session, path));
+        let Some(holding) = self.paths.get_mut(path) else { return };
+        holding.holders.remove(&session);
+        if holding.holders.is_empty() {
+            self.woken.extend(self.paths.remove(path).into_iter().flat_map(|holding| holding.waiting));
+        }
     }
 
-    pub(super) fn inherit(&mut self, session: SessionId, subtree: &Path) {
-        self.inherited.get_or_insert_with(subtree, || Holding::of(subtree)).holders.insert(session);
-    }
-
-    pub(super) fn release_inherited(&mut self, session: SessionId, subtree: &Path) {
-        self.unblocked.extend(release(&mut self.inherited, session, subtree));
-    }
-
-    /// Makes a ticket wait for all holdings that these touches may change.
-    pub(super) fn block(&mut self, ticket: Ticket, touches: &[Touch], state: &State) -> Blocked {
-        let mut blocked = Blocked::default();
-        for touch in touches {
-            for subtree in related(&self.inherited, touch, |_| true) {
-                let Some(holding) = self.inherited.get_mut(&subtree) else { continue };
-                blocked.times += usize::from(holding.block(ticket));
-            }
-            for path in related(&self.paths, touch, |path| touch.affects(path, state)) {
-                let Some(holding) = self.paths.get_mut(&path) else { continue };
-                if holding.waiting.is_empty() {
-                    blocked
-                        .invalidations
-                        .extend(holding.holders.iter().map(|holder| (*holder, path.clone())));
-                }
-                blocked.times += usize::from(holding.block(ticket));
+    /// Invalidates the paths that a touch affects. With a `waiter`, it stops at the first of them.
+    pub(super) fn scan(
+        &mut self,
+        touch: &Touch,
+        cursor: &mut Cursor,
+        waiter: Option<Ticket>,
+        turn: &mut Turn<'_>,
+    ) -> Scanned {
+        if cursor.after.is_none() {
+            let above: Vec<_> =
+                self.paths.at_and_above(&touch.path).map(|holding| holding.path.clone()).collect();
+            if above.iter().any(|path| self.visit(path, touch, cursor, waiter, turn)) {
+                return Scanned::Waits;
             }
         }
-        blocked
+        while let Some(path) = self.next_below(touch, cursor) {
+            if turn.steps_left == 0 {
+                return Scanned::OutOfSteps;
+            }
+            turn.steps_left -= 1;
+            if self.visit(&path, touch, cursor, waiter, turn) {
+                return Scanned::Waits;
+            }
+            cursor.after = Some(path);
+        }
+        cursor.after = None;
+        Scanned::All
     }
-}
 
-/// Those of the paths at, above, and perhaps below the touched node that are `wanted`.
-fn related(holdings: &PathMap<Holding>, touch: &Touch, wanted: impl Fn(&Path) -> bool) -> Vec<Path> {
-    let below = touch.subtree.then(|| holdings.below(&touch.path)).into_iter().flatten();
-    let paths = holdings.at_and_above(&touch.path).chain(below).map(|holding| &holding.path);
-    paths.filter(|path| wanted(path)).cloned().collect()
-}
-
-/// Returns who waited for the path, if this was its last holder.
-fn release(holdings: &mut PathMap<Holding>, session: SessionId, path: &Path) -> Vec<Ticket> {
-    let Some(holding) = holdings.get_mut(path) else { return Vec::new() };
-    holding.holders.remove(&session);
-    if !holding.holders.is_empty() {
-        return Vec::new();
+    fn next_below(&self, touch: &Touch, cursor: &Cursor) -> Option<Path> {
+        let next = touch.subtree.then(|| self.paths.below(&touch.path, cursor.after.as_ref()).next())?;
+        next.map(|holding| holding.path.clone())
     }
-    holdings.remove(path).map(|holding| holding.waiting).unwrap_or_default()
+
+    /// Returns whether the `waiter` waits here now.
+    fn visit(
+        &mut self,
+        path: &Path,
+        touch: &Touch,
+        cursor: &mut Cursor,
+        waiter: Option<Ticket>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Some(holding) = self.paths.get_mut(path).filter(|_| touch.affects(path, turn.state)) else {
+            return false;
+        };
+        cursor.has_found = true;
+        if !std::mem::replace(&mut holding.is_invalidated, true) {
+            turn.steps_left = turn.steps_left.saturating_sub(holding.holders.len());
+            turn.invalidations.extend(holding.holders.iter().map(|holder| (*holder, path.clone())));
+        }
+        holding.waiting.extend(waiter);
+        waiter.is_some()
+    }
 }

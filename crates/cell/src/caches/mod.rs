@@ -8,6 +8,7 @@ mod queue;
 mod links;
 mod relay;
 mod holdings;
+mod inherited;
 mod sessions;
 
 pub(crate) use holdings::Ticket;

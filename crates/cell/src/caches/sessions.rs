@@ -5,15 +5,17 @@
 //! the invalidation was sent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::time::Duration;
 
-use bramah_machine::caching::{PendingWrites, Touch};
+use bramah_machine::caching::{MAX_CACHE_LEASE_MS, PendingWrites, Touch};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Path, SessionId, State};
 use bramah_wire::v1::CacheReply;
 use tokio::time::Instant;
 
-use super::holdings::{Holdings, Ticket};
+use super::holdings::{Cursor, Holdings, Scanned, Ticket, Turn};
+use super::inherited::Inherited;
 use super::links::{CacheCounts, Incoming, Route};
 
 /// How much the leader remembers for one session, and for all. Further paths are read without a cache.
@@ -25,6 +27,23 @@ const PATH_OVERHEAD: usize = 192;
 const PATHS_PER_MESSAGE: usize = 256;
 /// How often the leader looks for caches that have been silent for as long, and forgets what they hold.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// After about this many steps, such as paths that are invalidated or released, the other tasks of the thread get their turn.
+const STEPS_PER_TURN: usize = 4_096;
+/// The steps that a write gets when it arrives. A log entry has thousands of writes.
+const FIRST_STEPS: usize = 16;
+/// Once the registrations of one message have taken this many steps, the others are refused.
+const STEPS_PER_MESSAGE: usize = 16_384;
+
+/// A write on its way through the paths that it concerns.
+struct Write {
+    touches: Vec<Touch>,
+    /// How many of them are dealt with.
+    done: usize,
+    cursor: Cursor,
+    /// It has invalidated all paths, and goes through them again to wait.
+    is_waiting: bool,
+}
 
 /// A session and its epoch, which waits for a lease.
 pub(crate) type Renewal = (SessionId, u64);
@@ -73,6 +92,8 @@ struct Held {
     holdings: Holdings,
     paths: usize,
     bytes: usize,
+    /// The work of the present turn.
+    steps: usize,
 }
 
 impl Held {
@@ -89,6 +110,7 @@ impl Held {
     fn release(&mut self, session: SessionId, epoch: &mut Epoch, path: &Path) {
         let bytes = bytes_of(path);
         (self.paths, self.bytes, epoch.bytes) = (self.paths - 1, self.bytes - bytes, epoch.bytes - bytes);
+        self.steps += 1;
         self.holdings.release(session, path);
     }
 
@@ -115,13 +137,21 @@ impl Held {
 /// What one leader knows of the caches of all sessions.
 pub(crate) struct CachingSessions {
     epochs: BTreeMap<SessionId, Epoch>,
-    /// Sessions that may still use what an earlier leader allowed: until when, and in which subtrees.
-    inherited: BTreeMap<SessionId, (Instant, Vec<Path>)>,
+    inherited: Option<Inherited>,
+    /// Messages that were not acted on yet.
+    inbox: VecDeque<Incoming>,
+    writes: BTreeMap<Ticket, Write>,
+    /// The writes that can go on.
+    runnable: VecDeque<Ticket>,
+    /// The writes that wait for no cache any more.
+    unblocked: Vec<Ticket>,
     held: Held,
     /// The ends of leases for which writes may be waiting.
     lease_ends: BTreeSet<(Instant, SessionId)>,
     renewals: Vec<Renewal>,
     next_sweep: Instant,
+    /// The last session that the present sweep has looked at.
+    swept: Option<SessionId>,
     invalidations: u64,
     leases_awaited: u64,
 }
@@ -130,33 +160,63 @@ impl CachingSessions {
     /// For a new leader, whose `state` has all entries of its predecessors. These granted their last leases before it was
     /// elected (guarantee C-3).
     pub(crate) fn inherit(state: &State, now: Instant) -> Self {
-        let mut sessions = Self {
+        let inherits = state.has_cached_subtrees() && !planted::is(Bug::CachesForgotten);
+        Self {
             epochs: BTreeMap::new(),
-            inherited: BTreeMap::new(),
+            inherited: inherits.then(|| Inherited::new(state.clone(), lease_end(now, MAX_CACHE_LEASE_MS))),
+            inbox: VecDeque::new(),
+            writes: BTreeMap::new(),
+            runnable: VecDeque::new(),
+            unblocked: Vec::new(),
+            swept: None,
             held: Held::default(),
             lease_ends: BTreeSet::new(),
             renewals: Vec::new(),
             next_sweep: now + SWEEP_INTERVAL,
             invalidations: 0,
             leases_awaited: 0,
-        };
-        for (session, subtrees) in state.cached_subtrees().filter(|_| !planted::is(Bug::CachesForgotten)) {
-            let until = lease_end(now, state.cache_lease_ms(session).unwrap_or(0));
-            subtrees.iter().for_each(|subtree| sessions.held.holdings.inherit(session, subtree));
-            sessions.inherited.insert(session, (until, subtrees.to_vec()));
-            sessions.lease_ends.insert((until, session));
         }
-        sessions
     }
 
-    /// Acts on a message that is meant for this leader.
-    pub(crate) fn receive(
-        &mut self,
-        incoming: Incoming,
-        state: &State,
-        pending: &PendingWrites,
-        now: Instant,
-    ) {
+    /// Accepts a message that is meant for this leader. Accept more only when none is left.
+    pub(crate) fn accept(&mut self, incoming: Incoming) {
+        self.inbox.push_back(incoming);
+    }
+
+    pub(crate) fn has_messages(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+
+    /// Whether [`Self::work`] has something to do at once.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.has_messages() || !self.runnable.is_empty() || !self.held.holdings.woken.is_empty()
+    }
+
+    /// Does a limited part of each kind of work. `state` has no entry of a later leader.
+    pub(crate) fn work(&mut self, state: &State, pending: &PendingWrites, now: Instant) {
+        self.held.steps = 0;
+        while self.held.steps < STEPS_PER_TURN
+            && let Some(incoming) = self.inbox.pop_front()
+        {
+            self.receive(incoming, state, pending, now);
+        }
+        self.end_leases(now);
+        self.sweep(state, now);
+        self.runnable.extend(self.held.holdings.woken.drain(..));
+        let mut turn = Turn { state, steps_left: STEPS_PER_TURN, invalidations: Vec::new() };
+        while turn.steps_left > 0
+            && let Some(ticket) = self.runnable.pop_front()
+        {
+            turn.steps_left -= 1;
+            if let Some(write) = self.writes.remove(&ticket)
+                && !self.advance(ticket, write, &mut turn)
+            {
+                self.unblocked.push(ticket);
+            }
+        }
+    }
+
+    fn receive(&mut self, incoming: Incoming, state: &State, pending: &PendingWrites, now: Instant) {
         let (session, request) = (incoming.session, &incoming.request);
         let is_newer = self.epochs.get(&session).is_none_or(|epoch| epoch.number < request.epoch);
         if is_newer && request.number == 1 && state.session(session).is_some() {
@@ -180,12 +240,16 @@ impl CachingSessions {
             }
         }
         if !request.register.is_empty() {
+            let mut steps = 0;
             let mut register = |path: Path| {
                 epoch.paths.contains(&path)
-                    || (pending.may_cache(state, session, &path) && self.held.hold(session, epoch, path))
+                    || (steps < STEPS_PER_MESSAGE
+                        && pending.may_cache(state, session, &path, &mut steps)
+                        && self.held.hold(session, epoch, path))
             };
             let registered = request.register.iter().map(|text| Path::parse(text).is_ok_and(&mut register));
             let registered = registered.collect();
+            self.held.steps += steps;
             epoch.send(CacheReply { registered, ..CacheReply::default() });
         }
         if request.renew && !std::mem::replace(&mut epoch.is_renewing, true) {
@@ -212,38 +276,86 @@ impl CachingSessions {
 
     /// Forgets a session whose cache is empty.
     fn forget(&mut self, session: SessionId) {
-        self.release_inherited(session);
+        if let Some(inherited) = &mut self.inherited {
+            self.runnable.extend(inherited.note_empty(session));
+            if inherited.sessions_left() == 0 {
+                self.end_inheritance();
+            }
+        }
         if let Some(mut epoch) = self.epochs.remove(&session) {
             self.held.release_all(session, &mut epoch);
         }
     }
 
-    fn release_inherited(&mut self, session: SessionId) {
-        for subtree in self.inherited.remove(&session).into_iter().flat_map(|(_, subtrees)| subtrees) {
-            self.held.holdings.release_inherited(session, &subtree);
-        }
+    fn end_inheritance(&mut self) {
+        self.runnable.extend(self.inherited.take().into_iter().flat_map(Inherited::end));
     }
 
     /// Forgets a session if it has ended. A client empties its cache before it ends its session, and the lease of a cache
     /// is over before its session expires.
     pub(crate) fn forget_if_ended(&mut self, session: SessionId, state: &State) {
-        let is_known = self.epochs.contains_key(&session) || self.inherited.contains_key(&session);
+        let is_known = self.epochs.contains_key(&session) || self.inherited.is_some();
         if is_known && state.session(session).is_none() {
             self.forget(session);
         }
     }
 
-    /// Tells all caches to drop what these touches may change. Returns how often [`Self::take_unblocked`] must name the
-    /// ticket before the write may be proposed.
-    pub(crate) fn invalidate(&mut self, ticket: Ticket, touches: &[Touch], state: &State) -> usize {
-        let mut blocked = self.held.holdings.block(ticket, touches, state);
-        self.invalidations += blocked.invalidations.len() as u64;
-        blocked.invalidations.sort_by_key(|(session, _)| *session);
-        let of_sessions = blocked.invalidations.chunk_by(|(one, _), (next, _)| one == next);
+    /// Begins to tell all caches to drop what these touches may change. Returns whether the write has to wait until
+    /// [`Self::take_unblocked`] names its ticket.
+    pub(crate) fn invalidate(&mut self, ticket: Ticket, touches: &[Touch], state: &State) -> bool {
+        let write =
+            Write { touches: touches.to_vec(), done: 0, cursor: Cursor::default(), is_waiting: false };
+        self.advance(ticket, write, &mut Turn { state, steps_left: FIRST_STEPS, invalidations: Vec::new() })
+    }
+
+    /// Forgets a write that was refused.
+    pub(crate) fn cancel(&mut self, ticket: Ticket) {
+        self.writes.remove(&ticket);
+    }
+
+    /// Takes a write as far as it can go. Returns whether it has further to go.
+    fn advance(&mut self, ticket: Ticket, mut write: Write, turn: &mut Turn<'_>) -> bool {
+        let mut scanned = self.scan(ticket, &mut write, turn);
+        if scanned == Scanned::All
+            && !write.is_waiting
+            && (write.cursor.has_found || self.inherited.is_some())
+        {
+            self.send_invalidations(turn);
+            (write.done, write.is_waiting) = (0, true);
+            scanned = self.scan(ticket, &mut write, turn);
+        }
+        self.send_invalidations(turn);
+        self.runnable.extend((scanned == Scanned::OutOfSteps).then_some(ticket));
+        if scanned != Scanned::All {
+            self.writes.insert(ticket, write);
+        }
+        scanned != Scanned::All
+    }
+
+    fn scan(&mut self, ticket: Ticket, write: &mut Write, turn: &mut Turn<'_>) -> Scanned {
+        let waiter = write.is_waiting.then_some(ticket);
+        while let Some(touch) = write.touches.get(write.done) {
+            if write.is_waiting
+                && self.inherited.as_mut().is_some_and(|inherited| inherited.block(ticket, touch))
+            {
+                return Scanned::Waits;
+            }
+            match self.held.holdings.scan(touch, &mut write.cursor, waiter, turn) {
+                Scanned::All => write.done += 1,
+                stopped => return stopped,
+            }
+        }
+        Scanned::All
+    }
+
+    fn send_invalidations(&mut self, turn: &mut Turn<'_>) {
+        let mut invalidations = std::mem::take(&mut turn.invalidations);
+        self.invalidations += invalidations.len() as u64;
+        invalidations.sort_by_key(|(session, _)| *session);
+        let of_sessions = invalidations.chunk_by(|(one, _), (next, _)| one == next);
         for message in of_sessions.flat_map(|of_session| of_session.chunks(PATHS_PER_MESSAGE)) {
             self.send_invalidation(message[0].0, message.iter().map(|(_, path)| path.clone()).collect());
         }
-        blocked.times
     }
 
     fn send_invalidation(&mut self, session: SessionId, paths: Vec<Path>) {
@@ -262,9 +374,9 @@ impl CachingSessions {
         }
     }
 
-    /// Takes out a ticket for each path or subtree that it waited for, and that no cache has any more.
+    /// Takes out the writes that wait for no cache any more.
     pub(crate) fn take_unblocked(&mut self) -> Vec<Ticket> {
-        std::mem::take(&mut self.held.holdings.unblocked)
+        std::mem::take(&mut self.unblocked)
     }
 
     pub(crate) fn has_renewals(&self) -> bool {
@@ -289,49 +401,57 @@ impl CachingSessions {
         }
     }
 
-    /// When [`Self::pass_time`] is due next.
+    /// When [`Self::work`] is due next if there is no backlog.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         let sweep = (!self.epochs.is_empty()).then_some(self.next_sweep);
-        self.lease_ends.first().map(|(end, _)| *end).into_iter().chain(sweep).min()
+        let inherited = self.inherited.as_ref().map(|inherited| inherited.until);
+        [self.lease_ends.first().map(|(end, _)| *end), inherited, sweep].into_iter().flatten().min()
     }
 
     /// Stops waiting for caches whose leases are over.
-    pub(crate) fn pass_time(&mut self, state: &State, now: Instant) {
-        while let Some(&(_, session)) = self.lease_ends.first().filter(|(end, _)| *end <= now) {
+    fn end_leases(&mut self, now: Instant) {
+        let over = self.inherited.as_ref().filter(|inherited| inherited.until <= now);
+        let (mut silent, mut last) = (over.map_or(0, Inherited::sessions_left), None);
+        if over.is_some() {
+            self.end_inheritance();
+        }
+        self.held.steps = 0;
+        while self.held.steps < STEPS_PER_TURN
+            && let Some(&(_, session)) = self.lease_ends.first().filter(|(end, _)| *end <= now)
+        {
             self.lease_ends.pop_first();
-            let mut was_awaited = self.inherited.get(&session).is_some_and(|(until, _)| *until <= now);
-            if was_awaited {
-                self.release_inherited(session);
-            }
-            if let Some(epoch) = self.epochs.get_mut(&session) {
-                was_awaited |=
-                    self.held.settle(session, epoch, |invalidation| invalidation.lease_until <= now);
-            }
-            if was_awaited {
-                tracing::info!(
-                    session = session.0,
-                    "the cache of a session did not answer before its lease ended"
-                );
-                self.leases_awaited += 1;
+            self.held.steps += 1;
+            let Some(epoch) = self.epochs.get_mut(&session) else { continue };
+            if self.held.settle(session, epoch, |invalidation| invalidation.lease_until <= now) {
+                (silent, last) = (silent + 1, Some(session.0));
             }
         }
-        if self.next_sweep <= now {
-            self.next_sweep = now + SWEEP_INTERVAL;
-            self.sweep(state, now);
+        if silent > 0 {
+            tracing::info!(
+                caches = silent,
+                session = last,
+                "caches did not answer before their leases ended"
+            );
+            self.leases_awaited += silent as u64;
         }
     }
 
-    /// A client that has cached anything asks for leases all the time.
+    /// Forgets what silent caches hold. A client that has cached anything asks for leases all the time.
     fn sweep(&mut self, state: &State, now: Instant) {
-        self.epochs.retain(|session, epoch| {
-            let is_alive = state.session(*session).is_some();
-            let is_silent = epoch.last_heard.max(epoch.lease_until) + SWEEP_INTERVAL <= now;
-            if !is_alive || (is_silent && epoch.bytes > 0) {
-                self.held.release_all(*session, epoch);
+        self.held.steps = 0;
+        while self.next_sweep <= now && self.held.steps < STEPS_PER_TURN {
+            let start = self.swept.map_or(Bound::Unbounded, Bound::Excluded);
+            let Some((&session, epoch)) = self.epochs.range_mut((start, Bound::Unbounded)).next() else {
+                (self.swept, self.next_sweep) = (None, now + SWEEP_INTERVAL);
+                return;
+            };
+            (self.swept, self.held.steps) = (Some(session), self.held.steps + 1);
+            if epoch.last_heard.max(epoch.lease_until) + SWEEP_INTERVAL <= now && epoch.bytes > 0 {
+                self.held.release_all(session, epoch);
                 epoch.route = None;
             }
-            is_alive
-        });
+            self.forget_if_ended(session, state);
+        }
     }
 
     /// Writes the number of paths, and adds what has happened since the last call.

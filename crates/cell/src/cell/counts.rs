@@ -1,5 +1,7 @@
 //! What a replica counts besides its status, for monitoring.
 
+use std::sync::atomic::Ordering;
+
 use bramah_metrics::HistogramValues;
 
 use super::Cell;
@@ -27,6 +29,8 @@ pub struct Counts {
     pub locks: u64,
     /// Handles in the cell that wait for a lock.
     pub lock_waiters: u64,
+    /// How often this replica, as the leader, has renewed leases. Many sessions share each time.
+    pub lease_renewals: u64,
     /// The watches at this replica.
     pub watches: WatchCounts,
     /// Sessions in the cell that have declared subtrees to cache.
@@ -52,6 +56,7 @@ impl Cell {
             handles: handles as u64,
             locks: locks as u64,
             lock_waiters: lock_waiters as u64,
+            lease_renewals: self.inner.leases.renewals.load(Ordering::Relaxed),
             watches: replica.machine.hub().counts(),
             caching_sessions,
             caches,

@@ -115,7 +115,8 @@ pub(super) fn ancestors(path: &Path) -> impl Iterator<Item = &str> {
 /// The watches of one follower.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    by_number: BTreeMap<u64, Watch>,
+    /// Boxed, because a map has room for eleven from the start, and most followers have one.
+    by_number: BTreeMap<u64, Box<Watch>>,
     exact: HashMap<Box<str>, Vec<u64>>,
     subtree: HashMap<Box<str>, Vec<u64>>,
 }
@@ -137,7 +138,7 @@ impl Watches {
     pub(super) fn insert(&mut self, interest: Interest, from: u64) {
         let numbers = self.numbers(interest.subtree).entry(interest.path.as_str().into()).or_default();
         numbers.push(interest.number);
-        self.by_number.insert(interest.number, Watch { interest, from });
+        self.by_number.insert(interest.number, Box::new(Watch { interest, from }));
     }
 
     /// Removes a watch. If it was the last one on its node (or on its subtree), returns the path and whether

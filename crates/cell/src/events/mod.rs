@@ -112,6 +112,10 @@ pub(crate) struct Hub {
 }
 
 impl Hub {
+    pub(crate) fn has_follower(&self, session: SessionId) -> bool {
+        self.index.read().sessions.contains_key(&session)
+    }
+
     /// Starts empty, next to a state of this revision.
     pub(crate) fn new(bounds: Bounds, revision: u64) -> Arc<Self> {
         Arc::new(Self {

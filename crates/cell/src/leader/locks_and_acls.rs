@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::{Command, HandleId, Identity, Request, RevokeHandle, SessionId};
+use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -103,12 +104,16 @@ async fn close_those_not_allowed(replica: &Replica) -> bool {
         let Some(last) = found.last() else { return true };
         after = Some(*last);
         tracing::info!(handles = found.len(), "an ACL changed: closing the handles that it no longer allows");
-        let mut requests = Requests::default();
-        for (session, handle) in found {
-            push(&mut requests, Command::RevokeHandle(RevokeHandle { session, handle }));
-        }
+        // A submission for each session: one that waits for a cache holds up the later writes of its sessions.
+        let revoking = found.chunk_by(|(one, _), (next, _)| one == next).map(|of_session| {
+            let mut requests = Requests::default();
+            for &(session, handle) in of_session {
+                push(&mut requests, Command::RevokeHandle(RevokeHandle { session, handle }));
+            }
+            replica.propose_as_leader(requests, Instant::now() + LIMIT)
+        });
         // A refusal says that the handle or its session has ended meanwhile.
-        if replica.propose_as_leader(requests, Instant::now() + LIMIT).await.is_err() {
+        if join_all(revoking).await.iter().any(Result::is_err) {
             return false;
         }
     }

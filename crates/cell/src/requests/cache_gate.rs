@@ -30,6 +30,9 @@ const RENEWAL_LIMIT: Duration = Duration::from_secs(2);
 /// How late a held submission may be told that its deadline has passed.
 const DEADLINE_GRAIN: Duration = Duration::from_millis(25);
 
+/// Held requests may take this fraction of the intake. The rest is for the writes that need not wait.
+const INTAKE_DIVISOR: usize = 4;
+
 /// A leader and its term.
 pub(super) type LeaderId = CommittedLeaderIdOf<TypeConfig>;
 
@@ -52,6 +55,8 @@ struct Term {
     held: HeldSubmissions,
     renewing: Option<BoxFuture<'static, Renewed>>,
     next_renewal: Instant,
+    /// The state has entries of a later leader.
+    is_over: bool,
 }
 
 pub(crate) struct CacheGate {
@@ -107,12 +112,17 @@ impl CacheGate {
             held: HeldSubmissions::default(),
             renewing: None,
             next_renewal: Instant::now(),
+            is_over: false,
         });
     }
 
     /// The leader as which entries may be proposed. Under any other, the gate would not know what is cached.
     pub(super) fn leader(&self) -> Option<LeaderId> {
-        self.term.as_ref().map(|term| term.leader).filter(|leader| Some(leader.term) == self.leads_in)
+        self.term
+            .as_ref()
+            .filter(|term| !term.is_over)
+            .map(|term| term.leader)
+            .filter(|leader| Some(leader.term) == self.leads_in)
     }
 
     /// Waits for something to do, and does it. Cancel-safe.
@@ -120,13 +130,19 @@ impl CacheGate {
         let leads = self.leader().is_some();
         match &mut self.term {
             Some(term) if leads => {
-                let due = term.next_due();
+                let (due, has_room) = (term.next_due(), !term.sessions.has_messages());
                 tokio::select! {
-                    Some(messages) = self.incoming.next_batch() => term.receive(messages, &self.machine),
+                    Some(messages) = self.incoming.next_batch(), if has_room => term.accept(messages),
                     Some(renewed) = when_some(term.renewing.as_mut()) => term.grant(renewed, &self.machine),
-                    Some(()) = when_some(due.map(sleep_until)) => term.pass_time(&self.machine),
+                    Some(()) = when_some(due.map(sleep_until)) => {}
+                    () = tokio::task::yield_now(), if term.sessions.has_backlog() => {}
                     else => std::future::pending().await,
                 }
+                match term.own_state(&self.machine) {
+                    Some(state) => term.sessions.work(&state, &term.pending, Instant::now()),
+                    None => term.is_over = true,
+                }
+                term.expire_held();
                 term.renew_if_due(&self.intake);
                 self.tidy();
             }
@@ -154,11 +170,19 @@ impl CacheGate {
             }
         };
         let ticket = term.held.next_ticket();
-        let (blockers, footprint) = self.machine.read(|state| {
+        let (is_blocked, footprint) = self.machine.read(|state| {
             let footprint = term.pending.add(state, &requests);
             (term.sessions.invalidate(ticket, &footprint.touches, state), footprint)
         });
-        let Some((submission, footprint)) = term.held.hold(ticket, blockers, submission, footprint) else {
+        let (requests, bytes) = self.intake.capacity();
+        let has_room = term.held.has_room(&submission, (requests / INTAKE_DIVISOR, bytes / INTAKE_DIVISOR));
+        if !has_room && (is_blocked || term.held.has_earlier(&footprint)) {
+            term.sessions.cancel(ticket);
+            term.refuse(submission, footprint);
+            return None;
+        }
+        let Some((submission, footprint)) = term.held.hold(ticket, is_blocked.into(), submission, footprint)
+        else {
             self.tidy();
             return None;
         };
@@ -178,6 +202,10 @@ impl CacheGate {
     pub(super) fn take_ready(&mut self, passed: &mut Passed) -> Option<Submission> {
         let term = self.term.as_mut()?;
         let (submission, footprint) = term.held.take_ready()?;
+        if !self.machine.read(|state| term.pending.still_covers(state, &footprint)) {
+            term.refuse(submission, footprint);
+            return None;
+        }
         passed.leader = Some(term.leader);
         passed.footprints.push(footprint);
         Some(submission)
@@ -226,14 +254,20 @@ impl Term {
         view.last.is_some_and(|last| last.leader_id == self.leader).then_some(view.state)
     }
 
-    fn receive(&mut self, messages: Vec<Incoming>, machine: &StateMachine) {
-        let (state, now) = (self.own_state(machine), Instant::now());
+    fn accept(&mut self, messages: Vec<Incoming>) {
         for incoming in messages {
-            match state.as_ref().filter(|_| incoming.is_for(self.leader.node_id, self.leader.term)) {
-                Some(state) => self.sessions.receive(incoming, state, &self.pending, now),
-                None => incoming.reset(),
+            match incoming.is_for(self.leader.node_id, self.leader.term) {
+                true => self.sessions.accept(incoming),
+                false => incoming.reset(),
             }
         }
+    }
+
+    /// The caller may send it again soon.
+    fn refuse(&mut self, submission: Submission, footprint: Footprint) {
+        self.pending.remove(footprint);
+        submission
+            .fail(ProposeError::Overloaded { waiting: self.held.blocked_requests, retry_after_ms: 100 });
     }
 
     fn next_due(&self) -> Option<Instant> {
@@ -242,13 +276,14 @@ impl Term {
         [renewal, deadline, self.sessions.next_due()].into_iter().flatten().min()
     }
 
-    fn pass_time(&mut self, machine: &StateMachine) {
+    fn expire_held(&mut self) {
         let now = Instant::now();
-        machine.read(|state| self.sessions.pass_time(state, now));
-        if self.held.earliest_deadline.is_some_and(|deadline| deadline <= now) {
+        if self.held.earliest_deadline.is_some_and(|deadline| deadline + DEADLINE_GRAIN <= now) {
             for submission in self.held.take_blocked(|submission| submission.deadline <= now) {
                 let waited = now - submission.submitted;
-                submission.fail(ProposeError::Cached { waited });
+                let members =
+                    "(none: a client that caches the node did not answer, which delays a write by up to 5 s)";
+                submission.fail(ProposeError::Deadline { waited, members: members.to_owned() });
             }
         }
     }

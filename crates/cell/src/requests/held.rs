@@ -1,6 +1,7 @@
 //! Submissions that wait for caches, and those that must stay behind them because they are of the same session.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bramah_machine::SessionId;
 use bramah_machine::caching::Footprint;
@@ -9,11 +10,19 @@ use tokio::time::Instant;
 use super::submission::Submission;
 use crate::caches::Ticket;
 
+/// How long the leader's own submissions may be held. If they failed sooner than a lease, a cache could register its paths
+/// again between two tries, and so keep its session or a handle for ever (guarantee A-3).
+const INTERNAL_LIMIT: Duration = Duration::from_secs(60);
+
+/// A number of requests and their bytes.
+pub(super) type Size = (usize, usize);
+
 struct Held {
     /// `None`: it was taken out. Its place stays, and keeps later submissions of its session behind earlier ones.
     submission: Option<Submission>,
     footprint: Footprint,
-    /// How many paths and earlier submissions it waits for.
+    size: Size,
+    /// One for each earlier submission that it waits for, and one for the caches.
     blockers: usize,
     /// The next submissions of its sessions.
     successors: Vec<Ticket>,
@@ -29,6 +38,8 @@ pub(super) struct HeldSubmissions {
     ready: VecDeque<(Submission, Footprint)>,
     /// The footprints of submissions that were taken out, and wait no longer.
     abandoned: Vec<Footprint>,
+    /// Of all places in `blocked`, with or without their submissions.
+    size: Size,
     pub(super) blocked_requests: usize,
     pub(super) ready_requests: usize,
     /// No blocked submission has an earlier deadline.
@@ -45,13 +56,25 @@ impl HeldSubmissions {
         self.last_ticket
     }
 
+    /// Whether a submission has to stay behind an earlier one of its sessions.
+    pub(super) fn has_earlier(&self, footprint: &Footprint) -> bool {
+        footprint.sessions.iter().any(|session| self.latest.contains_key(session))
+    }
+
+    /// Whether a submission may be held, if all together may have this size.
+    pub(super) fn has_room(&self, submission: &Submission, (requests, bytes): Size) -> bool {
+        let fits = self.size.0 + submission.count as usize <= requests
+            && self.size.1 + submission.requests.len() <= bytes;
+        fits || submission.internal || self.blocked.is_empty()
+    }
+
     /// Holds a submission until its ticket was unblocked `blockers` times, and the earlier ones of its sessions are ready.
     /// Returns it if it need not wait.
     pub(super) fn hold(
         &mut self,
         ticket: Ticket,
         mut blockers: usize,
-        submission: Submission,
+        mut submission: Submission,
         footprint: Footprint,
     ) -> Option<(Submission, Footprint)> {
         for earlier in footprint.sessions.iter().filter_map(|session| self.latest.get(session)) {
@@ -63,12 +86,17 @@ impl HeldSubmissions {
         if blockers == 0 {
             return Some((submission, footprint));
         }
+        if submission.internal {
+            submission.deadline = submission.deadline.max(submission.submitted + INTERNAL_LIMIT);
+        }
+        let size = (submission.count as usize, submission.requests.len());
+        self.size = (self.size.0 + size.0, self.size.1 + size.1);
         self.latest.extend(footprint.sessions.iter().map(|session| (*session, ticket)));
         self.blocked_requests += submission.count as usize;
         self.earliest_deadline = self.earliest_deadline.into_iter().chain([submission.deadline]).min();
         self.blocked.insert(
             ticket,
-            Held { submission: Some(submission), footprint, blockers, successors: Vec::new() },
+            Held { submission: Some(submission), footprint, size, blockers, successors: Vec::new() },
         );
         None
     }
@@ -91,7 +119,8 @@ impl HeldSubmissions {
         }
     }
 
-    fn release(&mut self, ticket: Ticket, Held { submission, footprint, .. }: Held) {
+    fn release(&mut self, ticket: Ticket, Held { submission, footprint, size, .. }: Held) {
+        self.size = (self.size.0 - size.0, self.size.1 - size.1);
         for session in &footprint.sessions {
             if self.latest.get(session) == Some(&ticket) {
                 self.latest.remove(session);
@@ -142,8 +171,6 @@ impl HeldSubmissions {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::requests::Requests;
 
@@ -160,6 +187,26 @@ mod tests {
         std::iter::from_fn(|| held.take_ready())
             .map(|(ready, _)| (ready.deadline - start).as_secs())
             .collect()
+    }
+
+    /// Guarantees A-3, G-11.
+    #[test]
+    fn places_are_limited_until_they_are_unblocked_but_not_for_the_leader() {
+        let (mut held, start) = (HeldSubmissions::default(), Instant::now());
+        let one = |internal| Submission {
+            count: 1,
+            internal,
+            ..Requests::default().submission(start, Box::new(drop))
+        };
+        assert!(hold(&mut held, start, 7, 1) && hold(&mut held, start, 8, 1));
+        held.take_blocked(|_| true);
+        assert_eq!([false, true].map(|internal| held.has_room(&one(internal), (2, 100))), [false, true]);
+        held.unblock(vec![1]);
+        assert!(held.has_room(&one(false), (2, 100)));
+
+        assert!(held.hold(3, 1, one(true), Footprint::default()).is_none());
+        let lease = Duration::from_millis(bramah_machine::caching::MAX_CACHE_LEASE_MS.into());
+        assert!(held.take_blocked(|submission| submission.deadline <= start + 2 * lease).is_empty());
     }
 
     #[test]

@@ -124,6 +124,11 @@ impl Intake {
         self.load.requests.load(Ordering::Relaxed)
     }
 
+    /// How many requests, and how many bytes of them, may wait or be under way.
+    pub(super) fn capacity(&self) -> (usize, usize) {
+        (self.load.max_requests, self.load.max_bytes)
+    }
+
     /// Accepts requests or refuses them. Their `done` is called exactly once in any case.
     pub(crate) fn submit(&self, mut submission: Submission) {
         let (bytes, limit) = (submission.requests.len(), max_batch_bytes(submission.count as usize));

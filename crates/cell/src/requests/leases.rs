@@ -2,6 +2,7 @@
 //! new leader gives every session its full lease again (Chubby §2.8, guarantees S-2, S-5).
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
@@ -33,6 +34,10 @@ const HALF_LIFE: Duration = Duration::from_secs(5);
 /// By how much a lease grows for each second that KeepAlives are late.
 const GROWTH: u32 = 12;
 
+/// If this many KeepAlives have recently arrived late, and those of a tenth of all sessions, they have waited on their way.
+/// Fewer say something only about their clients.
+const CROWD: usize = 1_000;
+
 /// The principal of the sessions that announce longer leases. A client that used this name would need a token
 /// for it, and would only make the next leader more patient.
 pub(crate) const ANNOUNCER: &str = "leader's long leases";
@@ -41,6 +46,8 @@ pub(crate) const ANNOUNCER: &str = "leader's long leases";
 #[derive(Default)]
 pub(crate) struct Leases {
     table: Mutex<Table>,
+    /// How often leases were extended, however many each time.
+    pub(crate) renewals: AtomicU64,
 }
 
 /// A new leader must respect the longest lease that the previous one may have given (Chubby §2.9). So before
@@ -55,7 +62,15 @@ struct Table {
     /// The sessions that existed when this replica began to lead, or to lead again, have got their full
     /// leases.
     restarted: bool,
+    /// The sessions up to this one are in `ends`, or have ended.
+    newest: SessionId,
     lateness: Lateness,
+    /// How late crowds of KeepAlives arrive.
+    congestion: Lateness,
+    /// How many have recently arrived late, and when the last one did.
+    late_arrivals: (usize, Instant),
+    /// The announcements among the sessions, and the one that counts.
+    announcements: Vec<SessionId>,
     announcement: Option<SessionId>,
     /// Until when a proposed announcement may still be opened.
     announcing: Option<Instant>,
@@ -74,7 +89,11 @@ impl Table {
             began: Instant::now(),
             ends: HashMap::new(),
             restarted: false,
+            newest: SessionId(0),
             lateness: Lateness::default(),
+            congestion: Lateness::default(),
+            late_arrivals: (0, Instant::now()),
+            announcements: Vec::new(),
             announcement: None,
             announcing: None,
         }
@@ -91,13 +110,68 @@ impl Table {
         self.announcement.filter(|id| !self.is_ending(*id) && state.session(*id).is_some())
     }
 
-    /// Extends a lease, and never shortens it. Returns false if the end of the session is already proposed.
-    fn extend(&mut self, id: SessionId, to: Instant) -> bool {
-        match self.ends.entry(id).or_insert(Lease::Until(to)) {
-            Lease::Until(end) => *end = to.max(*end),
-            Lease::Ending { .. } => return false,
+    /// Extends a lease, and never shortens it. Returns for how long more than half of the last one had passed; `None` if
+    /// the end of the session is already proposed.
+    fn extend(&mut self, id: SessionId, now: Instant, length: Duration) -> Option<Duration> {
+        let Lease::Running { began, end } = self.ends.entry(id).or_insert(Lease::of(now, length)) else {
+            return None;
+        };
+        let late = now.saturating_duration_since(*began + (*end - *began) / 2);
+        (*began, *end) = (now, (now + length).max(*end));
+        Some(late)
+    }
+
+    /// Gives the sessions that it does not know yet their first lease; after a restart, all sessions.
+    fn admit_new(&mut self, state: &State, now: Instant) {
+        let is_restart = !std::mem::replace(&mut self.restarted, true);
+        if is_restart {
+            (self.newest, self.announcements) = (SessionId(0), Vec::new());
         }
-        true
+        let has_grown = is_restart && state.sessions().any(|(_, session)| is_announcement(session));
+        for (id, session) in state.sessions_after(self.newest) {
+            let length = millis(if has_grown { MAX_LEASE_MS } else { session.lease_ms });
+            let length = if planted::is(Bug::LeaseNotRestarted) { Duration::ZERO } else { length };
+            if is_restart || !self.ends.contains_key(&id) {
+                self.extend(id, now, length);
+            }
+            self.announcements.extend(is_announcement(session).then_some(id));
+            self.newest = id;
+        }
+        self.announcements.retain(|id| state.session(*id).is_some());
+    }
+
+    fn note_late_arrivals(&mut self, mut arrivals: Vec<Duration>, now: Instant) {
+        if arrivals.is_empty() {
+            return;
+        }
+        let (count, last) = self.late_arrivals;
+        let count = (count as f64 * decay(now - last)) as usize + arrivals.len();
+        self.late_arrivals = (count, now);
+        if count >= CROWD.max(self.ends.len() / 10) {
+            let middle = arrivals.len() / 2;
+            let median = *arrivals.select_nth_unstable(middle).1;
+            self.congestion.measure(median, now);
+            self.lateness.measure(median, now);
+        }
+    }
+
+    /// The leases that are over, oldest session first. Under congestion the KeepAlive of a silent session may still be on
+    /// its way, so it gets the longest lease.
+    fn over(&mut self, state: &State, now: Instant) -> Vec<SessionId> {
+        let patience = if self.congestion.late(now) >= LATE { millis(MAX_LEASE_MS) } else { Duration::ZERO };
+        let mut over = Vec::new();
+        self.ends.retain(|id, lease| {
+            let is_over = match lease {
+                Lease::Running { began, end } => *end <= now && *began + patience <= now,
+                // The proposal was lost, so propose it again.
+                Lease::Ending { proposed, .. } => *proposed + PROPOSAL_LIMIT <= now,
+            };
+            let has_ended = is_over && state.session(*id).is_none();
+            over.extend((is_over && !has_ended).then_some(*id));
+            !has_ended
+        });
+        over.sort_unstable();
+        over
     }
 }
 
@@ -105,6 +179,11 @@ impl Table {
 /// ends a minute after the last lease grew.
 pub fn is_announcement(session: &Session) -> bool {
     session.principal.name() == ANNOUNCER && session.lease_ms == MAX_LEASE_MS
+}
+
+/// How much a measurement of this age still counts.
+fn decay(age: Duration) -> f64 {
+    (-age.div_duration_f64(HALF_LIFE)).exp2()
 }
 
 fn millis(milliseconds: u32) -> Duration {
@@ -126,7 +205,7 @@ impl Lateness {
     /// How late KeepAlives were answered recently.
     fn late(&self, now: Instant) -> Duration {
         let Some(measured) = self.measured else { return Duration::ZERO };
-        self.late.mul_f64((-(now - measured).div_duration_f64(HALF_LIFE)).exp2())
+        self.late.mul_f64(decay(now - measured))
     }
 
     /// The lease to give to a session that asked for `asked_ms`, in milliseconds.
@@ -141,7 +220,10 @@ impl Lateness {
 }
 
 enum Lease {
-    Until(Instant),
+    Running {
+        began: Instant,
+        end: Instant,
+    },
     /// The end of the session was proposed. The lease is not extended any more, or a client might be told of
     /// a lease that it has lost.
     Ending {
@@ -151,12 +233,16 @@ enum Lease {
 }
 
 impl Lease {
+    fn of(now: Instant, length: Duration) -> Lease {
+        Lease::Running { began: now, end: now + length }
+    }
+
     /// Notes that the end of the session is proposed now. Returns whether to log it: while the disk is full,
     /// the same end is proposed in vain again and again.
     fn end(&mut self, now: Instant) -> bool {
         let before = match self {
             Lease::Ending { logged, .. } => Some(*logged).filter(|logged| now < *logged + LOG_EVERY),
-            Lease::Until(_) => None,
+            Lease::Running { .. } => None,
         };
         *self = Lease::Ending { proposed: now, logged: before.unwrap_or(now) };
         before.is_none()
@@ -174,8 +260,8 @@ impl Table {
         }
         self.lateness.measure(so_long, now);
         for lease in self.ends.values_mut() {
-            if let Lease::Until(end) = lease {
-                *end += so_long;
+            if let Lease::Running { began, end } = lease {
+                (*began, *end) = (*began + so_long, *end + so_long);
             }
         }
     }
@@ -208,6 +294,7 @@ impl Leases {
         asked: Instant,
         state: &State,
     ) -> Extended {
+        self.renewals.fetch_add(1, Ordering::Relaxed);
         let mut table = self.table.lock();
         table.enter(term);
         let now = Instant::now();
@@ -216,7 +303,7 @@ impl Leases {
         table.lateness.measure(late, now);
         let announced = table.announced(state);
         let mut extended = Extended::default();
-        let mut grown = false;
+        let (mut grown, mut arrivals) = (false, Vec::new());
         for &id in sessions {
             let Some(asked_ms) = state.session(id).map(|session| session.lease_ms) else {
                 extended.lapsed.push(id);
@@ -224,7 +311,8 @@ impl Leases {
             };
             let lease_ms =
                 if announced.is_some() { table.lateness.lease_ms(asked_ms, now) } else { asked_ms };
-            if table.extend(id, now + millis(lease_ms)) {
+            if let Some(late) = table.extend(id, now, millis(lease_ms)) {
+                arrivals.extend((late >= LATE).then_some(late));
                 extended.grant(lease_ms);
                 grown |= lease_ms > asked_ms;
             } else {
@@ -232,8 +320,9 @@ impl Leases {
             }
         }
         if let Some(announcement) = announced.filter(|_| grown) {
-            table.extend(announcement, now + millis(MAX_LEASE_MS));
+            table.extend(announcement, now, millis(MAX_LEASE_MS));
         }
+        table.note_late_arrivals(arrivals, now);
         extended
     }
 
@@ -268,35 +357,18 @@ impl Leases {
         let mut table = self.table.lock();
         table.enter(term);
         let (now, announced) = (Instant::now(), table.announcement.is_some());
-        table.ends.retain(|id, _| state.session(*id).is_some());
         table.add_pause(stood_still, now);
-        let announcements = state.sessions().filter(|(_, session)| is_announcement(session));
-        let announcements: Vec<SessionId> = announcements.map(|(id, _)| id).collect();
-        table.announcement = announcements.iter().rfind(|id| !table.is_ending(**id)).copied();
-        let restarted = std::mem::replace(&mut table.restarted, true);
+        table.admit_new(state, now);
+        table.announcement = table.announcements.iter().rfind(|id| !table.is_ending(**id)).copied();
         if table.announcement.is_some() && !announced {
             table.announcing = None;
             tracing::info!(term, "answers to KeepAlives are late: leases may be extended");
         }
-        let inherited = if restarted || announcements.is_empty() { 0 } else { MAX_LEASE_MS };
-        let mut overdue = Vec::new();
-        for (id, session) in state.sessions() {
-            let length = millis(session.lease_ms.max(inherited));
-            let anew = if planted::is(Bug::LeaseNotRestarted) { Duration::ZERO } else { length };
-            if !restarted {
-                table.extend(id, now + anew);
-            }
-            let lease = table.ends.entry(id).or_insert(Lease::Until(now + anew));
-            let over = match lease {
-                Lease::Until(end) => *end <= now,
-                // The proposal was lost, so propose it again.
-                Lease::Ending { proposed, .. } => *proposed + PROPOSAL_LIMIT <= now,
-            };
-            if over && overdue.len() < EXPIRIES_A_TICK && !planted::is(Bug::SessionNeverEnds) {
-                if lease.end(now) {
-                    tracing::info!(session = id.0, term, "the lease of a session ran out");
-                }
-                overdue.push(id);
+        let mut overdue = table.over(state, now);
+        overdue.truncate(if planted::is(Bug::SessionNeverEnds) { 0 } else { EXPIRIES_A_TICK });
+        for id in &overdue {
+            if table.ends.get_mut(id).is_some_and(|lease| lease.end(now)) {
+                tracing::info!(session = id.0, term, "the lease of a session ran out");
             }
         }
         overdue
@@ -310,7 +382,8 @@ impl Leases {
             && table.announcing.is_none_or(|until| until <= now)
             && table.lateness.late(now) >= LATE
             && table.announced(state).is_none()
-            && !state.sessions().any(|(id, session)| is_announcement(session) && !table.is_ending(id));
+            && !table.announcements.iter().any(|id| !table.is_ending(*id))
+            && !state.sessions_after(table.newest).any(|(_, session)| is_announcement(session));
         if wanted {
             table.announcing = Some(until);
         }
@@ -424,6 +497,25 @@ mod tests {
         let lived = lives_on(&leases, &state, session, 1).await;
         assert!((Duration::from_secs(20)..Duration::from_secs(20) + MOMENT).contains(&lived), "{lived:?}");
         assert!(leases.table.lock().is_ending(announcement), "it lasts as long as what it announced");
+    }
+
+    /// Guarantee S-2: KeepAlives may wait in the network or at another replica, where the leader does not see them.
+    #[tokio::test(start_paused = true)]
+    async fn no_session_ends_while_crowds_of_keep_alives_are_late() {
+        for (count, seconds) in [(CROWD / 2, 12), (CROWD, 60)] {
+            let (leases, mut state, silent) = leader();
+            let crowd: Vec<_> =
+                (0..count).map(|_| open(&mut state, Principal::anonymous(), OWN_MS)).collect();
+            let began = Instant::now();
+            while !leases.overdue(1, &state, Duration::ZERO).contains(&silent) {
+                pass(Duration::from_secs(1)).await;
+                if began.elapsed().as_secs().is_multiple_of(10) {
+                    assert_eq!(leases.extend(1, &crowd, Instant::now(), &state).lapsed, []);
+                }
+            }
+            assert_eq!(began.elapsed().as_secs(), seconds);
+            assert_eq!(leases.wants_announcement(1, &state, Instant::now()), count == CROWD);
+        }
     }
 
     /// Guarantee S-2: a leader that stood still heard nobody, and ends nobody's session for it.

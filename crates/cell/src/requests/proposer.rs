@@ -285,11 +285,11 @@ impl Proposer {
             if !fits && !builder.is_empty() {
                 break;
             }
-            let ready = self.gate.take_ready(passed);
-            let Some(mut submission) = ready.or_else(|| self.gate.admit(self.waiting.pop_front()?, passed))
-            else {
-                continue;
+            let next = match self.gate.first_ready() {
+                Some(_) => self.gate.take_ready(passed),
+                None => self.waiting.pop_front().and_then(|submission| self.gate.admit(submission, passed)),
             };
+            let Some(mut submission) = next else { continue };
             let pushed = builder.push_all_encoded(submission.count as usize, &submission.requests);
             submission.traced.note_proposed();
             match pushed {

@@ -31,7 +31,7 @@ pub(crate) struct Confirmations(Mutex<BTreeMap<SessionId, u64>>);
 
 impl Confirmations {
     pub(crate) fn note(&self, session: SessionId, confirmed: u64) {
-        if planted::is(Bug::ConfirmationIgnored) {
+        if confirmed == 0 || planted::is(Bug::ConfirmationIgnored) {
             return;
         }
         let mut noted = self.0.lock();

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_CLIENT_NAME_BYTES, MAX_LEASE, MIN_LEASE};
+use bramah_wire::pool::Pool;
 use bramah_wire::transport::{Tcp, Transport};
 
 use super::client::Client;
 use crate::error::Error;
 use crate::session::cache::clock::{self, Clock};
+use crate::session::link::TIMEOUTS;
 use crate::session::runtime::Runtime;
 use crate::session::security::{Security, split_scheme};
 use crate::session::settings::{Route, Settings, check_address, check_deadline, invalid};
@@ -80,7 +82,7 @@ pub struct ClientBuilder {
     lease: Duration,
     grace: Duration,
     pub(crate) deadline: Duration,
-    route: Route,
+    route: Option<Route>,
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) security: Security,
@@ -97,7 +99,7 @@ impl Default for ClientBuilder {
             lease: Duration::ZERO,
             grace: GRACE,
             deadline: DEFAULT_DEADLINE,
-            route: Route::default(),
+            route: None,
             token: Token::default(),
             transport: Arc::new(Tcp),
             security: Security::default(),
@@ -169,9 +171,10 @@ impl ClientBuilder {
         self
     }
 
-    /// Which replica the client connects to. Default: the leader.
+    /// Which replica the client connects to. By default that is the leader for the first 30 s, and whenever the client makes
+    /// ten calls in 30 s. At other times it is a replica that the client has chosen at random.
     pub fn route(mut self, route: Route) -> Self {
-        self.route = route;
+        self.route = Some(route);
         self
     }
 
@@ -238,6 +241,8 @@ impl ClientBuilder {
             lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),
             grace: self.grace,
             token: self.token,
+            is_further: false,
+            pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
             transport,
             seed: self.seed,
             cache_bytes: self.cache_bytes,

@@ -1,12 +1,14 @@
 //! The client.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::sync::{RwLock, broadcast, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -21,7 +23,6 @@ use crate::session::runtime::Runtime;
 use crate::session::sessionless;
 use crate::session::settings::{Settings, check_deadline};
 use crate::session::task::{Opening, Session, TaskContext};
-use crate::session::token::Token;
 use crate::session::view::SessionView;
 
 /// How long [`Client::close`] waits. This is a little longer than the session's task needs at most.
@@ -49,8 +50,9 @@ pub(crate) struct Shared {
     /// How many subtrees the application reads from it.
     pub(crate) caches: AtomicUsize,
     pub(crate) events: broadcast::WeakSender<SessionEvent>,
-    pub(crate) grace: Duration,
-    pub(crate) token: Token,
+    pub(crate) settings: Settings,
+    /// How many further sessions were opened from this one.
+    further: AtomicU64,
     /// Background work that must not be left half done holds this lock for reading, because no caller may wait for it
     /// any more.
     pub(crate) unfinished: Arc<RwLock<()>>,
@@ -96,7 +98,6 @@ impl Client {
         let (events, _) = broadcast::channel(events::BUFFER);
         let weak_events = events.downgrade();
         let handles = Arc::<Handles>::default();
-        let (grace, token) = (settings.grace, settings.token.clone());
         let opening = Opening::new(deadline, reply);
         let cache = Arc::new(Store::new(settings.cache_clock.clone(), settings.cache_bytes));
         let context = TaskContext {
@@ -105,7 +106,7 @@ impl Client {
             handles: handles.clone(),
             cache: cache.clone(),
         };
-        let session = Session::new(settings, context, events, opening, sender);
+        let session = Session::new(settings.clone(), context, events, opening, sender);
         let (cache, caches, unfinished) = (Some(cache), AtomicUsize::new(0), Arc::default());
         let shared = Shared {
             queue,
@@ -114,8 +115,8 @@ impl Client {
             cache,
             caches,
             events: weak_events,
-            grace,
-            token,
+            settings,
+            further: AtomicU64::new(0),
             unfinished,
             done,
         };
@@ -136,14 +137,28 @@ impl Client {
             cache: None,
             caches: AtomicUsize::new(0),
             events: broadcast::channel(1).0.downgrade(),
-            grace: settings.grace,
-            token: settings.token.clone(),
+            settings: settings.clone(),
+            further: AtomicU64::new(0),
             unfinished: Arc::default(),
             done,
         };
         let client = Self { shared: Arc::new(shared), deadline };
         client.runtime().spawn(sessionless::run(settings, queue, sender));
         client
+    }
+
+    /// Opens another session with the same settings. It lives and ends by itself, but shares its connections with this
+    /// one, so that an application can have very many. It begins at a random one of the given addresses.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if no replica opened a session within the deadline.
+    pub async fn another_session(&self) -> Result<Self, Error> {
+        let mut settings = Settings { is_further: true, ..self.shared.settings.clone() };
+        let number = self.shared.further.fetch_add(1, Ordering::Relaxed);
+        // Two clients with the same seed would share a session.
+        settings.seed =
+            settings.seed.map(|seed| StdRng::seed_from_u64(seed ^ number.reverse_bits() ^ !0).random());
+        Self::start(self.runtime().clone(), settings, self.deadline).await
     }
 
     /// A client with the same session and another deadline for its calls: more than 0, at most 60 s.

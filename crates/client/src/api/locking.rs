@@ -203,7 +203,7 @@ impl Handle {
         let until = view.lease_until.filter(|_| view.session == self.session());
         match (until, tokio::time::Instant::now()) {
             (Some(until), now) if now < until => LockStatus::Held,
-            (Some(until), now) if now < until + shared.grace => LockStatus::InJeopardy,
+            (Some(until), now) if now < until + shared.settings.grace => LockStatus::InJeopardy,
             _ => LockStatus::Lost(LostReason::SessionExpired),
         }
     }

@@ -282,7 +282,7 @@ impl Client {
             });
         };
         let request = v1::StatusRequest { digest: false };
-        let token = &self.shared.token;
+        let token = &self.shared.settings.token;
         let reply = async { ask(&address, channel, token, request).await };
         self.runtime().run(bounded(&address, self.deadline(), reply)).await
     }

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_wire::limits::MAX_REPLY_BYTES;
-use bramah_wire::transport::{TLS_ONLY, Timeouts, Transport, channel};
+use bramah_wire::pool::{Connected, Connection, Pool};
+use bramah_wire::transport::{TLS_ONLY, Timeouts};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 use super::security::is_refusal;
 use super::token::Token;
@@ -20,7 +21,10 @@ use crate::error::with_causes;
 /// How long connecting may take, and then how long the replica may take to open the session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many messages may wait for the connection. Further calls are collected into one larger message.
+/// How long a session waits for the others that are being opened on its connection.
+const TURN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How many messages may wait for the connection. Further calls are collected into one larger message. They are boxed,
+/// because a channel has room for 32 from the start.
 const MESSAGES_AHEAD: usize = 2;
 
 /// How a client notices that a replica is gone. Leases are short, so it sends pings often.
@@ -34,10 +38,14 @@ pub(crate) const TIMEOUTS: Timeouts = Timeouts {
 pub(crate) struct Link {
     pub(crate) address: String,
     pub(crate) replica: u64,
-    pub(crate) requests: mpsc::Sender<v1::SessionRequest>,
+    /// The lease of the session while the cell is not overloaded.
+    pub(crate) usual_lease_ms: u32,
+    pub(crate) requests: mpsc::Sender<Box<v1::SessionRequest>>,
     pub(crate) replies: Streaming<v1::SessionReply>,
     /// For calls outside the stream.
     pub(crate) channel: Channel,
+    /// Other sessions may use it, too.
+    pub(crate) connection: Arc<Connection>,
     /// How long it took to connect: about one round trip.
     pub(crate) connected_in: Duration,
 }
@@ -60,34 +68,48 @@ pub(crate) enum OpenError {
 
 /// Connects to `address` and opens the session there.
 pub(crate) async fn open(
-    transport: Arc<dyn Transport>,
+    pool: Arc<Pool>,
     token: Token,
     address: String,
     request: v1::OpenSession,
 ) -> Result<(Link, OpenReply), OpenError> {
-    let started = Instant::now();
     // A session may outlive a certificate that is renewed too late, but a new client learns at once what is wrong.
     let is_new = request.session == 0;
-    let channel = channel(transport, &address, TIMEOUTS).await.map_err(|error| {
-        let text = with_causes(&error);
-        if is_new && is_refusal(&error, &text) { refused(text) } else { OpenError::Unreachable(text) }
+    let connection = pool.connection(&address);
+    let connected = connection.connected().await.map_err(|error| {
+        let text = with_causes(&*error);
+        if is_new && is_refusal(&*error, &text) { refused(text) } else { OpenError::Unreachable(text) }
     })?;
-    let connected_in = started.elapsed();
-    match tokio::time::timeout(OPEN_TIMEOUT, open_session(channel, connected_in, token, address, request))
-        .await
-    {
-        Ok(result) => result,
-        Err(_) => Err(OpenError::Unreachable(format!(
-            "connected, but the replica did not open the session within {} s",
-            OPEN_TIMEOUT.as_secs()
-        ))),
+    let signed = token.sign(()).await.map_err(OpenError::Unreachable)?;
+    let Ok(Some(_turn)) = tokio::time::timeout(TURN_TIMEOUT, connection.turn_to_open()).await else {
+        return Err(OpenError::Unreachable(
+            "other sessions of this connection were not opened in time".into(),
+        ));
+    };
+    let opening = open_session(Arc::clone(&connection), connected, signed, address, request);
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await.unwrap_or_else(|_| {
+        let seconds = OPEN_TIMEOUT.as_secs();
+        Err(OpenError::Unreachable(format!(
+            "connected, but the replica did not open the session within {seconds} s"
+        )))
+    });
+    // Those who wait for their turn would wait in vain, one after the other.
+    match &opened {
+        Err(OpenError::Unreachable(_)) => connection.retire(),
+        Err(OpenError::Refused(failure)) if is_without_leader(failure) => connection.retire(),
+        _ => {}
     }
+    opened
+}
+
+fn is_without_leader(failure: &v1::Failure) -> bool {
+    matches!(failure.code(), v1::failure::Code::Unavailable | v1::failure::Code::DeadlineExceeded)
 }
 
 async fn open_session(
-    channel: Channel,
-    connected_in: Duration,
-    token: Token,
+    connection: Arc<Connection>,
+    Connected { channel, took: connected_in, .. }: Connected,
+    signed: Request<()>,
     address: String,
     request: v1::OpenSession,
 ) -> Result<(Link, OpenReply), OpenError> {
@@ -99,8 +121,8 @@ async fn open_session(
         None if is_new && is_refusal(&status, &with_causes(&status)) => refused(describe(&status)),
         None => OpenError::Unreachable(describe(&status)),
     };
-    requests.try_send(first).map_err(|error| OpenError::Unreachable(error.to_string()))?;
-    let asked = token.sign(ReceiverStream::new(outgoing)).await.map_err(OpenError::Unreachable)?;
+    requests.try_send(Box::new(first)).map_err(|error| OpenError::Unreachable(error.to_string()))?;
+    let asked = signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request));
     let mut replies = client(channel.clone()).session(asked).await.map_err(unreachable)?.into_inner();
     loop {
         let reply = replies.message().await.map_err(unreachable)?;
@@ -113,7 +135,17 @@ async fn open_session(
             return Err(OpenError::Refused(failure));
         }
         if let Some(opened) = reply.opened {
-            let link = Link { address, replica: opened.replica, requests, replies, channel, connected_in };
+            let (replica, usual_lease_ms) = (opened.replica, opened.lease_ms);
+            let link = Link {
+                address,
+                replica,
+                usual_lease_ms,
+                requests,
+                replies,
+                channel,
+                connection,
+                connected_in,
+            };
             return Ok((link, OpenReply { opened, leader: reply.leader, handles: reply.handles }));
         }
     }

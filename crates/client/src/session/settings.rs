@@ -4,34 +4,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_wire::limits::MAX_DEADLINE;
+use bramah_wire::pool::Pool;
 use bramah_wire::transport::Transport;
 
 use super::cache::clock::Clock;
 use super::token::Token;
 use crate::error::Error;
 
-/// To which replica a client connects.
+/// To which replica a client connects, instead of [choosing one by its calls](crate::ClientBuilder::route).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Route {
     /// To the leader, as soon as the client knows it. Calls then take the shortest way.
     #[default]
     Leader,
     /// To the first replica that answers, beginning with a random address. The client stays there until the
-    /// connection breaks. This spreads the load.
+    /// connection breaks or the replica is slow. This spreads the load.
     Any,
     /// As [`Route::Any`], beginning with the address at this index. The index may be greater than the number of
     /// addresses.
     Fixed(usize),
 }
 
+#[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) addresses: Vec<String>,
-    pub(crate) route: Route,
+    /// `None`: the calls of the session decide.
+    pub(crate) route: Option<Route>,
+    /// It was opened beside another session of its application, and so begins at a random address.
+    pub(crate) is_further: bool,
     pub(crate) name: String,
     pub(crate) lease_ms: u32,
     pub(crate) grace: Duration,
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
+    /// The connections of the sessions that have these settings.
+    pub(crate) pool: Arc<Pool>,
     pub(crate) seed: Option<u64>,
     pub(crate) cache_bytes: usize,
     pub(crate) cache_clock: Clock,

@@ -12,5 +12,6 @@ mod locks;
 mod network;
 mod outside;
 mod places;
+mod spreading;
 mod watches;
 mod world;

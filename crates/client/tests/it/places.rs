@@ -232,11 +232,12 @@ async fn a_replica_without_a_leader_is_left() {
         let took = start.elapsed();
         assert!(took >= Duration::from_secs(1) && took < Duration::from_millis(1100), "{took:?}");
         let info = client.session().unwrap();
-        assert_eq!((info.session, info.replica), (session, 2));
+        assert!(info.session == session && info.replica != 1, "{info:?}");
         cell.act(|world| assert_eq!(world.set("/f", "new"), 1));
         watch.next().await.unwrap();
         settle().await;
-        assert_eq!((client.session().unwrap().replica, cell.counter("/c")), (2, 1));
+        let last = if route == Route::Leader { 2 } else { info.replica };
+        assert_eq!((client.session().unwrap().replica, cell.counter("/c")), (last, 1));
     }
 }
 

@@ -44,10 +44,15 @@ impl<V> PathMap<V> {
         ends.filter_map(|end| self.0.get(&text[..end]))
     }
 
-    /// The values of the paths below this one, at any depth.
-    pub fn below<'a>(&'a self, path: &Path) -> impl Iterator<Item = &'a V> + use<'a, V> {
+    /// The values of the paths below this one, at any depth, beginning after one of them.
+    pub fn below<'a>(
+        &'a self,
+        path: &Path,
+        after: Option<&Path>,
+    ) -> impl Iterator<Item = &'a V> + use<'a, V> {
         let prefix = format!("{}/", path.as_str().trim_end_matches('/'));
-        let following = self.0.range::<str, _>((Bound::Excluded(&*prefix), Bound::Unbounded));
+        let start = after.map_or(&*prefix, Path::as_str);
+        let following = self.0.range::<str, _>((Bound::Excluded(start), Bound::Unbounded));
         following.take_while(move |(text, _)| text.starts_with(&prefix)).map(|(_, value)| value)
     }
 }
@@ -67,7 +72,8 @@ mod tests {
         assert_eq!(above("/"), ["/"]);
         assert_eq!(above("/a/b/x"), ["/", "/a", "/a/b"]);
         assert_eq!(above("/ab"), ["/", "/ab"]);
-        assert_eq!(map.below(&path("/a")).copied().collect::<Vec<_>>(), ["/a/b", "/a/b/c"]);
-        assert_eq!(map.below(&path("/")).count(), 6);
+        assert_eq!(map.below(&path("/a"), None).copied().collect::<Vec<_>>(), ["/a/b", "/a/b/c"]);
+        assert_eq!(map.below(&path("/"), None).count(), 6);
+        assert_eq!(map.below(&path("/a"), Some(&path("/a/b"))).count(), 1);
     }
 }

@@ -1,6 +1,6 @@
 //! Which nodes a command touches, and which cached paths that may change.
 
-use crate::acl::ACL_DIRECTORY;
+use crate::acl::{ACL_DIRECTORY, Right};
 use crate::{
     Acquire, CancelAcquire, Command, HandleId, Identity, Kind, OnHandle, Path, Release, Request, SessionId,
     State, TxnOperation, Verb,
@@ -11,8 +11,8 @@ use crate::{
 pub struct Touch {
     /// The node.
     pub path: Path,
-    /// The command may also delete the node, everything below it, and the ephemeral directories above it, or change who
-    /// may read there.
+    /// The command may also delete the node, everything below it, and the ephemeral directories above it, change who may
+    /// read there, or make the node ephemeral.
     pub subtree: bool,
 }
 
@@ -66,20 +66,28 @@ pub(super) fn session_of(request: &Request) -> Option<SessionId> {
     }
 }
 
-/// Collects the touches of one request.
+/// A touch that happens only if the sender has a right.
+pub(super) struct Attempt {
+    pub(super) path: Path,
+    pub(super) subtree: bool,
+    /// `None`: the right was checked when a handle was opened.
+    pub(super) needs: Option<Right>,
+}
+
+/// Collects the attempts of one request.
 pub(super) struct Collector<'a> {
     state: &'a State,
     session: Option<SessionId>,
-    touches: &'a mut Vec<Touch>,
+    attempts: &'a mut Vec<Attempt>,
     /// The request may use a handle that is not in the state yet.
     uses_newer_handles: bool,
 }
 
 impl<'a> Collector<'a> {
-    /// Adds the touches of a request. Returns whether it may also touch the nodes that its session is about to open.
-    pub(super) fn collect(state: &'a State, request: &Request, touches: &'a mut Vec<Touch>) -> bool {
+    /// Adds the attempts of a request. Returns whether it may also touch the nodes that its session is about to open.
+    pub(super) fn collect(state: &'a State, request: &Request, attempts: &'a mut Vec<Attempt>) -> bool {
         let mut collector =
-            Collector { state, session: session_of(request), touches, uses_newer_handles: false };
+            Collector { state, session: session_of(request), attempts, uses_newer_handles: false };
         collector.command(&request.command);
         collector.uses_newer_handles
     }
@@ -90,13 +98,13 @@ impl<'a> Collector<'a> {
             Command::CreateDirectory(create) => self.touch(&create.path, false),
             Command::Increment(increment) => self.touch(&increment.path, false),
             Command::ResetCounter(reset) => self.touch(&reset.path, false),
-            Command::Delete(delete) => self.touch(&delete.path, true),
-            Command::DeleteTree(delete) => self.touch(&delete.path, true),
-            Command::SetAcl(set) => self.touch(&set.path, true),
+            Command::Delete(delete) => self.delete(&delete.path),
+            Command::DeleteTree(delete) => self.delete(&delete.path),
+            Command::SetAcl(set) => self.attempt(&set.path, true, Some(Right::ChangeAcl)),
             Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).for_each(|part| self.operation(part)),
             Command::OpenNode(open) => {
                 if let Some(creation) = &open.create {
-                    self.touch(&open.path, creation.acl.is_some());
+                    self.touch(&open.path, creation.acl.is_some() || creation.ephemeral);
                 }
             }
             Command::OnHandle(OnHandle { handle, verb }) => {
@@ -127,14 +135,24 @@ impl<'a> Collector<'a> {
             TxnOperation::CreateDirectory(create) => self.touch(&create.path, false),
             TxnOperation::Increment(increment) => self.touch(&increment.path, false),
             TxnOperation::ResetCounter(reset) => self.touch(&reset.path, false),
-            TxnOperation::Delete(delete) => self.touch(&delete.path, true),
-            TxnOperation::DeleteTree(delete) => self.touch(&delete.path, true),
-            TxnOperation::SetAcl(set) => self.touch(&set.path, true),
+            TxnOperation::Delete(delete) => self.delete(&delete.path),
+            TxnOperation::DeleteTree(delete) => self.delete(&delete.path),
+            TxnOperation::SetAcl(set) => self.attempt(&set.path, true, Some(Right::ChangeAcl)),
         }
     }
 
     fn touch(&mut self, path: &Path, subtree: bool) {
-        self.touches.push(Touch::new(path, subtree));
+        self.attempt(path, subtree, Some(Right::Write));
+    }
+
+    fn delete(&mut self, path: &Path) {
+        if !path.is_root() {
+            self.touch(path, true);
+        }
+    }
+
+    fn attempt(&mut self, path: &Path, subtree: bool, needs: Option<Right>) {
+        self.attempts.push(Attempt { path: path.clone(), subtree, needs });
     }
 
     fn handle(&mut self, id: HandleId) -> Option<&'a crate::Handle> {
@@ -143,8 +161,8 @@ impl<'a> Collector<'a> {
     }
 
     fn through(&mut self, id: HandleId, subtree: bool) {
-        if let Some(handle) = self.handle(id) {
-            self.touch(&handle.path, subtree);
+        if let Some(handle) = self.handle(id).filter(|handle| handle.mode.write || handle.mode.change_acl) {
+            self.attempt(&handle.path, subtree, None);
         }
     }
 
@@ -153,7 +171,7 @@ impl<'a> Collector<'a> {
         let Some(handle) = self.handle(id) else { return };
         let Ok(node) = self.state.check_alive(handle, id) else { return };
         if node.ephemeral.is_some() || handle.mode.write {
-            self.touch(&handle.path, node.ephemeral.is_some());
+            self.attempt(&handle.path, node.ephemeral.is_some(), None);
         }
     }
 
@@ -173,12 +191,21 @@ impl State {
         if !self.has_cached_subtrees() || session_of(request).is_some() {
             return self.has_cached_subtrees();
         }
-        let (declared, mut touches) = (&self.declarations.by_path, Vec::new());
-        Collector::collect(self, request, &mut touches);
-        touches.iter().any(|Touch { path, subtree }| {
-            let first_below = || declared.range(path.child_bound("")..).next();
-            std::iter::successors(Some(path.clone()), Path::parent).any(|at| declared.contains_key(&at))
-                || (*subtree && first_below().is_some_and(|(first, _)| first.is_below(path)))
-        })
+        let mut attempts = Vec::new();
+        Collector::collect(self, request, &mut attempts);
+        attempts.iter().any(|it| self.subtrees_touched(&Touch::new(&it.path, it.subtree)).next().is_some())
+    }
+
+    /// The declared subtrees in which a touch may change something, each with the number of its sessions.
+    pub fn subtrees_touched<'a>(&'a self, touch: &'a Touch) -> impl Iterator<Item = (&'a Path, u64)> {
+        let declared = &self.declarations.by_path;
+        let upwards = std::iter::successors(Some(touch.path.clone()), Path::parent);
+        let following =
+            touch.subtree.then(|| declared.range(touch.path.child_bound("")..)).into_iter().flatten();
+        let below = following.take_while(|(subtree, _)| subtree.is_below(&touch.path));
+        upwards
+            .filter_map(|at| declared.get_key_value(&at))
+            .chain(below)
+            .map(|(subtree, sessions)| (subtree, *sessions))
     }
 }

@@ -36,6 +36,16 @@ impl State {
         !self.declarations.by_session.is_empty()
     }
 
+    /// The subtrees that a session may cache.
+    pub fn subtrees_of(&self, session: SessionId) -> &[Path] {
+        self.declarations.of(session)
+    }
+
+    /// How many sessions have declared exactly this subtree.
+    pub fn sessions_caching(&self, subtree: &Path) -> u64 {
+        self.declarations.by_path.get(subtree).copied().unwrap_or(0)
+    }
+
     /// The sessions that may cache, each with its subtrees.
     pub fn cached_subtrees(&self) -> impl ExactSizeIterator<Item = (SessionId, &[Path])> {
         self.declarations.by_session.iter().map(|(session, subtrees)| (*session, &**subtrees))

@@ -5,7 +5,7 @@ use crate::acl::Principal;
 use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, Keyspace, SINCE_VERSION, Surroundings, Token,
 };
-use crate::{Answer, Batch, Command, Outcome, Path, Refusal};
+use crate::{Answer, Outcome, Path, Refusal};
 
 impl State {
     /// The keyspace, whoever asks. Fronts use [`State::keyspace_access`] first.
@@ -38,15 +38,6 @@ impl State {
         let quotas = &self.tree.quotas;
         let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();
         of_root.map_or(DEFAULT_QUOTA_BYTES, |bytes| bytes.saturating_sub(quotas.cell.bytes))
-    }
-
-    /// Whether applying this entry may take long, because it deletes or compares many keys.
-    pub fn may_take_long(&self, batch: &Batch) -> bool {
-        let calls = batch.requests.iter().filter_map(|request| match &request.command {
-            Command::Keyspace(call) => Some(&**call),
-            _ => None,
-        });
-        self.keyspace.may_take_long(calls, batch.time_ms.max(self.time_ms))
     }
 
     fn acls_open_keyspace(&self, principal: &Principal) -> bool {

@@ -439,7 +439,7 @@ fn no_rule_can_be_left_out() {
         Broken::KeptAcrossEpochs,
     ] {
         let wanted = HasDiscoveries::AllOf([NEVER_STALE].into());
-        let checked = Cell(broken).checker().finish_when(wanted).spawn_bfs().join();
+        let checked = Cell(broken).checker().finish_when(wanted).spawn_dfs().join();
         assert!(checked.discovery(NEVER_STALE).is_some(), "no read is stale without the rule {broken:?}");
     }
 }

@@ -68,7 +68,7 @@ impl Leader {
     }
 
     fn cache(&mut self, path: &Path) -> bool {
-        if !self.cached.contains_key(path) && self.pending.may_cache(&self.state, self.reader, path) {
+        if !self.cached.contains_key(path) && self.pending.may_cache(&self.state, self.reader, path, &mut 0) {
             self.cached.insert(path.clone(), self.read(path));
         }
         self.cached.contains_key(path)
@@ -186,7 +186,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(512))]
 
     /// Guarantee C-1: with any number of requests under way.
     #[test]
@@ -262,7 +262,44 @@ fn nothing_is_cached_that_is_hidden_or_not_declared() {
     let names = AclNames { read: "nobody".into(), ..AclNames::default() };
     leader.run(0, Command::SetAcl(SetAcl { path: path("/a/secret"), names, if_generation: None }));
     assert_eq!(["/a/secret", "/a", "/a/open"].map(|text| leader.cache(&path(text))), [false, false, true]);
-    assert!(!leader.pending.may_cache(&leader.state, leader.writers[0], &path("/a/open")));
+    assert!(!leader.pending.may_cache(&leader.state, leader.writers[0], &path("/a/open"), &mut 0));
+}
+
+/// Guarantee A-2.
+#[test]
+fn a_caller_without_the_right_invalidates_nothing_unless_it_may_get_the_right() {
+    let (mut leader, file) = (Leader::new(), path("/a/file"));
+    leader.run(0, set("/a/file", "x"));
+    let names = AclNames { write: "a".into(), change_acl: "a".into(), ..AclNames::default() };
+    leader.run(0, set("/acl/a", "*"));
+    for text in ["/a/file", "/a"] {
+        leader
+            .run(0, Command::SetAcl(SetAcl { path: path(text), names: names.clone(), if_generation: None }));
+    }
+    leader.run(0, set("/acl/a", "ann"));
+    let delete = |text| Command::DeleteTree(DeleteTree { path: path(text) });
+    let guess = Command::CloseHandles(CloseHandles { handles: vec![HandleId(99)] });
+    for command in
+        [delete("/"), delete("/a"), set("/a/file", "y"), open(file.clone(), NodeKind::File, false), guess]
+    {
+        leader.propose(leader.writers[0], command);
+    }
+    assert!(
+        leader.under_way.iter().all(|(_, footprint)| footprint.touches.is_empty()) && leader.cache(&file)
+    );
+
+    assert!(leader.pending.still_covers(&leader.state, &leader.under_way[2].1));
+    leader.propose(leader.writers[1], set("/acl/a", "*"));
+    assert!(!leader.pending.still_covers(&leader.state, &leader.under_way[2].1));
+    leader.propose(leader.writers[0], set("/a/file", "z"));
+    (0..6).for_each(|_| leader.apply_next());
+    assert!(!leader.cache(&file));
+}
+
+#[test]
+fn repeated_touches_count_once() {
+    let request = Request { identity: Identity::Anonymous, command: set("/acl/a", "*") };
+    assert_eq!(PendingWrites::default().add(&State::new(), &vec![request; 256]).touches.len(), 1);
 }
 
 #[test]

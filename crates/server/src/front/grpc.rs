@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::backups::BackupService;
 use super::calls::{Deduplication, Front, SingleCall};
 use super::digests::Digests;
+use super::renewals::LeaseService;
 use super::{members, session, translate};
 use crate::audit::Sender;
 use crate::metrics::{RequestKind, RequestOutcome};
@@ -26,7 +27,8 @@ pub(crate) fn routes(front: &Arc<Front>) -> Routes {
     let service = BramahServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_REPLY_BYTES);
-    Routes::new(service).add_service(BackupService::server(Arc::clone(front)))
+    let routes = Routes::new(service).add_service(BackupService::server(Arc::clone(front)));
+    routes.add_service(LeaseService::server(Arc::clone(front)))
 }
 
 struct Service {
@@ -45,7 +47,7 @@ impl Bramah for Service {
         request: Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let identity = self.front.authenticator.identify(&request);
-        let revoked = self.front.authenticator.clone().until_revoked(identity.as_ref().ok().cloned());
+        let with_token = identity.as_ref().ok().filter(|identity| identity.has_token()).cloned();
         let principal = identity.map(|identity| identity.principal);
         let context = session::StreamContext {
             front: Arc::clone(&self.front),
@@ -54,7 +56,12 @@ impl Bramah for Service {
             address: address_of(&request),
         };
         let stream = session::serve(context, principal, request.into_inner()).await?;
-        Ok(Response::new(stream.take_until(Box::pin(revoked)).boxed()))
+        Ok(Response::new(match with_token {
+            None => stream.boxed(),
+            identity => {
+                stream.take_until(Box::pin(self.front.authenticator.clone().until_revoked(identity))).boxed()
+            }
+        }))
     }
 
     async fn call(&self, request: Request<v1::CallRequest>) -> Result<Response<v1::CallReply>, Status> {

@@ -15,6 +15,7 @@ pub(crate) mod members;
 pub(crate) mod status;
 pub(crate) mod opening;
 pub(crate) mod calls;
+mod renewals;
 mod session;
 mod backups;
 pub(crate) mod grpc;

@@ -202,6 +202,8 @@ fn write_caches(text: &mut MetricsText, counts: &Counts) {
 fn write_clients(text: &mut MetricsText, sources: &Sources<'_>, counts: &Counts) {
     let load = |count: &AtomicU64| count.load(Relaxed);
     let (traffic, watches) = (sources.traffic, &counts.watches);
+    let help = "How often the leader renewed leases, of any number of sessions";
+    text.single("lease_renewals_total", Kind::Counter, help, counts.lease_renewals);
     for (name, kind, help, value) in [
         ("client_connections", Kind::Gauge, "Connections of clients", load(&traffic.connections)),
         ("client_connections_max", Kind::Gauge, "Maximum number of them", sources.max_connections as u64),

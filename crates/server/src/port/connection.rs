@@ -11,9 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bramah_wire::transport::{self, Listener};
+use futures_util::{Stream, TryStreamExt};
 use http::Version;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
+use tonic::transport::server::Connected;
 
 use super::places::{Place, Places, Silent};
 use crate::metrics::Traffic;
@@ -92,6 +95,23 @@ impl<S> ClientConnection<S> {
         }
         Ok(())
     }
+}
+
+/// The connections of a listener with these limits, for a server that is no replica.
+pub(crate) fn connections(
+    listener: Box<dyn Listener>,
+    max_connections: usize,
+) -> impl Stream<Item = io::Result<impl AsyncRead + AsyncWrite + Connected<ConnectInfo = ()> + Send + Unpin>>
+{
+    let (places, traffic) = (Places::of(max_connections), Arc::<Traffic>::default());
+    let accepted = transport::incoming(listener, Places::to_accept(max_connections));
+    accepted.map_ok(move |stream| ClientConnection::new(stream, places.clone(), Arc::clone(&traffic)))
+}
+
+impl<S> Connected for ClientConnection<S> {
+    type ConnectInfo = ();
+
+    fn connect_info(&self) {}
 }
 
 impl<S> Drop for ClientConnection<S> {

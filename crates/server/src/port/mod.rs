@@ -6,4 +6,6 @@ mod services;
 mod protocols;
 mod serve;
 
+pub(crate) use connection::connections;
+pub(crate) use protocols::grpc_server;
 pub(crate) use serve::{ServeOptions, serve};

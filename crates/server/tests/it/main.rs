@@ -4,6 +4,7 @@ mod api;
 mod audit;
 mod backups;
 mod cache;
+mod cell_proxy;
 mod discovery;
 mod ephemeral_node;
 mod etcd;

@@ -7,10 +7,14 @@ use std::time::Duration;
 use bramah_client::tls::{ConnectSettings, TlsTransport};
 use bramah_client::transport::{TLS_ONLY, Tcp, Timeouts, channel};
 use bramah_client::{AclNames, Client, ClientBuilder, Code};
-use bramah_server::{Authority, CertificateFiles, PortTls, Server, ServerOptions, SignedCertificate};
+use bramah_server::{
+    Authority, CellProxy, CellProxyConfig, CertificateFiles, PortTls, Server, ServerOptions,
+    SignedCertificate,
+};
 
 use tower::ServiceExt;
 
+use crate::cell_proxy::Proxy;
 use crate::raw::{LIMIT, config_of, member};
 use crate::recipes::in_time;
 
@@ -163,4 +167,23 @@ async fn a_cell_moves_to_tls_replica_by_replica() {
     }
     plain.close().await;
     secure.close().await;
+}
+
+/// Guarantee A-4: the certificate of a proxy is not that of its clients.
+#[tokio::test]
+async fn nobody_acts_as_the_proxy() {
+    let files = Files::new();
+    let options = files.options();
+    let cell = SecureCell::start(files, [options.clone(), options.clone(), options]).await;
+    let pair = |file: PathBuf| Some(CertificateFiles { certificates: file.clone(), key: file });
+    let own = cell.files.write("proxy.pem", &cell.files.authority.sign_user("proxy", DAY).expect("signed"));
+    for (certificate, refusal) in [(None, None), (pair(own), Some(Code::Unauthenticated))] {
+        let mut config = CellProxyConfig::new("127.0.0.1:0", cell.addresses.clone());
+        config.certificate = pair(cell.files.folder.path().join("member.pem"));
+        config.cell_tls =
+            Some(ConnectSettings { authorities: Some(cell.files.ca()), certificate, ..Default::default() });
+        let proxy = Proxy::serving(CellProxy::listen(config).await.expect("it listens"));
+        let connected = proxy.client().tls_ca(cell.files.ca()).connect().await;
+        assert_eq!(connected.err().map(|error| error.code()), refusal);
+    }
 }

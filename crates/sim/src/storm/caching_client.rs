@@ -126,6 +126,10 @@ impl Worker {
                     entries.iter().find(|entry| entry.name == name).map(|entry| entry.stat.clone())
                 })),
                 3 => outcome_of(self.cache.stat(&path).await.map(|stat| Some(Stat::clone(&stat)))),
+                4 => Outcome::from(match self.cache.open(&path).await {
+                    Ok(handle) => handle.contents().await.map(Arc::unwrap_or_clone),
+                    Err(error) => Err(error),
+                }),
                 _ => Outcome::from(self.cache.get(&path).await.map(Arc::unwrap_or_clone)),
             }
         };

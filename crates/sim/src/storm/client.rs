@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bramah_client::{Client, Route};
+use bramah_server::{CellProxy, CellProxyConfig};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -38,7 +39,10 @@ impl Application {
             1 => Route::Any,
             _ => Route::Fixed(self.number as usize),
         };
-        let client = self.connect(route, &mut random).await;
+        let client = match random.random_ratio(1, 4) {
+            true => self.connect_by_proxy(&mut random).await,
+            false => self.connect(route, &mut random).await,
+        };
         let mut working = tokio::task::JoinSet::new();
         for worker in 0..WORKERS {
             let random = StdRng::seed_from_u64(self.seed.wrapping_mul(31).wrapping_add(worker));
@@ -67,6 +71,24 @@ impl Application {
             self.watch.closes(session.session);
         }
         client.close().await;
+    }
+
+    /// Starts a proxy on this machine, so that the faults of its network hit the proxy. The session shares its connection
+    /// with another one for a while.
+    async fn connect_by_proxy(&self, random: &mut StdRng) -> Client {
+        // A simulated machine listens on its own address, whichever it names.
+        let config = CellProxyConfig::new("10.0.0.1:0", self.addresses.clone());
+        let proxy = CellProxy::listen_on(config, &*self.transport, Arc::clone(&self.transport)).await;
+        let proxy = proxy.expect("a simulated machine has a free port");
+        let behind = Application { addresses: vec![proxy.address().to_string()], ..self.clone() };
+        tokio::spawn(proxy.serve(std::future::pending()));
+        let first = behind.connect(Route::Any, random).await;
+        loop {
+            if let Ok(client) = first.another_session().await {
+                return client;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
     }
 
     /// Records until when the client relies on its session.

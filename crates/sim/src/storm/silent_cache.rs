@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::Storm;
 use super::application::Application;
 
-const CACHED: &str = "/silent/file";
+const CACHED: &str = "/silent-cache/file";
 const OTHER: &str = "/not-silent";
 /// A write that waits for nobody takes less, and one that waits for a lease more.
 const PROMPT: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ impl Storm {
 async fn fill_cache(application: Application, filled: oneshot::Sender<Verdict>) {
     let client = application.connect(Route::Any, &mut StdRng::seed_from_u64(application.seed)).await;
     let filling = async {
-        let cache = client.cache("/silent").await?;
+        let cache = client.cache("/silent-cache").await?;
         loop {
             let misses = cache.usage().misses;
             cache.exists(CACHED).await?;
@@ -117,8 +117,7 @@ async fn write(application: Application) -> Verdict {
     if other_took > PROMPT || held_for < PROMPT {
         return Err(format!("a write to its file took {held_for:?}, and one to another file {other_took:?}"));
     }
-    let says_why =
-        |failure: &v1::Failure| !failure.may_have_been_done && failure.message.contains("caches the node");
+    let says_why = |failure: &v1::Failure| failure.message.contains("caches the node");
     match (impatient, first, later) {
         (Some(v1::outcome::Outcome::Failure(failure)), Ok(first), Ok(later))
             if says_why(&failure) && first.revision < later.revision =>

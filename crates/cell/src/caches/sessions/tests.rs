@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bramah_machine::caching::MAX_CACHE_LEASE_MS;
 use bramah_machine::{
     Command, DeclareCache, EndSession, Identity, Moment, NEWEST_VERSION, OpenSession, RaiseVersion, Request,
 };
@@ -66,9 +65,14 @@ impl Leader {
         for incoming in
             tokio::task::unconstrained(self.incoming.next_batch()).now_or_never().flatten().unwrap()
         {
-            self.sessions.receive(incoming, &self.state, &PendingWrites::default(), Instant::now());
+            self.sessions.accept(incoming);
         }
+        self.work();
         self.replies.lock().pop()
+    }
+
+    fn work(&mut self) {
+        self.sessions.work(&self.state, &PendingWrites::default(), Instant::now());
     }
 
     fn renew(&mut self) {
@@ -78,12 +82,12 @@ impl Leader {
     /// Returns whether the write has to wait.
     fn write(&mut self, ticket: Ticket, path: &str) -> bool {
         let touch = Touch { path: Path::parse(path).unwrap(), subtree: false };
-        self.sessions.invalidate(ticket, &[touch], &self.state) > 0
+        self.sessions.invalidate(ticket, &[touch], &self.state)
     }
 
     async fn unblocked_after(&mut self, time: Duration) -> Vec<Ticket> {
         tokio::time::advance(time).await;
-        self.sessions.pass_time(&self.state, Instant::now());
+        self.work();
         self.sessions.take_unblocked()
     }
 }
@@ -144,6 +148,7 @@ async fn a_new_leader_holds_declared_subtrees_until_the_cache_is_empty_or_its_le
     assert_eq!(answering.sessions.take_unblocked(), [1]);
     apply(&mut ending.state, Identity::Anonymous, Command::EndSession(EndSession { session: SESSION }));
     ending.sessions.forget_if_ended(SESSION, &ending.state);
+    ending.work();
     assert_eq!(ending.sessions.take_unblocked(), [1]);
     assert!(silent.unblocked_after(LEASE - Duration::from_millis(1)).await.is_empty());
     assert_eq!(silent.unblocked_after(Duration::from_millis(1)).await, [1]);
@@ -161,4 +166,26 @@ async fn what_a_session_holds_is_limited_and_forgotten_when_it_stays_silent() {
     leader.unblocked_after(LEASE + SWEEP_INTERVAL).await;
     assert_eq!(leader.sessions.held.paths, 0);
     assert!(leader.send(CacheRequest { renew: true, ..message(2, refused + 1) }).unwrap().reset);
+}
+
+/// Heartbeats share the thread.
+#[tokio::test(start_paused = true)]
+async fn a_write_to_a_large_subtree_takes_many_turns_and_waits_for_all_of_it() {
+    const PATHS: u64 = 10_000;
+    let mut leader = Leader::with_cached_file();
+    for number in 2..=PATHS {
+        leader.send(register(2, number, &format!("/a/{number}")));
+    }
+    assert!(leader.sessions.invalidate(1, &[Touch { path: Path::root(), subtree: true }], &leader.state));
+    while leader.sessions.has_backlog() {
+        let before = leader.sessions.invalidations;
+        leader.work();
+        assert!(leader.sessions.invalidations - before <= STEPS_PER_TURN as u64);
+    }
+    assert_eq!(leader.sessions.invalidations, PATHS);
+    let last = leader.replies.lock().last().unwrap().number;
+    leader.send(CacheRequest { acknowledged: last - 1, ..message(2, PATHS + 1) });
+    assert!(leader.sessions.take_unblocked().is_empty());
+    leader.send(CacheRequest { acknowledged: last, ..message(2, PATHS + 2) });
+    assert_eq!(leader.sessions.take_unblocked(), [1]);
 }

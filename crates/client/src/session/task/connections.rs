@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::leader::LeaderUpdate;
+use super::placement::Destination;
 use super::state::{Attempt, Purpose, Session};
 use crate::session::calls::is_transient;
 use crate::session::events::{Leader, SessionEvent};
 use crate::session::link::{self, Link, OpenError, OpenReply};
-use crate::session::settings::Route;
 use crate::session::view::SessionView;
+
+/// A tenth of the shortest lease.
+const KEEP_ALIVE_STEP: Duration = Duration::from_millis(100);
 
 impl Session {
     pub(super) fn learn_leader(&mut self, leader: v1::Leader, now: Instant) {
@@ -52,6 +56,11 @@ impl Session {
                 tracing::debug!(from = %link.address, to = %address, "no leader is known here: trying another replica");
                 self.addresses.advance_search();
                 self.start_attempt(address, Purpose::FindMajority, now);
+            } else if let Some(address) = self.better_replica(link, now) {
+                let address = address.to_owned();
+                tracing::debug!(from = %link.address, to = %address, "moving the session to spread the load");
+                self.placement.pause(now, &mut self.random);
+                self.start_attempt(address, Purpose::Spread, now);
             }
         } else if self.wants_link() && now >= self.reconnect.next_attempt() {
             let address = self.addresses.current().to_owned();
@@ -61,8 +70,31 @@ impl Session {
 
     /// The leader's address, if the session should use the leader and `link` leads to another replica.
     fn leader_elsewhere(&self, link: &Link) -> Option<&str> {
-        let leader = self.leader.get().filter(|_| self.settings.route == Route::Leader)?;
+        let leader = self.leader.get().filter(|_| self.placement.wants_leader())?;
         (leader.replica != link.replica && !leader.address.is_empty()).then_some(&*leader.address)
+    }
+
+    fn better_replica(&self, link: &Link, now: Instant) -> Option<&str> {
+        match self.placement.destination(link.replica, now)? {
+            Destination::Address(address) => Some(address),
+            Destination::AnyOther => self.addresses.other_replica(),
+        }
+    }
+
+    pub(super) fn learn_members(&mut self, members: &[v1::Member]) {
+        if !members.is_empty() {
+            self.addresses.update_members(members);
+            self.placement.learn_members(members, &mut self.random);
+        }
+    }
+
+    /// To be called when a replica has answered a keep-alive with a lease.
+    pub(super) fn lease_extended(&mut self, lease_ms: u32, now: Instant) {
+        if let (Some(link), Some(sent)) = (&self.link, self.lease.last_keep_alive()) {
+            self.placement.answered(now - sent, link.connected_in, lease_ms > link.usual_lease_ms);
+        }
+        self.lease.extended(Duration::from_millis(lease_ms.into()));
+        self.view.lock().lease_until = self.lease.until();
     }
 
     /// The address at which to look for a replica that knows of a leader, and the earliest time for that. None: the
@@ -85,8 +117,8 @@ impl Session {
             lease_ms: self.settings.lease_ms,
             client: self.settings.name.clone(),
         };
-        let (transport, token) = (self.settings.transport.clone(), self.settings.token.clone());
-        let link = Box::pin(link::open(transport, token, address.clone(), request));
+        let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
+        let link = Box::pin(link::open(pool, token, address.clone(), request));
         self.attempt = Some(Attempt { link, address, purpose, started: now });
     }
 
@@ -136,6 +168,7 @@ impl Session {
         self.addresses.note_error(&attempt.address, text);
         match attempt.purpose {
             Purpose::MoveToLeader => self.leader.move_failed(now),
+            Purpose::Spread => {}
             Purpose::FindMajority => self.leader.search_failed(now, &mut self.random),
             Purpose::Connect => {
                 self.reconnect.attempt_failed();
@@ -163,9 +196,10 @@ impl Session {
         self.own_calls.connected(!self.handles.is_empty(), now);
         self.addresses.set_current(&link.address, link.replica);
         self.addresses.forget_refusals();
-        if !opened.members.is_empty() {
-            self.addresses.update_members(&opened.members);
-        }
+        self.placement.connected(link.replica, &link.address);
+        self.learn_members(&opened.members);
+        // So that the sessions of one replica do not all leave it for the same one.
+        (0..self.random.random_range(0..self.addresses.len())).for_each(|_| self.addresses.advance_search());
         // The request that opened the session extended its lease, as a keep-alive does.
         self.lease.connection_lost();
         self.lease.keep_alive_sent(attempt.started);
@@ -205,12 +239,15 @@ impl Session {
         let leader = self.leader_elsewhere(link).map(str::to_owned);
         self.addresses.note_error(&link.address, text);
         self.reconnect.connection_lost();
+        self.placement.pause(now, &mut self.random);
         self.drop_link();
         self.addresses.leave_replica();
         self.reconnect.schedule(now, self.addresses.len(), &mut self.random);
         if let Some(leader) = leader {
             self.addresses.set_current(&leader, 0);
         }
+        // Its own replica may be the one that it has left for a good reason.
+        self.attempt.take_if(|attempt| attempt.purpose == Purpose::Spread);
         if let Some(attempt) = &mut self.attempt {
             // The session was about to move. It still does, and the new connection replaces the lost one.
             attempt.purpose = Purpose::Connect;
@@ -221,14 +258,15 @@ impl Session {
     /// Leaves a replica that is connected and silent: it may have stopped, or be cut off. Also leaves one that does
     /// not answer keep-alives, whatever else it sends.
     pub(super) fn check_link(&mut self, now: Instant) {
-        if self.link.is_none() {
-            return;
-        }
+        let Some(link) = &self.link else { return };
         if !self.end.is_ending() && self.lease.overdue().is_some_and(|at| now >= at) {
+            link.connection.retire();
             return self.link_lost("connected, but without answers to keep-alives".into(), now);
         }
         let is_awaiting_answers = self.calls.is_awaiting_answers();
+        self.silence.others_heard(link.connection.last_heard());
         if let Some(silent) = self.silence.check(is_awaiting_answers, self.lease.last_keep_alive(), now) {
+            link.connection.retire();
             self.link_lost(
                 format!("connected, but without a message for {:.1} s", silent.as_secs_f64()),
                 now,
@@ -238,8 +276,14 @@ impl Session {
 
     /// Whether to send a keep-alive, either to extend the lease or to see whether the replica still answers.
     pub(super) fn wants_keep_alive(&self, now: Instant) -> bool {
-        let due = self.lease.next_keep_alive().is_some_and(|at| now >= at);
+        let due = self.keep_alive_due().is_some_and(|at| now >= at);
         due || self.silence.probe_at(self.lease.last_keep_alive()).is_some_and(|at| now >= at)
+    }
+
+    /// Further sessions send their keep-alives a little early, at common times, so that many share a packet.
+    fn keep_alive_due(&self) -> Option<Instant> {
+        let due = self.lease.next_keep_alive()?;
+        Some(if self.settings.is_further { self.settings.pool.align(due, KEEP_ALIVE_STEP) } else { due })
     }
 
     /// When [`Session::connect`], [`Session::check_link`] or a keep-alive is due next.
@@ -252,7 +296,7 @@ impl Session {
 
     fn link_due(&self, link: &Link) -> Option<Instant> {
         // While messages wait for the connection, a keep-alive would only wait behind them.
-        let keep_alives = [self.lease.next_keep_alive(), self.silence.probe_at(self.lease.last_keep_alive())];
+        let keep_alives = [self.keep_alive_due(), self.silence.probe_at(self.lease.last_keep_alive())];
         let keep_alives = keep_alives.map(|at| at.filter(|_| !self.blocked));
         let settled = self.attempt.is_none() && !self.end.is_ending() && self.end.refused_since().is_none();
         let may_move = settled && self.leader_elsewhere(link).is_some();

@@ -10,6 +10,7 @@ mod leader;
 mod opening;
 mod own_calls;
 mod reconnect;
+mod placement;
 mod silence;
 
 mod state;

@@ -3,8 +3,6 @@
 //! Each turn waits for one event (a reply, calls to send, a connection, a time) and then does everything that is due.
 //! So each action has a single place in the code.
 
-use std::time::Duration;
-
 use bramah_wire::limits::MAX_CALLS_PER_MESSAGE;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -85,7 +83,7 @@ impl Session {
     }
 
     fn take_calls(&mut self, now: Instant) {
-        if self.drain_queue() {
+        if self.drain_queue(now) {
             self.end.closing(now);
         }
         if !self.is_idle() {
@@ -94,8 +92,9 @@ impl Session {
     }
 
     /// Takes over what waits in the queue, and says whether the client is closing.
-    fn drain_queue(&mut self) -> bool {
+    fn drain_queue(&mut self, now: Instant) -> bool {
         let closing = self.queue.drain(&mut self.drained);
+        self.placement.count_calls(self.drained.calls.len(), now);
         for call in self.drained.calls.drain(..) {
             self.calls.submit(call);
         }
@@ -149,20 +148,18 @@ impl Session {
 
     fn replied(&mut self, reply: v1::SessionReply, now: Instant) {
         self.silence.heard(now);
+        self.link.iter().for_each(|link| link.connection.note_heard(now));
         self.reconnect.replied();
         if let Some(leader) = reply.leader {
             self.learn_leader(leader, now);
         }
-        if !reply.members.is_empty() {
-            self.addresses.update_members(&reply.members);
-        }
+        self.learn_members(&reply.members);
         reply.cache.into_iter().for_each(|reply| self.cache.replied(reply, now));
         self.calls.answered(reply.answers, now, &mut self.budget, &mut self.random);
         self.handle_states(reply.handles, reply.all_handles, now);
         self.watches.replied(reply.events, reply.watches, reply.revision, now);
         if reply.lease_ms > 0 {
-            self.lease.extended(Duration::from_millis(reply.lease_ms.into()));
-            self.view.lock().lease_until = self.lease.until();
+            self.lease_extended(reply.lease_ms, now);
         }
         if self.calls.session_refused() {
             self.end.refused(now);
@@ -231,7 +228,7 @@ impl Session {
                 return;
             }
             let confirmed = self.calls.confirmed();
-            place.send(v1::SessionRequest {
+            place.send(Box::new(v1::SessionRequest {
                 open: None,
                 calls: batch,
                 confirmed,
@@ -240,7 +237,7 @@ impl Session {
                 watches,
                 unwatches,
                 cache: None,
-            });
+            }));
             if keep_alive {
                 self.lease.keep_alive_sent(now);
             }
@@ -259,10 +256,10 @@ impl Session {
         while self.cache.has_unsent(now) {
             match link.requests.try_reserve() {
                 Ok(place) => {
-                    place.send(v1::SessionRequest {
+                    place.send(Box::new(v1::SessionRequest {
                         cache: self.cache.next_request(now),
                         ..Default::default()
-                    });
+                    }));
                 }
                 Err(TrySendError::Full(())) => return false,
                 Err(TrySendError::Closed(())) => break,
@@ -290,7 +287,7 @@ impl Drop for Session {
     /// However the task ends, no caller is left waiting.
     fn drop(&mut self) {
         self.queue.close();
-        self.drain_queue();
+        self.drain_queue(Instant::now());
         self.cache.empty();
         self.handles.session_over(&Ended::ClientClosed);
         self.calls.fail_all(Error::closed);
@@ -313,7 +310,7 @@ async fn next_attempt(attempt: &mut Option<Attempt>) -> Result<(Link, OpenReply)
     }
 }
 
-async fn room(blocked: Option<mpsc::Sender<v1::SessionRequest>>) {
+async fn room(blocked: Option<mpsc::Sender<Box<v1::SessionRequest>>>) {
     match blocked {
         // This fails when the stream has ended, and the next reply will say so.
         Some(requests) => drop(requests.reserve().await),

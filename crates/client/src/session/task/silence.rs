@@ -44,6 +44,13 @@ impl Silence {
         (self.heard, self.suspected) = (now, None);
     }
 
+    /// A message for another session on the same connection shows that the replica is busy, and not gone.
+    pub(super) fn others_heard(&mut self, at: Instant) {
+        if at > self.heard {
+            self.heard(at);
+        }
+    }
+
     /// To be called when something is sent that the replica must answer.
     pub(super) fn owes(&mut self, now: Instant) {
         self.owed_since.get_or_insert(now);

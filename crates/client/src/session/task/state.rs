@@ -14,6 +14,7 @@ use super::identity::Identity;
 use super::leader::KnownLeader;
 use super::opening::Opening;
 use super::own_calls::OwnCalls;
+use super::placement::Placement;
 use super::reconnect::Reconnect;
 use super::silence::Silence;
 use crate::session::addresses::Addresses;
@@ -54,6 +55,8 @@ pub(super) enum Purpose {
     Connect,
     /// The session moves to the leader, and keeps its current connection until then.
     MoveToLeader,
+    /// The same for a move to the session's own replica, or away from a slow one.
+    Spread,
     /// The current replica knows of no leader, and may be cut off from the others: the session moves to a replica
     /// that knows of one. Such a replica takes over the session only after a leader has confirmed it, so the session
     /// never leaves a usable replica for a useless one.
@@ -92,6 +95,7 @@ pub(crate) struct Session {
     pub(super) addresses: Addresses,
     pub(super) reconnect: Reconnect,
     pub(super) leader: KnownLeader,
+    pub(super) placement: Placement,
     pub(super) silence: Silence,
     /// Messages wait for the connection, which accepts no further ones for now.
     pub(super) blocked: bool,
@@ -112,10 +116,17 @@ impl Session {
         let now = Instant::now();
         let mut random = settings.seed.map_or_else(rand::make_rng, StdRng::seed_from_u64);
         let first = match settings.route {
-            Route::Leader => 0,
-            Route::Any => random.random_range(0..settings.addresses.len()),
-            Route::Fixed(index) => index,
+            None if settings.is_further => random.random_range(0..settings.addresses.len()),
+            None | Some(Route::Leader) => 0,
+            Some(Route::Any) => random.random_range(0..settings.addresses.len()),
+            Some(Route::Fixed(index)) => index,
         };
+        let placement = Placement::new(
+            settings.route,
+            settings.is_further && settings.addresses.len() > 1,
+            now,
+            &mut random,
+        );
         let addresses = Addresses::new(settings.addresses.clone(), first);
         let identity = Identity::new(&mut random);
         Self {
@@ -141,6 +152,7 @@ impl Session {
             addresses,
             reconnect: Reconnect::new(now),
             leader: KnownLeader::new(now),
+            placement,
             silence: Silence::new(now),
             blocked: false,
             _done: done,

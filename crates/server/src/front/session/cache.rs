@@ -8,9 +8,8 @@ use bramah_machine::SessionId;
 use bramah_wire::limits::{MAX_CACHE_REQUEST_BYTES, MAX_PATHS_PER_CACHE_REQUEST};
 use bramah_wire::v1;
 use prost::Message;
-use tokio::sync::mpsc;
 
-use super::replies::{Backlog, Outgoing, cache_bytes};
+use super::replies::{Backlog, Outbox, Outgoing, cache_bytes};
 use crate::front::translate;
 
 /// How much may wait for a client that does not read. Further messages are dropped: the client notices the gap, and the
@@ -26,7 +25,7 @@ impl CacheStream {
         &self,
         cell: &Cell,
         session: SessionId,
-        out: &mpsc::UnboundedSender<Outgoing>,
+        out: &Outbox,
         backlog: &Arc<Backlog>,
     ) -> &CacheLink {
         self.0.get_or_init(|| {
@@ -34,7 +33,7 @@ impl CacheStream {
             cell.link_cache(session, move |reply| {
                 if backlog.cache_bytes.load(Ordering::Relaxed) < MAX_BACKLOG_BYTES {
                     backlog.cache_bytes.fetch_add(cache_bytes(&reply), Ordering::Relaxed);
-                    let _ = out.send(Outgoing::Cache(reply));
+                    out.send(Outgoing::Cache(reply));
                 }
             })
         })

@@ -7,7 +7,7 @@ use bramah_cell::Done;
 use tokio::sync::mpsc;
 
 use super::Call;
-use super::replies::Outgoing;
+use super::replies::{Outbox, Outgoing};
 use crate::metrics::Arrival;
 
 /// How many outcomes the task passes on before other tasks get their turn.
@@ -15,7 +15,7 @@ const AT_ONCE: usize = 256;
 
 /// The outcomes of the calls in one message of a stream, the result of a KeepAlive, or the end of a session.
 struct Completion {
-    stream: mpsc::UnboundedSender<Outgoing>,
+    stream: Outbox,
     out: Outgoing,
 }
 
@@ -33,12 +33,7 @@ impl CompletionQueue {
     }
 
     /// Accepts the outcomes of these calls.
-    pub(super) fn callback(
-        &self,
-        stream: mpsc::UnboundedSender<Outgoing>,
-        calls: Vec<Call>,
-        arrival: Arrival,
-    ) -> Done {
+    pub(super) fn callback(&self, stream: Outbox, calls: Vec<Call>, arrival: Arrival) -> Done {
         let completions = self.clone();
         Box::new(move |outcomes| {
             // What the answers wait for the client is not counted.
@@ -48,7 +43,7 @@ impl CompletionQueue {
     }
 
     /// Sends this to the stream after all outcomes that are already in the queue.
-    pub(super) fn after_all(&self, stream: mpsc::UnboundedSender<Outgoing>, out: Outgoing) {
+    pub(super) fn after_all(&self, stream: Outbox, out: Outgoing) {
         // If the task has ended, the fronts and their streams have, too.
         let _ = self.0.send(Completion { stream, out });
     }
@@ -58,7 +53,7 @@ async fn forward(mut queued: mpsc::UnboundedReceiver<Completion>) {
     let mut gathered = Vec::new();
     while queued.recv_many(&mut gathered, AT_ONCE).await > 0 {
         for Completion { stream, out } in gathered.drain(..) {
-            let _ = stream.send(out);
+            stream.send(out);
         }
     }
 }
@@ -125,10 +120,10 @@ mod tests {
     async fn after_a_call(
         context: &StreamContext,
         end: bool,
-    ) -> (Session, mpsc::UnboundedReceiver<Outgoing>) {
+    ) -> (Session, mpsc::UnboundedReceiver<Box<Outgoing>>) {
         let open = v1::OpenSession { nonce: vec![7; 16].into(), ..v1::OpenSession::default() };
         let open = v1::SessionRequest { open: Some(open), ..v1::SessionRequest::default() };
-        let (out, told) = mpsc::unbounded_channel();
+        let (out, told) = Outbox::new();
         let begun = begin(context, Ok(Principal::anonymous()), &open, out, &Arc::default()).await;
         let (session, _) = begun.expect("a session opens");
         let set = v1::SetContents { path: "/f".to_owned(), ..v1::SetContents::default() };
@@ -175,7 +170,7 @@ mod tests {
             tokio::spawn(forward(queued));
             let mut said = Vec::new();
             while said.last() != Some(&"the end") {
-                match told.recv().await.expect("it ends with the end") {
+                match *told.recv().await.expect("it ends with the end") {
                     Outgoing::Outcomes(..) => said.push("outcomes"),
                     Outgoing::Ended(_) => said.push("the end"),
                     _ => {}

@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bramah_cell::spans::OpenSpan;
-use bramah_cell::{Cell, ProposeError, Requests};
+use bramah_cell::{Cell, Leadership, Members, ProposeError, Requests};
 use bramah_machine::{Identity, MAX_BATCH_REQUESTS, Principal, Request, SessionId};
 use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use futures_util::Stream;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
@@ -27,7 +27,7 @@ use self::cache::CacheStream;
 pub(super) use self::completion_queue::CompletionQueue;
 pub(super) use self::keep_alives::KeepAlives;
 use self::notifications::{MAX_WATCH_STATES, Notifier};
-use self::replies::{Backlog, Outgoing, Reader, replies};
+use self::replies::{Backlog, Outbox, Outgoing, Reader, replies};
 use super::batcher::SUBMISSION_BYTES;
 use super::calls::Front;
 use super::long_reads::LongReads;
@@ -41,6 +41,9 @@ use crate::metrics::{Arrival, RequestKind};
 
 /// How long a client may take to send the first message.
 const OPEN_LIMIT: Duration = Duration::from_millis(2_500);
+
+/// How long the end of a session may take. It waits for the caches of its ephemeral nodes, even if the client does not.
+const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// Maximum number of calls in flight on a stream. This is twice the client's own limit, because calls of its
 /// previous stream may still be under way after a reconnect.
@@ -76,11 +79,11 @@ pub(super) async fn serve(
         .await
         .map_err(|_| Status::deadline_exceeded("the first message of a session's stream must be `open`"))??
         .ok_or_else(|| Status::invalid_argument("the first message of a session's stream must be `open`"))?;
-    let (sender, receiver) = mpsc::unbounded_channel();
+    let (sender, receiver) = Outbox::new();
     let backlog: Arc<Backlog> = Arc::default();
     let head = match begin(&context, principal, &first, sender, &backlog).await {
         Ok((session, head)) => {
-            tokio::spawn(session.run(first, requests, context.front.stop.clone()));
+            session.start(first, &head, requests, context.front.stop.clone());
             head
         }
         Err(failure) => v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() },
@@ -92,7 +95,7 @@ async fn begin(
     context: &StreamContext,
     principal: Result<Principal, v1::Failure>,
     first: &v1::SessionRequest,
-    out: mpsc::UnboundedSender<Outgoing>,
+    out: Outbox,
     backlog: &Arc<Backlog>,
 ) -> Result<(Session, v1::SessionReply), v1::Failure> {
     let principal = principal?;
@@ -117,7 +120,6 @@ async fn begin(
         permits: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
     };
     let (completions, keep_alives) = (context.completions.clone(), context.keep_alives.clone());
-    let first_reply = head.clone();
     Ok((
         Session {
             cell,
@@ -132,7 +134,6 @@ async fn begin(
             backlog,
             notifier,
             cache: CacheStream::default(),
-            first_reply,
         },
         head,
     ))
@@ -149,12 +150,10 @@ struct Session {
     observer: Observer,
     /// The client, as the observer reports it.
     sender: Arc<Sender>,
-    out: mpsc::UnboundedSender<Outgoing>,
+    out: Outbox,
     backlog: Arc<Backlog>,
     notifier: Notifier,
     cache: CacheStream,
-    /// The first reply to the client.
-    first_reply: v1::SessionReply,
 }
 
 /// What long reads of a stream need.
@@ -190,37 +189,53 @@ struct Writes {
 }
 
 impl Session {
-    async fn run(
+    /// Processes the first message, and the others in a task. That task is most of what an idle session costs, so it keeps
+    /// no second copy of anything.
+    fn start(
         mut self,
         first: v1::SessionRequest,
+        first_reply: &v1::SessionReply,
         mut requests: Streaming<v1::SessionRequest>,
         mut stop: watch::Receiver<bool>,
     ) {
         let (mut leadership, mut members_now) = (self.cell.leadership(), self.cell.follow_members());
         leadership.mark_unchanged();
         members_now.mark_unchanged();
-        self.send_changes_since_first_reply();
+        self.send_changes_since(first_reply);
         if let Some(why) = self.reason_to_refuse(&first) {
             return self.refuse(why);
         }
-        if self.process(first) {
-            return self.finish().await;
-        }
+        let ends_at_once = self.process(first);
+        tokio::spawn(async move {
+            if ends_at_once || self.run(&mut requests, (&mut leadership, &mut members_now), &mut stop).await {
+                Box::pin(self.finish()).await;
+            }
+        });
+    }
+
+    /// Serves the stream until one side ends it. Returns whether the client wants to end the session.
+    async fn run(
+        &mut self,
+        requests: &mut Streaming<v1::SessionRequest>,
+        (leadership, members_now): (&mut watch::Receiver<Leadership>, &mut watch::Receiver<Members>),
+        stop: &mut watch::Receiver<bool>,
+    ) -> bool {
         loop {
             tokio::select! {
                 message = requests.message() => match message {
-                    Ok(Some(message)) if message.open.is_some() => return self.refuse(translate::invalid("a stream can have only one `open`")),
                     Ok(Some(message)) => {
-                        if let Some(why) = self.reason_to_refuse(&message) {
-                            return self.refuse(why);
+                        let again = message.open.is_some().then(|| translate::invalid("a stream can have only one `open`"));
+                        if let Some(why) = again.or_else(|| self.reason_to_refuse(&message)) {
+                            self.refuse(why);
+                            return false;
                         }
                         if self.process(message) {
-                            return self.finish().await;
+                            return true;
                         }
                     }
                     // The client disconnected, perhaps to use another replica. Its session continues until
                     // the lease runs out.
-                    Ok(None) | Err(_) => return,
+                    Ok(None) | Err(_) => return false,
                 },
                 notifications = self.notifier.next() => self.send(Outgoing::Notifications(notifications)),
                 Ok(()) = leadership.changed() => {
@@ -231,29 +246,28 @@ impl Session {
                     members_now.mark_unchanged();
                     self.send(Outgoing::Members(members(&self.cell)));
                 }
-                () = stopped(&mut stop) => return,
-                () = self.out.closed() => return,
+                () = stopped(stop) => return false,
+                () = self.out.closed() => return false,
             }
         }
     }
 
     /// Tells the client what has changed since the first reply. Later changes are sent when they happen.
-    fn send_changes_since_first_reply(&mut self) {
-        let v1::SessionReply { leader: told, opened, .. } = std::mem::take(&mut self.first_reply);
+    fn send_changes_since(&self, v1::SessionReply { leader: told, opened, .. }: &v1::SessionReply) {
         let leader = leader(&self.cell);
-        if told.is_some_and(|told| told != leader) {
+        if told.as_ref().is_some_and(|told| *told != leader) {
             self.send(Outgoing::Leader(leader));
         }
         let members = members(&self.cell);
-        if opened.is_some_and(|opened| opened.members != members) {
+        if opened.as_ref().is_some_and(|opened| opened.members != members) {
             self.send(Outgoing::Members(members));
         }
     }
 
     /// Ends the session at the client's request.
-    async fn finish(self) {
+    async fn finish(&self) {
         // If this fails, the session ends with its lease.
-        if opening::end(&self.cell, self.id, Instant::now() + OPEN_LIMIT).await.is_ok() {
+        if opening::end(&self.cell, self.id, Instant::now() + END_LIMIT).await.is_ok() {
             self.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
         }
         // This comes after the outcomes of the calls, because it is the last message on the stream.
@@ -267,7 +281,7 @@ impl Session {
 
     fn send(&self, out: Outgoing) {
         // If the client is gone, `closed` ends the task.
-        let _ = self.out.send(out);
+        self.out.send(out);
     }
 
     /// Why a message is refused as a whole. Separate refusals for its parts would take memory until the
@@ -307,7 +321,9 @@ impl Session {
                 self.notifier.change_watches(&message.unwatches, &message.watches),
             ));
         }
-        self.process_calls(message.calls, message.confirmed);
+        if !message.calls.is_empty() {
+            self.process_calls(message.calls, message.confirmed);
+        }
         message.end
     }
 
@@ -317,16 +333,15 @@ impl Session {
     fn process_keep_alive(&self) {
         if self.backlog.keep_alives.load(Ordering::Relaxed) < MAX_KEEP_ALIVES {
             self.backlog.keep_alives.fetch_add(1, Ordering::Relaxed);
-            self.send(Outgoing::Notifications(self.notifier.seen().into_iter().collect()));
-            let arrival = self.observer.arrival();
-            tokio::spawn(self.keep_alives.clone().answer(self.id, self.out.clone(), arrival));
+            if let Some(seen) = self.notifier.seen_if_new() {
+                self.send(Outgoing::Notifications(vec![seen]));
+            }
+            self.keep_alives.answer(self.id, self.out.clone(), self.observer.arrival());
         }
     }
 
     fn process_calls(&self, calls: Vec<v1::SessionCall>, confirmed: u64) {
-        if !calls.is_empty() {
-            self.observer.note_grpc_call();
-        }
+        self.observer.note_grpc_call();
         let mut writes = Writes::default();
         let mut reads = Vec::new();
         let mut refused = Vec::new();
@@ -408,7 +423,7 @@ impl Session {
             if let Err(error) = passed {
                 let failure = translate::propose_failure(&error);
                 let answer = |pending: &PendingRead| failed(&arrival, pending.call, took, failure.clone());
-                let _ = out.send(Outgoing::Answers(reads.iter().map(answer).collect()));
+                out.send(Outgoing::Answers(reads.iter().map(answer).collect()));
                 return;
             }
             let (long, short): (Vec<_>, Vec<_>) =
@@ -422,14 +437,14 @@ impl Session {
                     took,
                 };
                 let short = short.into_iter().map(|pending| (pending.call, pending.read)).collect();
-                let _ = out.send(Outgoing::Reads(short, Arc::new(reader)));
+                out.send(Outgoing::Reads(short, Arc::new(reader)));
             }
             for pending in long {
                 if out.is_closed() {
                     return;
                 }
                 let (pinned, caller) = (pinned.clone(), caller.clone());
-                let _ = out.send(stream_reads.read(&cell, pinned, caller, pending, &arrival).await);
+                out.send(stream_reads.read(&cell, pinned, caller, pending, &arrival).await);
             }
         });
     }

@@ -2,7 +2,7 @@
 //! E-4).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bramah_cell::{Cell, Follower, Told};
 use bramah_machine::{Principal, SessionId, State};
@@ -34,6 +34,8 @@ pub(super) struct Notifier {
     follower: Follower,
     /// A permit is needed to take events from the follower. It is returned when the stream has sent them.
     turn: Arc<Semaphore>,
+    /// What [`Notifier::seen_if_new`] has returned last, unless the watches have changed since.
+    last_seen: AtomicU64,
 }
 
 impl Notifier {
@@ -46,7 +48,8 @@ impl Notifier {
     ) -> Notifier {
         let follower = cell.follow(session);
         let caller = Caller { principal, session: Some(session) };
-        Notifier { cell, caller, backlog, follower, turn: Arc::new(Semaphore::new(MAX_UNSENT_BATCHES)) }
+        let turn = Arc::new(Semaphore::new(MAX_UNSENT_BATCHES));
+        Notifier { cell, caller, backlog, follower, turn, last_seen: AtomicU64::new(0) }
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -66,14 +69,16 @@ impl Notifier {
         translate::handle_states(&self.cell.view(), session)
     }
 
-    /// The revision up to which the client has all events of the session, if it is known.
-    pub(super) fn seen(&self) -> Option<Notification> {
+    /// The revision up to which the client has all events of the session, if it is known and has changed.
+    pub(super) fn seen_if_new(&self) -> Option<Notification> {
         let revision = self.follower.seen();
-        (revision > 0).then_some(Notification::UpTo(revision))
+        let is_new = self.last_seen.swap(revision, Ordering::Relaxed) != revision;
+        (is_new && revision > 0).then_some(Notification::UpTo(revision))
     }
 
     /// Ends and starts watches, and returns the state of each new one.
     pub(super) fn change_watches(&self, ended: &[u64], begun: &[v1::Watch]) -> Vec<Notification> {
+        self.last_seen.store(0, Ordering::Relaxed);
         ended.iter().for_each(|number| self.follower.unwatch(*number));
         self.backlog.watch_states.fetch_add(begun.len(), Ordering::Relaxed);
         begun.iter().map(|watch| Notification::Watch(self.watch(watch))).collect()

@@ -47,6 +47,31 @@ pub(super) enum Outgoing {
     Notifications(Vec<Notification>),
 }
 
+/// The sending end of what a stream sends.
+#[derive(Clone)]
+pub(super) struct Outbox(mpsc::UnboundedSender<Box<Outgoing>>);
+
+impl Outbox {
+    /// The messages are boxed, because a channel has room for 32 from the start, and most streams are idle.
+    pub(super) fn new() -> (Outbox, mpsc::UnboundedReceiver<Box<Outgoing>>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        (Outbox(sender), receiver)
+    }
+
+    /// Does nothing if the client is gone.
+    pub(super) fn send(&self, out: Outgoing) {
+        let _ = self.0.send(Box::new(out));
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    pub(super) async fn closed(&self) {
+        self.0.closed().await;
+    }
+}
+
 /// Notifications, whose order matters.
 pub(super) enum Notification {
     Event(Delivery),
@@ -91,23 +116,27 @@ pub(super) fn cache_bytes(reply: &v1::CacheReply) -> usize {
 /// Packs everything that is ready into one reply at a time. Ends after the reply that ends the session.
 pub(super) fn replies(
     head: v1::SessionReply,
-    mut receiver: mpsc::UnboundedReceiver<Outgoing>,
+    mut receiver: mpsc::UnboundedReceiver<Box<Outgoing>>,
     backlog: Arc<Backlog>,
 ) -> impl Stream<Item = Result<v1::SessionReply, Status>> + Send {
-    let mut head = Some(head);
+    let mut head = Some(Box::new(head));
     let (mut gathered, mut over) = (Vec::new(), false);
     let mut packer = Packer { backlog, ..Packer::default() };
     futures_util::stream::poll_fn(move |cx| {
         if let Some(head) = head.take() {
             over = head.ended.is_some();
-            return Poll::Ready(Some(Ok(head)));
+            return Poll::Ready(Some(Ok(*head)));
         }
         while !over {
             // This also runs while there is something to pack, because a lease must not wait for answers.
             match receiver.poll_recv_many(cx, &mut gathered, 256) {
                 Poll::Ready(0) if packer.is_empty() => return Poll::Ready(None),
-                Poll::Pending if packer.is_empty() => return Poll::Pending,
-                _ => gathered.drain(..).for_each(|out| packer.put(out)),
+                Poll::Pending if packer.is_empty() => {
+                    // An idle stream keeps no buffers.
+                    (packer.answers, packer.notifications) = Default::default();
+                    return Poll::Pending;
+                }
+                _ => gathered.drain(..).for_each(|out| packer.put(*out)),
             }
             if let Some(reply) = packer.pack() {
                 over = reply.ended.is_some();
@@ -405,14 +434,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_an_answer_waits_for_the_client_is_not_counted() {
         let counts = Arc::default();
-        let (stream, mut told) = mpsc::unbounded_channel();
+        let (stream, mut told) = Outbox::new();
         let calls = vec![Call { number: 1, kind: RequestKind::Write }];
         let done = CompletionQueue::spawn().callback(stream, calls, Arrival::now(&counts));
         tokio::time::advance(Duration::from_millis(10)).await;
         done(Err(ProposeError::Stopping { why: String::new(), under_way: false }));
         let outcomes = told.recv().await.expect("it is passed on");
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(packed(vec![outcomes])[0].answers.len(), 1);
+        assert_eq!(packed(vec![*outcomes])[0].answers.len(), 1);
         let range = bramah_metrics::range_of(Duration::from_millis(10));
         assert_eq!(counts.traffic().writes.len(), range + 1);
     }
@@ -447,9 +476,9 @@ mod tests {
     #[tokio::test]
     async fn a_stream_ends_with_its_session() {
         use futures_util::StreamExt;
-        let (sender, receiver) = mpsc::unbounded_channel();
+        let (sender, receiver) = Outbox::new();
         let mut replies = Box::pin(replies(v1::SessionReply::default(), receiver, Arc::default()));
-        let send = |out| assert!(sender.send(out).is_ok(), "the stream goes on");
+        let send = |out| sender.send(out);
         send(Outgoing::Answers((1..=9).map(large).collect()));
         send(Outgoing::Ended(v1::Failure::default()));
         send(Outgoing::Leader(v1::Leader::default()));
@@ -471,10 +500,10 @@ mod tests {
     #[tokio::test]
     async fn a_lease_goes_before_answers_that_wait() {
         use futures_util::StreamExt;
-        let (sender, receiver) = mpsc::unbounded_channel();
+        let (sender, receiver) = Outbox::new();
         let backlog = Arc::new(Backlog { keep_alives: AtomicUsize::new(1), ..Backlog::default() });
         let mut replies = Box::pin(replies(v1::SessionReply::default(), receiver, backlog));
-        let send = |out| assert!(sender.send(out).is_ok(), "the stream goes on");
+        let send = |out| sender.send(out);
         send(Outgoing::Answers((1..=100).map(large).collect()));
         replies.next().await.expect("the head").expect("no error");
         let first = replies.next().await.expect("answers").expect("no error");

@@ -108,7 +108,7 @@ pub(crate) fn propose_failure(error: &ProposeError) -> v1::Failure {
             (Code::Unavailable, 50)
         }
         ProposeError::Stopping { .. } => (Code::Unavailable, 1),
-        ProposeError::Deadline { .. } | ProposeError::Cached { .. } => (Code::DeadlineExceeded, 0),
+        ProposeError::Deadline { .. } => (Code::DeadlineExceeded, 0),
         ProposeError::Unreadable { .. } => (Code::Internal, 0),
         ProposeError::Uncertain(last) => {
             let last = propose_failure(last);

@@ -1,4 +1,4 @@
-//! Just enough HTTP to exchange JSON with servers on loopback.
+//! Just enough HTTP to talk to servers on loopback.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,15 +9,19 @@ use serde_json::Value;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-pub(super) fn get(address: &str, path: &str) -> Result<Value> {
+pub(crate) fn get_text(address: &str, path: &str) -> Result<String> {
     call(address, "GET", path, "")
 }
 
-pub(super) fn post(address: &str, path: &str, body: &Value) -> Result<Value> {
-    call(address, "POST", path, &body.to_string())
+pub(crate) fn get(address: &str, path: &str) -> Result<Value> {
+    json(&get_text(address, path)?)
 }
 
-fn call(address: &str, method: &str, path: &str, body: &str) -> Result<Value> {
+pub(crate) fn post(address: &str, path: &str, body: &Value) -> Result<Value> {
+    json(&call(address, "POST", path, &body.to_string())?)
+}
+
+fn call(address: &str, method: &str, path: &str, body: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).with_context(|| format!("cannot connect to {address}"))?;
     stream.set_read_timeout(Some(ANSWER_WITHIN))?;
     stream.set_write_timeout(Some(ANSWER_WITHIN))?;
@@ -33,10 +37,14 @@ fn call(address: &str, method: &str, path: &str, body: &str) -> Result<Value> {
     parse(&answer).with_context(|| format!("{method} {path}"))
 }
 
-fn parse(answer: &str) -> Result<Value> {
+fn parse(answer: &str) -> Result<String> {
     let (head, body) = answer.split_once("\r\n\r\n").context("the answer is incomplete")?;
     let status = head.split(' ').nth(1).unwrap_or_default();
     ensure!(status.starts_with('2'), "status {status}: {:.300}", body.trim());
+    Ok(body.to_owned())
+}
+
+fn json(body: &str) -> Result<Value> {
     serde_json::from_str(body).with_context(|| format!("the answer is not JSON: {body:.300}"))
 }
 
@@ -46,7 +54,7 @@ mod tests {
 
     #[test]
     fn only_a_success_has_a_value() {
-        assert_eq!(parse("HTTP/1.0 201 Created\r\nA: b\r\n\r\n[1]").unwrap(), serde_json::json!([1]));
+        assert_eq!(parse("HTTP/1.0 201 Created\r\nA: b\r\n\r\n[1]").unwrap(), "[1]");
         assert!(parse("HTTP/1.0 503 Unavailable\r\n\r\n{}").is_err());
         assert!(parse("HTTP/1.0 200 OK\r\n").is_err());
     }

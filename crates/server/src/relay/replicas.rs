@@ -1,0 +1,178 @@
+//! The replicas to which a proxy passes streams and calls, and from which it gets leases.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_wire::leases::leases_client::LeasesClient;
+use bramah_wire::leases::{KeepAlive, RenewRequest};
+use bramah_wire::pool::{Connection, Pool};
+use bramah_wire::transport::{Timeouts, Transport};
+use bramah_wire::v1;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::keep_alive_batcher::KeepAliveBatcher;
+
+/// How long a batch waits for its leases. A replica gives up a little earlier.
+const RENEW_LIMIT: Duration = Duration::from_millis(800);
+
+/// A replica that has failed gets nothing new for this long, unless all have.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// The proxy remembers at most this many addresses, however many members a cell names.
+const MOST: usize = 64;
+
+/// What became of a KeepAlive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Renewed {
+    For(u32),
+    /// The replica or its leader did not answer.
+    Unavailable,
+    /// The session may have ended, or the replica is too old for KeepAlives in bulk. Its stream will tell.
+    AskOnStream,
+}
+
+type Waiting = (KeepAlive, Channel, oneshot::Sender<Renewed>);
+
+pub(super) struct Replicas {
+    pool: Pool,
+    known: Mutex<Known>,
+}
+
+struct Known {
+    /// Those from the settings come first, and stay.
+    replicas: Vec<Arc<Replica>>,
+    given: usize,
+    turn: usize,
+}
+
+struct Replica {
+    address: String,
+    failed: Mutex<Option<Instant>>,
+    keep_alives: KeepAliveBatcher<Waiting>,
+    /// Keeps a connection open between single calls.
+    latest: Mutex<Option<Arc<Connection>>>,
+}
+
+/// The way of one stream or call to a replica.
+pub(super) struct Upstream {
+    replica: Arc<Replica>,
+    pub(super) connection: Arc<Connection>,
+    pub(super) channel: Channel,
+}
+
+impl Replicas {
+    pub(super) fn new(addresses: Vec<String>, transport: Arc<dyn Transport>) -> Replicas {
+        let known = Known {
+            given: addresses.len(),
+            replicas: addresses.into_iter().map(Replica::at).collect(),
+            turn: 0,
+        };
+        Replicas { pool: Pool::new(transport, Timeouts::default()), known: Mutex::new(known) }
+    }
+
+    /// Connects to the replica whose turn it is, or to the next one that can be reached.
+    pub(super) async fn connect(&self) -> Result<Upstream, Status> {
+        let mut errors = Vec::new();
+        for replica in self.in_turn() {
+            let connection = self.pool.connection(&replica.address);
+            match connection.connected().await {
+                Ok(connected) => {
+                    *replica.latest.lock() = Some(Arc::clone(&connection));
+                    return Ok(Upstream { replica, connection, channel: connected.channel });
+                }
+                Err(error) => {
+                    replica.note_failure();
+                    let causes =
+                        std::iter::successors(Some(&*error as &dyn std::error::Error), |e| e.source());
+                    errors.extend(causes.last().map(|cause| format!("{}: {cause}", replica.address)));
+                }
+            }
+        }
+        Err(Status::unavailable(format!("the proxy reaches no replica ({})", errors.join("; "))))
+    }
+
+    fn in_turn(&self) -> Vec<Arc<Replica>> {
+        let mut known = self.known.lock();
+        known.turn = known.turn.wrapping_add(1);
+        let is_good = |replica: &Arc<Replica>| replica.failed.lock().is_none_or(|at| at.elapsed() > PAUSE);
+        let (mut good, failed): (Vec<_>, Vec<_>) = known.replicas.iter().cloned().partition(is_good);
+        let first = known.turn % good.len().max(1);
+        good.rotate_left(first);
+        good.extend(failed);
+        good
+    }
+
+    /// Takes over the addresses of the present members.
+    pub(super) fn learn(&self, members: &[v1::Member]) {
+        if members.is_empty() {
+            return;
+        }
+        let Known { replicas, given, .. } = &mut *self.known.lock();
+        let addresses =
+            || members.iter().map(|member| &member.client_address).filter(|text| !text.is_empty());
+        let has_left = |replica: &mut Arc<Replica>| addresses().all(|address| *address != replica.address);
+        replicas.extract_if(*given.., has_left).for_each(drop);
+        for address in addresses() {
+            if replicas.len() < MOST && replicas.iter().all(|replica| replica.address != *address) {
+                replicas.push(Replica::at(address.clone()));
+            }
+        }
+    }
+}
+
+impl Replica {
+    fn at(address: String) -> Arc<Replica> {
+        let keep_alives = KeepAliveBatcher::spawn(renew_all);
+        Arc::new(Replica { address, failed: Mutex::default(), keep_alives, latest: Mutex::default() })
+    }
+
+    fn note_failure(&self) {
+        if self.failed.lock().replace(Instant::now()).is_none_or(|before| before.elapsed() > PAUSE * 10) {
+            tracing::warn!(replica = self.address, "a replica does not answer the proxy, or knows no leader");
+        }
+    }
+}
+
+impl Upstream {
+    /// Makes new streams and calls use another replica for a while, and then another connection.
+    pub(super) fn note_failure(&self) {
+        self.replica.note_failure();
+        self.connection.retire();
+    }
+
+    /// Makes new streams and calls use another replica for a while, if this failure says that it knows no leader.
+    pub(super) fn note_refusal(&self, failure: &v1::Failure) -> bool {
+        let is_unavailable = failure.code() == v1::failure::Code::Unavailable;
+        if is_unavailable {
+            self.replica.note_failure();
+        }
+        is_unavailable
+    }
+
+    pub(super) fn renew(&self, keep_alive: KeepAlive) -> oneshot::Receiver<Renewed> {
+        let (done, renewed) = oneshot::channel();
+        self.replica.keep_alives.push((keep_alive, self.channel.clone(), done));
+        renewed
+    }
+}
+
+async fn renew_all(batch: Vec<Waiting>) {
+    let Some((_, channel, _)) = batch.last() else { return };
+    let mut client = LeasesClient::new(channel.clone());
+    let (keep_alives, waiting): (Vec<_>, Vec<_>) =
+        batch.into_iter().map(|(asked, _, done)| (asked, done)).unzip();
+    let (lease_ms, otherwise) = match timeout(RENEW_LIMIT, client.renew(RenewRequest { keep_alives })).await {
+        Ok(Ok(reply)) => (reply.into_inner().lease_ms, Renewed::AskOnStream),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => (Vec::new(), Renewed::AskOnStream),
+        Ok(Err(_)) | Err(_) => (Vec::new(), Renewed::Unavailable),
+    };
+    let mut lease_ms = lease_ms.into_iter();
+    for done in waiting {
+        // The stream may have ended.
+        let _ = done.send(lease_ms.next().filter(|lease_ms| *lease_ms > 0).map_or(otherwise, Renewed::For));
+    }
+}

@@ -1,0 +1,170 @@
+//! The gRPC service of a proxy: the same as that of a replica.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_wire::limits::{MAX_DEADLINE, MAX_MESSAGE_BYTES, MAX_REPLY_BYTES};
+use bramah_wire::v1;
+use bramah_wire::v1::bramah_client::BramahClient;
+use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, Shared};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Code, Extensions, Request, Response, Status, Streaming};
+
+use super::replicas::{Replicas, Upstream};
+use super::stream::{Relay, hide_replicas};
+
+/// How long the client may take for its first message, and then the replica for its first reply.
+const OPEN_LIMIT: Duration = Duration::from_millis(2_800);
+
+/// How long a single call may take. A replica gives up a little earlier.
+const CALL_LIMIT: Duration = MAX_DEADLINE.saturating_add(Duration::from_secs(5));
+
+/// The headers that go on to the replica.
+const PASSED_ON: [&str; 2] = ["authorization", "traceparent"];
+
+pub(super) struct Service {
+    pub(super) replicas: Arc<Replicas>,
+    /// The proxy shows a certificate to the cell, which would take a caller without a token for the proxy.
+    pub(super) needs_token: bool,
+    pub(super) stop: Shared<BoxFuture<'static, ()>>,
+}
+
+impl Service {
+    pub(super) fn server(self) -> BramahServer<Self> {
+        BramahServer::new(self)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_REPLY_BYTES)
+    }
+
+    /// The headers for the replica, if the proxy passes a call with these on.
+    fn admit(&self, headers: &MetadataMap) -> Result<MetadataMap, Status> {
+        // A web page could send other media types to any address without asking.
+        if !headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+            return Err(Status::invalid_argument("this proxy speaks only gRPC"));
+        }
+        if self.needs_token && !headers.contains_key("authorization") {
+            return Err(Status::unauthenticated("this proxy passes on only calls with a token"));
+        }
+        let mut passed = MetadataMap::new();
+        for name in PASSED_ON {
+            headers.get_all(name).iter().for_each(|value| _ = passed.append(name, value.clone()));
+        }
+        Ok(passed)
+    }
+
+    async fn pass_on<Q, R, F: Future<Output = Result<Response<R>, Status>>>(
+        &self,
+        request: Request<Q>,
+        call: impl FnOnce(BramahClient<Channel>, Request<Q>) -> F,
+    ) -> Result<(R, Upstream), Status> {
+        let request =
+            Request::from_parts(self.admit(request.metadata())?, Extensions::new(), request.into_inner());
+        let upstream = self.replicas.connect().await?;
+        let reply = within(CALL_LIMIT, &upstream, call(client(&upstream), request)).await?;
+        Ok((reply.into_inner(), upstream))
+    }
+
+    async fn open(
+        &self,
+        request: Request<Streaming<v1::SessionRequest>>,
+    ) -> Result<BoxStream<'static, Result<v1::SessionReply, Status>>, Status> {
+        let (headers, mut requests) = (self.admit(request.metadata())?, request.into_inner());
+        let first = timeout(OPEN_LIMIT, requests.message()).await.unwrap_or(Ok(None))?;
+        let Some((nonce, first)) = first.and_then(|first| Some((first.open.as_ref()?.nonce.clone(), first)))
+        else {
+            return Err(Status::invalid_argument("the first message of a session's stream must be `open`"));
+        };
+        let upstream = self.replicas.connect().await?;
+        let (to_replica, outgoing) = mpsc::channel(1);
+        let outgoing =
+            stream::iter([Box::new(first)]).chain(ReceiverStream::new(outgoing)).map(|request| *request);
+        let (mut head, replies) = {
+            let turn = timeout(OPEN_LIMIT, upstream.connection.turn_to_open()).await;
+            let _turn = turn.ok().flatten().ok_or_else(silent)?;
+            let opening = async {
+                let request = Request::from_parts(headers, Extensions::new(), outgoing);
+                let mut replies = client(&upstream).session(request).await?.into_inner();
+                Ok((replies.message().await?.ok_or_else(silent)?, replies))
+            };
+            within(OPEN_LIMIT, &upstream, opening).await?
+        };
+        if head.ended.as_ref().is_some_and(|failure| upstream.note_refusal(failure)) {
+            upstream.connection.retire();
+        }
+        hide_replicas(&mut head, &self.replicas);
+        let (to_client, passed) = mpsc::channel(1);
+        if let Some(opened) = &head.opened {
+            let (replicas, session, nonce) =
+                (Arc::clone(&self.replicas), opened.session, Bytes::copy_from_slice(&nonce));
+            tokio::spawn(
+                Relay { replicas, upstream, session, nonce, to_replica, to_client }.run(requests, replies),
+            );
+        }
+        let replies = stream::iter([Box::new(head)]).chain(ReceiverStream::new(passed));
+        Ok(replies.map(|reply| Ok(*reply)).take_until(self.stop.clone()).boxed())
+    }
+}
+
+fn client(upstream: &Upstream) -> BramahClient<Channel> {
+    BramahClient::new(upstream.channel.clone()).max_decoding_message_size(MAX_REPLY_BYTES)
+}
+
+fn silent() -> Status {
+    Status::unavailable("the replica behind this proxy did not answer")
+}
+
+/// Limits the time of a call to a replica, and notes if the replica fails.
+async fn within<R>(
+    limit: Duration,
+    upstream: &Upstream,
+    call: impl Future<Output = Result<R, Status>>,
+) -> Result<R, Status> {
+    timeout(limit, call).await.unwrap_or_else(|_| Err(silent())).inspect_err(|status| {
+        if matches!(status.code(), Code::Unavailable | Code::Unknown) {
+            upstream.note_failure();
+        }
+    })
+}
+
+#[tonic::async_trait]
+impl Bramah for Service {
+    type SessionStream = BoxStream<'static, Result<v1::SessionReply, Status>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::SessionRequest>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        self.open(request).boxed().await.map(Response::new)
+    }
+
+    async fn call(&self, request: Request<v1::CallRequest>) -> Result<Response<v1::CallReply>, Status> {
+        let (reply, upstream) =
+            self.pass_on(request, |mut client, request| async move { client.call(request).await }).await?;
+        if let Some(v1::Outcome { outcome: Some(v1::outcome::Outcome::Failure(failure)) }) = &reply.outcome {
+            upstream.note_refusal(failure);
+        }
+        Ok(Response::new(reply))
+    }
+
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
+        let passed = self.pass_on(request, |mut client, request| async move { client.status(request).await });
+        Ok(Response::new(passed.await?.0))
+    }
+
+    async fn change_members(
+        &self,
+        request: Request<v1::ChangeMembersRequest>,
+    ) -> Result<Response<v1::ChangeMembersReply>, Status> {
+        let passed =
+            self.pass_on(request, |mut client, request| async move { client.change_members(request).await });
+        Ok(Response::new(passed.await?.0))
+    }
+}

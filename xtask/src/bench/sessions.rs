@@ -1,0 +1,176 @@
+//! `cargo xtask bench --peer etcd --suite sessions`: what many live sessions cost three replicas, and whether any is lost,
+//! beside etcd with as many leases.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use lexopt::Arg::Long;
+use lexopt::ValueExt;
+use serde_json::{Value, json};
+
+use super::Scratch;
+use super::bramah::Bramah;
+use super::cell::{Cell, System};
+use super::etcd::Etcd;
+use super::load::{self, Times, WRITE_256};
+use super::report::OURS;
+use super::usage::Usage;
+use crate::processes::{self, Output, Process};
+use crate::{http, workspace};
+
+pub(super) const SUITE: &str = "sessions";
+
+/// How long opening all sessions may take.
+const OPEN_WITHIN: Duration = Duration::from_secs(600);
+
+/// How long sessions have to find another replica after the kill, and leases to end: more than two leases.
+const AFTERMATH: Duration = Duration::from_secs(30);
+
+/// The flood of writes, which also lasts longer than a lease.
+const FLOOD: Times = Times { seconds: 14, warmup: 1 };
+
+struct Plan {
+    sessions: u64,
+    applications: u64,
+    rest: Duration,
+    with_peer: bool,
+}
+
+pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
+    let mut plan =
+        Plan { sessions: 100_000, applications: 1, rest: Duration::from_secs(600), with_peer: false };
+    let mut json = false;
+    while let Some(argument) = arguments.next()? {
+        match argument {
+            Long("suite") => drop(arguments.value()?),
+            Long("peer") => plan.with_peer = arguments.value()?.parse_with(only_etcd)?,
+            Long("json") => json = true,
+            Long("quick") => plan.rest = Duration::from_secs(20),
+            Long("sessions") => plan.sessions = arguments.value()?.parse::<u64>()?.max(1),
+            Long("applications") => plan.applications = arguments.value()?.parse::<u64>()?.max(1),
+            Long("seconds") => {
+                plan.rest = Duration::from_secs(arguments.value()?.parse::<u64>()?.clamp(1, 3_600))
+            }
+            other => return Err(other.unexpected().into()),
+        }
+    }
+    processes::end_all_on_signal()?;
+    let root = workspace::root()?;
+    let target = workspace::target(&root)?;
+    let (bramah, scratch) = (Bramah::given_or_built(program, &root, &target)?, Scratch::new(&target)?);
+    let mut report = json!({ "figures": plan.measure(&bramah, &bramah.program, &scratch.folder)? });
+    if plan.with_peer {
+        let etcd = Etcd::install(&root)?;
+        let figures = plan.measure(&etcd, &bramah.program, &scratch.folder)?;
+        report["peer"] = json!({ "name": etcd.name(), "version": etcd.version, "figures": figures });
+    }
+    if json {
+        println!("{report}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn only_etcd(peer: &str) -> Result<bool, &'static str> {
+    (peer == "etcd").then_some(true).ok_or("this suite compares only with etcd")
+}
+
+impl Plan {
+    /// The sessions rest. Then 256 clients write as fast as they can, and then the leader is killed.
+    fn measure(&self, system: &dyn System, program: &Path, folder: &Path) -> Result<Value> {
+        let mut cell = Cell::start(system, &folder.join(system.name()))?;
+        let empty = total(&cell.usage()?);
+        let hold = self.rest + Duration::from_secs(FLOOD.seconds + FLOOD.warmup) + AFTERMATH * 3 / 2;
+        let (generator, lines) = self.start_generator(program, &cell, hold)?;
+        let opened = next(&lines, OPEN_WITHIN).context("the sessions were not opened; see sessions.log")?;
+        let (all_open, leader) = (Instant::now(), cell.leader()?);
+        let sample = || -> Result<_> {
+            Ok((cell.usage()?, Usage::of(generator.pid())?.cpu_seconds, renewal_rounds(&cell, leader)))
+        };
+        let before = sample()?;
+        thread::sleep(self.rest);
+        let (after, seconds) = (sample()?, all_open.elapsed().as_secs_f64());
+        let flood = load::measure(program, &cell, WRITE_256, FLOOD)?;
+        cell.kill(cell.leader()?);
+        let left = hold.saturating_sub(all_open.elapsed());
+        anyhow::ensure!(
+            left >= AFTERMATH / 2,
+            "the flood took so long that only {left:?} were left after the kill"
+        );
+        let end = next(&lines, left + AFTERMATH).context("the generator did not report its result")?;
+        cell.all_alive()?;
+        let figures = json!({
+            "sessions": self.sessions,
+            "applications": self.applications,
+            "seconds_to_open": opened["seconds"],
+            "seconds_at_rest": seconds,
+            "sessions_lost": end["lost"],
+            "jeopardies": end["jeopardies"],
+            "bytes_per_session": ((total(&after.0).resident_bytes - empty.resident_bytes) / self.sessions as f64).round(),
+            "server_cores": (total(&after.0).cpu_seconds - total(&before.0).cpu_seconds) / seconds,
+            "leader_cores": (after.0[leader].cpu_seconds - before.0[leader].cpu_seconds) / seconds,
+            "generator_cores": (after.1 - before.1) / seconds,
+            "leader_renewals_per_second": after.2.zip(before.2).map(|(after, before)| (after - before) / seconds),
+            "flood_writes_per_second": flood.operations_per_second.round(),
+        });
+        println!("{}:", system.name());
+        for (name, value) in figures.as_object().into_iter().flatten() {
+            if let Some(value) = value.as_f64() {
+                println!("  {name:<28}{}", (value * 1_000.0).round() / 1_000.0);
+            }
+        }
+        Ok(figures)
+    }
+
+    fn start_generator(
+        &self,
+        program: &Path,
+        cell: &Cell<'_>,
+        hold: Duration,
+    ) -> Result<(Process, Receiver<String>)> {
+        let mut command = Command::new(program);
+        command
+            .args([
+                "bench",
+                "--workload",
+                "sessions",
+                "--protocol",
+                cell.name(),
+                "--addresses",
+                &cell.addresses(),
+            ])
+            .args(["--clients", &self.sessions.to_string(), "--connections", &self.applications.to_string()])
+            .args(["--seconds", &hold.as_secs().to_string(), "--timeout", "60s"]);
+        let process = Process::start(command, &cell.file("sessions.log"), Output::Pipe)?;
+        let output = process.take_stdout().context("the output of the generator is not a pipe")?;
+        let (sender, lines) = channel();
+        thread::spawn(move || {
+            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+        });
+        Ok((process, lines))
+    }
+}
+
+fn next(lines: &Receiver<String>, limit: Duration) -> Result<Value> {
+    let line: Value = serde_json::from_str(&lines.recv_timeout(limit)?)?;
+    anyhow::ensure!(line.get("error").is_none(), "{line}");
+    Ok(line)
+}
+
+fn total(usages: &[Usage]) -> Usage {
+    Usage {
+        cpu_seconds: usages.iter().map(|usage| usage.cpu_seconds).sum(),
+        resident_bytes: usages.iter().map(|usage| usage.resident_bytes).sum(),
+    }
+}
+
+/// How often a replica of Bramah has renewed leases as the leader.
+fn renewal_rounds(cell: &Cell<'_>, replica: usize) -> Option<f64> {
+    (cell.name() == OURS).then_some(())?;
+    let metrics = http::get_text(cell.client_address(replica), "/metrics").ok()?;
+    metrics.lines().find_map(|line| line.strip_prefix("bramah_lease_renewals_total ")?.parse().ok())
+}
