@@ -1,8 +1,8 @@
 //! The stream of keep-alives by which a client renews its leases.
 //!
 //! Requests are read as they arrive, because HTTP/2 ends a connection on which some thousand small messages wait. They are
-//! done in turns, and the busy streams of a replica share the size of one turn. A client with very many leases therefore
-//! delays neither other streams nor writes.
+//! done in turns, and the busy streams of a replica share the size of one turn. So other streams and writes never wait
+//! for all the keep-alives of a client with very many leases.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
