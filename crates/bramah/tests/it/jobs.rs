@@ -209,6 +209,24 @@ fn a_command_is_at_home_in_its_terminal() {
     soon(PATIENCE, "the lock is given back, and does not expire", || lock_of(&cell, "/closed").is_none());
 }
 
+/// A signal to the group comes once even in the first moment of the command, when the other processes may still be starting.
+#[test]
+fn an_early_signal_to_the_group_reaches_the_command_once() {
+    let cell = TestCell::start(1);
+    let mut terminal = Terminal::open(&cell);
+    // The holder passes on SIGUSR2 after all that came before.
+    let script = "trap 'echo got USR1' USR1; trap 'echo got USR2; exit' USR2; kill -USR1 0; echo up; \
+                  while :; do sleep 0.01; done";
+    std::fs::write(cell.folder.path().join("script"), script).expect("a folder for it");
+    for _ in 0..4 {
+        terminal.types("bramah lock /t -- sh script; echo ended\n");
+        let mut shown = terminal.shows("up");
+        tell(&process_that_holds(&cell, "/t"), Signal::USR2);
+        shown += &terminal.shows("ended");
+        assert_eq!((shown.matches("got USR1").count(), shown.matches("got USR2").count()), (1, 1), "{shown}");
+    }
+}
+
 /// One that is interrupted at a terminal ends the script that has started it, as it would without a lock.
 #[test]
 fn an_interrupted_command_interrupts_its_script() {

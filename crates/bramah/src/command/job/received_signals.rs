@@ -28,9 +28,13 @@ const DELIVERY_DELAY: Duration = Duration::from_millis(1);
 /// How long the process in the group may take to answer: it has nothing else to do, but the machine may be
 /// busy.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// How long that process may take to start.
+const START_LIMIT: Duration = Duration::from_secs(10);
 /// Two signals that end processes count as one if they come within this time: `timeout` sends a signal to a
 /// process, and then to its group.
 const SAME_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
+/// Any other signal counts until it is handled, unless the holder has not reported it within this time.
+const UNHANDLED_LIMIT: Duration = Duration::from_secs(10);
 
 /// `bramah listen`: answers each byte on standard input with the signals received since the last one.
 pub(crate) async fn listen(args: &ListenArgs) -> Result<(), Failure> {
@@ -66,7 +70,8 @@ impl ReceivedSignals {
     }
 
     pub(super) fn has(&self, signal: Signal) -> bool {
-        self.0.get(&signal.as_raw()).is_some_and(|at| at.elapsed() < SAME_SIGNAL_WINDOW)
+        let counts_for = if ENDING.contains(&signal) { SAME_SIGNAL_WINDOW } else { UNHANDLED_LIMIT };
+        self.0.get(&signal.as_raw()).is_some_and(|at| at.elapsed() < counts_for)
     }
 
     /// Marks a signal as handled, so that the next one counts as new if it does not end processes.
@@ -86,19 +91,27 @@ pub(super) struct GroupListener {
 }
 
 impl GroupListener {
-    /// Starts it in the present process group.
-    pub(super) fn start() -> std::io::Result<Self> {
+    /// Starts it in the present process group, and waits until it records signals. Before that, one would end it.
+    pub(super) async fn start() -> std::io::Result<Self> {
         let (ours, theirs) = Line::pair()?;
         let mut command = Command::new(own_executable());
         command.args(["listen", "--parent", &std::process::id().to_string()]);
         command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(Stdio::null()).stderr(Stdio::null());
         let process = Pid::from_child(&command.spawn()?);
+        // This closes our copy of the child's socket, so that we notice if it exits.
+        drop(command);
         ours.set_nonblocking(true)?;
-        Ok(Self { process, line: UnixStream::from_std(ours)?, missing_answers: 0 })
+        let mut listener = Self { process, line: UnixStream::from_std(ours)?, missing_answers: 0 };
+        listener.ask(START_LIMIT).await;
+        Ok(listener)
     }
 
     /// A mask of the signals that the group received since the last call.
     pub(super) async fn new_signals(&mut self) -> u64 {
+        self.ask(ANSWER_LIMIT).await
+    }
+
+    async fn ask(&mut self, limit: Duration) -> u64 {
         let mut new_signals = 0;
         let answers = async {
             self.line.write_all(&[0]).await?;
@@ -110,7 +123,7 @@ impl GroupListener {
             Ok::<_, std::io::Error>(())
         };
         // If it was killed or stopped together with its group, it cannot answer.
-        let _ = timeout(ANSWER_LIMIT, answers).await;
+        let _ = timeout(limit, answers).await;
         new_signals
     }
 }

@@ -36,19 +36,25 @@ const KILL_AGAIN: [Duration; 2] = [Duration::from_millis(10), Duration::from_sec
 /// Runs `bramah supervise`.
 pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
     let broken = |error: std::io::Error| Failure::refused(format!("cannot supervise a command: {error}"));
-    let signals = Signals::install()?;
+    let mut signals = Signals::install()?;
     let mut children = signal(SignalKind::child()).map_err(broken)?;
     set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
     let mut holder = super::connection::connect(&args.line).map_err(broken)?;
+    let mut group = GroupListener::start().await.map_err(broken)?;
+    // Signals that arrived before the command started must be passed on.
+    if new_signals(&mut signals).await != 0 {
+        group.new_signals().await;
+    }
     if args.held_until.is_some_and(|until| Duration::from_millis(until) <= monotonic()) {
         // The holder was paused and did not report in time. If it is gone, it needs no message.
         let _ = holder.write_all(format!("{}\n", Report::Overdue).as_bytes()).await;
         return Ok(());
     }
     let command = start(&args.command_line).map_err(broken)?;
-    let group = GroupListener::start().map_err(broken)?;
     // After this, signals to the old group do not reach this process, not even SIGSTOP and SIGKILL.
     setpgid(None, None).map_err(|error| broken(error.into()))?;
+    // A signal to the old group must not look like one to all processes.
+    new_signals(&mut signals).await;
     Supervisor::new(args, command, signals, group).run(holder, &mut children).await;
     Ok(())
 }
@@ -194,7 +200,9 @@ impl<'a> Supervisor<'a> {
                 send_signal(*process, signal);
             }
             self.forwarded.note(bit(signal));
-            self.record_asked(signal, group);
+            if signal == Signal::TERM {
+                self.asked.extend(group);
+            }
         }
         // A signal to the holder alone means that it should end. The command handles signals from its
         // terminal by itself.
@@ -214,24 +222,23 @@ impl<'a> Supervisor<'a> {
             if !self.of_group.has(signal) {
                 continue;
             }
-            let told = match self.own.has(signal) {
-                true => descendants(),
-                false if self.is_in_group() => descendants_in_group_of(self.command),
-                false => continue,
-            };
-            self.record_asked(signal, told);
+            let was_for_all = self.own.has(signal);
+            if !was_for_all && !self.is_in_group() {
+                continue;
+            }
+            // Processes that got SIGTERM need not be asked again.
+            if signal == Signal::TERM {
+                self.asked.extend(if was_for_all {
+                    descendants()
+                } else {
+                    descendants_in_group_of(self.command)
+                });
+            }
             self.own.mark_handled(signal);
             self.of_group.mark_handled(signal);
             return true;
         }
         false
-    }
-
-    /// Processes that got SIGTERM need not be asked again.
-    fn record_asked(&mut self, signal: Signal, told: Vec<Pid>) {
-        if signal == Signal::TERM {
-            self.asked.extend(told);
-        }
     }
 
     /// Whether the command is still in the group whose signals are recorded.
