@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 /// A test prints this if it cannot run, followed by the reason.
 pub(crate) const LEFT_OUT: &str = "LEFT OUT:";
 
+/// How many lines of the panic of a failed test the summary repeats, because a long log may be cut.
+const LINES_OF_FAILURE: usize = 12;
+
 /// The counts over all test programs of one `cargo test -- --show-output`.
 #[derive(Debug, Default)]
 pub(crate) struct TestOutput {
@@ -27,6 +30,8 @@ enum Section {
     Progress,
     /// Between `successes:` and the result: the output of tests that passed, which is not shown.
     Successes { test: Option<String> },
+    /// The output of a test that failed, with its place among the failures.
+    Failure { place: usize, lines: usize },
 }
 
 impl TestOutput {
@@ -53,10 +58,24 @@ impl TestOutput {
             self.note_left_out(reason.trim());
             return false;
         }
-        if self.section != Section::Progress {
+        if let Section::Successes { .. } = self.section {
             return false;
         }
-        self.progress(line);
+        let failed =
+            heading.and_then(|name| self.failures.iter().rposition(|one| *one == self.full_name(name)));
+        match (failed, &mut self.section) {
+            (Some(place), _) => self.section = Section::Failure { place, lines: 0 },
+            (None, Section::Failure { place, lines }) => {
+                if (*lines > 0 || line.contains("panicked at"))
+                    && *lines < LINES_OF_FAILURE
+                    && !line.is_empty()
+                {
+                    *lines += 1;
+                    self.failures[*place].extend("\n    ".chars().chain(line.chars().take(300)));
+                }
+            }
+            (None, _) => self.progress(line),
+        }
         true
     }
 
@@ -201,6 +220,8 @@ successes:
 failures:
 
 ---- x::broken stdout ----
+noise
+thread 'x::broken' panicked at x.rs:1:1:
 assertion failed
 
 failures:
@@ -214,7 +235,8 @@ test result: FAILED. 1 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; 
         let (mut counted, _) = read(TWO_BINARIES);
         assert_eq!(counted.passed(), 2, "b of the first binary, a of the second");
         assert_eq!(counted.skipped(), 2, "a of the first binary and the ignored one");
-        assert_eq!(counted.failures(), ["two x::broken"]);
+        let failure = "two x::broken\n    thread 'x::broken' panicked at x.rs:1:1:\n    assertion failed";
+        assert_eq!(counted.failures(), [failure]);
         assert_eq!(counted.left_out(), ["one c: slow", "one a: no tmpfs here", "one a: and no root"]);
     }
 

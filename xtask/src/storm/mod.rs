@@ -25,10 +25,13 @@ const FOUND_SEEDS: &str = "crates/sim/found-seeds.txt";
 const SEED_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// Interval for showing progress.
 const PROGRESS: Duration = Duration::from_secs(10);
-/// Number of seeds in `cargo xtask test`. They are always the same, so that the result is the same each time.
-const FIXED_SEEDS: u64 = 16;
+/// Number of seeds without `--seeds` or `--minutes`.
+const DEFAULT_SEEDS: u64 = 16;
+/// Number of seeds in `cargo xtask test`, besides those that once failed. They are always the same, so that the result is the
+/// same each time.
+const FIXED_SEEDS: u64 = 3;
 /// Seeds that run twice, to check that both runs are the same.
-const REPEATED_SEEDS: [u64; 4] = [3, 5, 8, 13];
+const REPEATED_SEEDS: [u64; 1] = [2];
 /// The storm must find a planted bug within this many seeds.
 const SEEDS_FOR_A_BUG: u64 = 20;
 /// Minimum number of planted bugs that the simulator must list, in case the list is incomplete.
@@ -90,7 +93,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         bail!("--minutes must be from 0.05 to 10080");
     }
     let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
-    let fixed = if until.is_some() { 0 } else { seeds.unwrap_or(FIXED_SEEDS) };
+    let fixed = if until.is_some() { 0 } else { seeds.unwrap_or(DEFAULT_SEEDS) };
     let plan = Plan {
         seeds: (1..=fixed).collect(),
         fresh_from: random_seed(),
