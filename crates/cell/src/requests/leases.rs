@@ -1,7 +1,7 @@
 //! The leases of sessions. The leader measures them by its monotonic clock, and they are not replicated. A
 //! new leader gives every session its full lease again (Chubby §2.8, guarantees S-2, S-5).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -38,6 +38,9 @@ const GROWTH: u32 = 12;
 /// Fewer say something only about their clients.
 const CROWD: usize = 1_000;
 
+/// When a replica fails, all its sessions connect to the others at once, which takes time. A new leader waits for those that
+/// it has not heard while they are a crowd, and for this long afterwards.
+const STRAGGLERS: Duration = Duration::from_secs(10);
 /// The principal of the sessions that announce longer leases. A client that used this name would need a token
 /// for it, and would only make the next leader more patient.
 pub(crate) const ANNOUNCER: &str = "leader's long leases";
@@ -69,6 +72,9 @@ struct Table {
     congestion: Lateness,
     /// How many have recently arrived late, and when the last one did.
     late_arrivals: (usize, Instant),
+    /// The sessions that this replica has not heard since it began to lead, and when they last were a crowd.
+    unheard: HashSet<SessionId>,
+    crowd_unheard: Option<Instant>,
     /// The announcements among the sessions, and the one that counts.
     announcements: Vec<SessionId>,
     announcement: Option<SessionId>,
@@ -93,6 +99,8 @@ impl Table {
             lateness: Lateness::default(),
             congestion: Lateness::default(),
             late_arrivals: (0, Instant::now()),
+            unheard: HashSet::new(),
+            crowd_unheard: None,
             announcements: Vec::new(),
             announcement: None,
             announcing: None,
@@ -131,6 +139,7 @@ impl Table {
         for (id, session) in state.sessions_after(self.newest) {
             let length = millis(if has_grown { MAX_LEASE_MS } else { session.lease_ms });
             let length = if planted::is(Bug::LeaseNotRestarted) { Duration::ZERO } else { length };
+            self.unheard.extend(is_restart.then_some(id));
             if is_restart || !self.ends.contains_key(&id) {
                 self.extend(id, now, length);
             }
@@ -156,18 +165,29 @@ impl Table {
     }
 
     /// The leases that are over, oldest session first. Under congestion the KeepAlive of a silent session may still be on
-    /// its way, so it gets the longest lease.
+    /// its way, so it gets the longest lease. So does one that may still be connecting after a fail-over.
     fn over(&mut self, state: &State, now: Instant) -> Vec<SessionId> {
-        let patience = if self.congestion.late(now) >= LATE { millis(MAX_LEASE_MS) } else { Duration::ZERO };
+        if self.unheard.len() >= CROWD {
+            self.crowd_unheard = Some(now);
+        } else if self.crowd_unheard.is_none_or(|last| last + STRAGGLERS <= now) {
+            self.unheard = HashSet::new();
+        }
+        let is_congested = self.congestion.late(now) >= LATE;
         let mut over = Vec::new();
         self.ends.retain(|id, lease| {
             let is_over = match lease {
-                Lease::Running { began, end } => *end <= now && *began + patience <= now,
+                Lease::Running { end, .. } if *end > now => false,
+                Lease::Running { began, .. } => {
+                    *began + millis(MAX_LEASE_MS) <= now || !(is_congested || self.unheard.contains(id))
+                }
                 // The proposal was lost, so propose it again.
                 Lease::Ending { proposed, .. } => *proposed + PROPOSAL_LIMIT <= now,
             };
             let has_ended = is_over && state.session(*id).is_none();
             over.extend((is_over && !has_ended).then_some(*id));
+            if has_ended {
+                self.unheard.remove(id);
+            }
             !has_ended
         });
         over.sort_unstable();
@@ -312,6 +332,7 @@ impl Leases {
             let lease_ms =
                 if announced.is_some() { table.lateness.lease_ms(asked_ms, now) } else { asked_ms };
             if let Some(late) = table.extend(id, now, millis(lease_ms)) {
+                table.unheard.remove(&id);
                 arrivals.extend((late >= LATE).then_some(late));
                 extended.grant(lease_ms);
                 grown |= lease_ms > asked_ms;
@@ -515,6 +536,27 @@ mod tests {
             }
             assert_eq!(began.elapsed().as_secs(), seconds);
             assert_eq!(leases.wants_announcement(1, &state, Instant::now()), count == CROWD);
+        }
+    }
+
+    /// Guarantee S-5: the sessions of a failed replica come back one after the other.
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_waits_for_a_crowd_of_sessions_to_come_back() {
+        for (count, back_after, seconds) in
+            [(CROWD / 2, 30, 12), (CROWD, 1, 12), (CROWD, 30, 40), (CROWD, 90, 60)]
+        {
+            let (leases, mut state, dead) = leader();
+            let crowd: Vec<_> =
+                (0..count).map(|_| open(&mut state, Principal::anonymous(), OWN_MS)).collect();
+            let began = Instant::now();
+            while !leases.overdue(2, &state, Duration::ZERO).contains(&dead) {
+                // Too few of them are late to count as congestion.
+                if began.elapsed().as_secs() >= back_after {
+                    assert_eq!(leases.extend(2, &crowd[..count / 2], Instant::now(), &state).lapsed, []);
+                }
+                pass(Duration::from_secs(1)).await;
+            }
+            assert_eq!(began.elapsed().as_secs(), seconds, "{count} sessions, back after {back_after} s");
         }
     }
 

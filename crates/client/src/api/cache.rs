@@ -1,5 +1,6 @@
 //! Reads from a cache in the client that are never stale (guarantees C-1 to C-5; Chubby §2.7).
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::handle::Handle;
 use crate::error::Error;
 use crate::node::{AclNames, Stat};
 use crate::session::cache::protocol::CacheCommand;
-use crate::session::cache::store::{Registration, Store};
+use crate::session::cache::store::{self, Registration, Store};
 use crate::session::queue::TaskRequest;
 
 /// How long a read waits for the leader to register its path, and at most a quarter of its deadline. It is then made
@@ -102,7 +103,7 @@ impl Cache {
     /// # Errors
     /// As [`Client::get`]. Every read fails with [`Error::InvalidArgument`] if the path is outside the subtree.
     pub async fn get(&self, path: &str) -> Result<Arc<File>, Error> {
-        self.0.read(path, Result::clone).await?
+        self.0.read(path).await?.map_err(Absent::error)
     }
 
     /// As [`Client::stat`].
@@ -110,7 +111,7 @@ impl Cache {
     /// # Errors
     /// As [`Client::stat`].
     pub async fn stat(&self, path: &str) -> Result<Arc<Stat>, Error> {
-        self.0.read(path, Result::clone).await?
+        self.0.read(path).await?.map_err(Absent::error)
     }
 
     /// Whether the node exists. Unlike [`Error::NotFound`], the answer allocates nothing.
@@ -118,7 +119,7 @@ impl Cache {
     /// # Errors
     /// Those of [`Client::stat`] other than [`Error::NotFound`].
     pub async fn exists(&self, path: &str) -> Result<bool, Error> {
-        self.0.read(path, Result::<Arc<Stat>, Error>::is_ok).await
+        Ok(self.0.read::<Stat>(path).await?.is_ok())
     }
 
     /// As [`Client::list`].
@@ -126,7 +127,7 @@ impl Cache {
     /// # Errors
     /// As [`Client::list`].
     pub async fn list(&self, path: &str) -> Result<Arc<[DirectoryEntry]>, Error> {
-        self.0.read(path, Result::clone).await?
+        self.0.read(path).await?.map(Arc::unwrap_or_clone).map_err(Absent::error)
     }
 
     /// As [`Counter::get`](crate::Counter::get).
@@ -134,7 +135,7 @@ impl Cache {
     /// # Errors
     /// As [`Counter::get`](crate::Counter::get).
     pub async fn value(&self, path: &str) -> Result<i64, Error> {
-        self.0.read(path, Result::clone).await?
+        self.0.read(path).await?.map(Arc::unwrap_or_clone).map_err(Absent::error)
     }
 
     /// Opens a handle for reading. While the node does not change, all callers share one handle, and only the first one
@@ -143,8 +144,8 @@ impl Cache {
     /// # Errors
     /// As [`Client::open`].
     pub async fn open(&self, path: &str) -> Result<CachedHandle, Error> {
-        let OpenNode { handle, .. } = self.0.read(path, Result::clone).await??;
-        Ok(CachedHandle { cache: self.clone(), handle })
+        let node = self.0.read::<OpenNode>(path).await?.map_err(Absent::error)?;
+        Ok(CachedHandle { cache: self.clone(), handle: Arc::clone(&node.handle) })
     }
 
     /// The top of the subtree, without the name of the cell.
@@ -186,24 +187,16 @@ impl Subtree {
         done(answered.outcome)
     }
 
-    /// Looks at the answer of the cell about a node. The outer error says that there is no such answer.
-    async fn read<T: Cached, R>(
-        &self,
-        path: &str,
-        look: impl Fn(&Result<T, Error>) -> R,
-    ) -> Result<R, Error> {
-        match self.contains(path).then(|| self.store.get(path, &look)).flatten() {
+    /// The answer of the cell about a node, or why there is none.
+    async fn read<T: Cached>(&self, path: &str) -> Result<Answer<T>, Error> {
+        match self.contains(path).then(|| self.store.get(path)).flatten() {
             Some(hit) => Ok(hit),
             // Boxed, so that a hit need not move the state of a call.
-            None => Box::pin(self.miss(path, look)).await,
+            None => Box::pin(self.miss(path)).await,
         }
     }
 
-    async fn miss<T: Cached, R>(
-        &self,
-        given: &str,
-        look: impl Fn(&Result<T, Error>) -> R,
-    ) -> Result<R, Error> {
+    async fn miss<T: Cached>(&self, given: &str) -> Result<Answer<T>, Error> {
         let path = self.client.canonical(given);
         if !self.contains(&path) {
             let message = format!(
@@ -212,23 +205,23 @@ impl Subtree {
             );
             return Err(Error::InvalidArgument { message });
         }
-        if let Some(hit) = self.store.get(&path, &look) {
+        if let Some(hit) = self.store.get(&path) {
             return Ok(hit);
         }
         self.misses.fetch_add(1, Ordering::Relaxed);
         let (registration, client) = self.client.runtime().run(self.register_in_time(&path)).await?;
         let (bytes, answer) = match T::read(&client, &path).await {
-            Ok(found) => (found.bytes(), Ok(found)),
-            Err(error @ (Error::NotFound { .. } | Error::WrongKind { .. })) => {
-                (Some(error.to_string().len()), Err(error))
-            }
+            Ok(found) => (found.bytes().map(|bytes| size_of::<T>() + bytes), Ok(Arc::new(found))),
+            Err(error @ (Error::NotFound { .. } | Error::WrongKind { .. })) => (
+                Some(size_of::<Error>() + error.to_string().len()),
+                Err(Arc::new(Absent(error, PhantomData))),
+            ),
             Err(error) => return Err(error),
         };
-        let seen = look(&answer);
         if let (Some(registration), Some(bytes)) = (registration, bytes) {
-            self.store.keep(&path, registration, answer, size_of::<Result<T, Error>>() + bytes);
+            self.store.keep(&path, registration, answer.clone(), bytes);
         }
-        Ok(seen)
+        Ok(answer)
     }
 
     /// Also returns a client with the time that is left for the read.
@@ -254,6 +247,17 @@ impl Subtree {
     }
 }
 
+type Answer<T> = store::Answer<T, Absent<T>>;
+
+/// Why a node has no `T`: it is missing, or of another kind.
+struct Absent<T>(Error, PhantomData<T>);
+
+impl<T> Absent<T> {
+    fn error(self: Arc<Self>) -> Error {
+        self.0.clone()
+    }
+}
+
 /// What can be read of a node and kept.
 trait Cached: Sized + Send + Sync + 'static {
     fn read(client: &Client, path: &str) -> impl Future<Output = Result<Self, Error>> + Send;
@@ -264,24 +268,24 @@ trait Cached: Sized + Send + Sync + 'static {
 
 fn bytes_of(stat: &Stat) -> usize {
     let AclNames { read, write, change_acl } = &stat.acl;
-    size_of::<Stat>() + read.len() + write.len() + change_acl.len()
+    read.len() + write.len() + change_acl.len()
 }
 
-impl Cached for Arc<File> {
+impl Cached for File {
     async fn read(client: &Client, path: &str) -> Result<Self, Error> {
         let File { contents, stat } = client.get(path).await?;
         // The contents share their memory with the rest of their message.
-        Ok(Arc::new(File { contents: Bytes::copy_from_slice(&contents), stat }))
+        Ok(File { contents: Bytes::copy_from_slice(&contents), stat })
     }
 
     fn bytes(&self) -> Option<usize> {
-        Some(size_of::<Bytes>() + self.contents.len() + bytes_of(&self.stat))
+        Some(self.contents.len() + bytes_of(&self.stat))
     }
 }
 
-impl Cached for Arc<Stat> {
+impl Cached for Stat {
     async fn read(client: &Client, path: &str) -> Result<Self, Error> {
-        client.stat(path).await.map(Arc::new)
+        client.stat(path).await
     }
 
     fn bytes(&self) -> Option<usize> {
@@ -295,7 +299,11 @@ impl Cached for Arc<[DirectoryEntry]> {
     }
 
     fn bytes(&self) -> Option<usize> {
-        Some(self.iter().map(|entry| size_of::<String>() + entry.name.len() + bytes_of(&entry.stat)).sum())
+        Some(
+            self.iter()
+                .map(|entry| size_of::<DirectoryEntry>() + entry.name.len() + bytes_of(&entry.stat))
+                .sum(),
+        )
     }
 }
 
@@ -309,7 +317,6 @@ impl Cached for i64 {
     }
 }
 
-#[derive(Clone)]
 struct OpenNode {
     handle: Arc<Handle>,
     is_permanent: bool,

@@ -80,9 +80,9 @@ impl Addresses {
         self.current = (self.current + 1) % self.known.len();
     }
 
-    /// Goes on to the next address that, as far as the client knows, belongs to another replica.
+    /// Goes on to [`Addresses::other_replica`], or to the next address if there is none.
     pub(crate) fn leave_replica(&mut self) {
-        match self.next_other(self.current) {
+        match self.next_other(self.last_searched) {
             Some(other) => self.current = other,
             None => self.advance(),
         }
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(seen, ["localhost:2", "b:1", "c:1", "localhost:2"]);
         addresses.set_current("c:1", 3);
         addresses.leave_replica();
-        assert_eq!(addresses.current(), "localhost:1");
+        assert_eq!(addresses.current(), "a:1");
         let mut alone = Addresses::new(vec!["localhost:1".into()], 0);
         alone.set_current("localhost:1", 1);
         alone.update_members(&members([(1, "a:1")]));

@@ -16,12 +16,21 @@ const MIN_PATIENCE: Duration = Duration::from_millis(2500);
 pub(crate) struct Lease {
     length: Duration,
     until: Option<Instant>,
-    /// When the client sent the keep-alives that may be unanswered, oldest first. An answer does not say which
-    /// keep-alive it answers, and may answer several.
-    unanswered: VecDeque<Instant>,
+    /// The keep-alives that may be unanswered, oldest first. An answer does not say which keep-alive it answers, and
+    /// may answer several.
+    unanswered: VecDeque<KeepAlive>,
+    /// When the first keep-alive was sent that has failed since the last extension.
+    failing_since: Option<Instant>,
     last_keep_alive: Option<Instant>,
     /// The lease ran out, and the client does not know yet whether the session still lives (guarantee S-4).
     jeopardy: bool,
+}
+
+#[derive(Debug)]
+struct KeepAlive {
+    sent: Instant,
+    /// The shortest lease in the answers since then.
+    shortest: Duration,
 }
 
 impl Lease {
@@ -32,23 +41,32 @@ impl Lease {
 
     /// To be called when a keep-alive is sent.
     pub(crate) fn keep_alive_sent(&mut self, now: Instant) {
-        self.unanswered.push_back(now);
+        self.unanswered.push_back(KeepAlive { sent: now, shortest: Duration::MAX });
         self.last_keep_alive = Some(now);
     }
 
     /// To be called when the connection is lost: answers to its keep-alives can no longer come.
     pub(crate) fn connection_lost(&mut self) {
         self.unanswered.clear();
+        self.failing_since = None;
     }
 
     /// The cell extended the lease in answer to one of the keep-alives. The client counts from the oldest one that
     /// may be unanswered. So it never counts from a later one than the cell answered, however many answers come, and
-    /// in whatever order.
+    /// in whatever order. Any of the answers since then may have been the one to it, so the shortest counts.
     pub(crate) fn extended(&mut self, length: Duration) {
-        let Some(oldest) = self.unanswered.pop_front() else { return };
-        let until = oldest + length - length / DRIFT_DIVISOR;
-        self.length = length;
+        self.unanswered.iter_mut().for_each(|waiting| waiting.shortest = waiting.shortest.min(length));
+        let Some(KeepAlive { sent, shortest }) = self.unanswered.pop_front() else { return };
+        let until = sent + shortest - shortest / DRIFT_DIVISOR;
+        (self.length, self.failing_since) = (shortest, None);
         self.until = Some(self.until.map_or(until, |before| before.max(until)));
+    }
+
+    /// The replica answered one of the keep-alives without a lease. The newest one is dropped, because an older one may
+    /// still get its lease.
+    pub(crate) fn keep_alive_failed(&mut self) {
+        let failed = self.unanswered.pop_back();
+        self.failing_since = self.failing_since.or(failed.map(|failed| failed.sent));
     }
 
     /// When the next keep-alive is due: a third of a lease after the last one.
@@ -56,10 +74,12 @@ impl Lease {
         (self.until.is_some()).then(|| self.last_keep_alive.map(|last| last + self.length / 3)).flatten()
     }
 
-    /// When the oldest keep-alive will have been unanswered for two thirds of the lease. A later answer would hardly
+    /// When the oldest keep-alive will have been without a lease for two thirds of the lease. A later answer would hardly
     /// extend the lease.
     pub(crate) fn overdue(&self) -> Option<Instant> {
-        self.unanswered.front().map(|oldest| *oldest + (self.length * 2 / 3).max(MIN_PATIENCE))
+        let oldest =
+            self.unanswered.front().map(|oldest| oldest.sent).into_iter().chain(self.failing_since).min();
+        oldest.map(|oldest| oldest + (self.length * 2 / 3).max(MIN_PATIENCE))
     }
 
     /// When the client sent the last keep-alive.
@@ -151,6 +171,50 @@ mod tests {
                 assert!(lease.until() <= newest.map(|newest| newest + LEASE), "seed {seed}");
             }
         }
+    }
+
+    /// Guarantees S-2, S-4: the same if leases grow and shrink, and some keep-alives fail.
+    #[test]
+    fn a_lease_never_ends_after_the_cell_s_whatever_its_length() {
+        for seed in 0..500 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let (mut lease, mut now) = (Lease::default(), Instant::now());
+            let (mut unanswered, mut granted) = (Vec::new(), None);
+            for _ in 0..100 {
+                now += Duration::from_millis(random.random_range(1..3000));
+                if unanswered.is_empty() || random.random_bool(0.4) {
+                    lease.keep_alive_sent(now);
+                    unanswered.push(now);
+                    continue;
+                }
+                let sent = unanswered.swap_remove(random.random_range(0..unanswered.len()));
+                if random.random_bool(0.3) {
+                    lease.keep_alive_failed();
+                } else {
+                    let length = LEASE * random.random_range(1..=5);
+                    granted = granted.max(Some(sent + length));
+                    lease.extended(length);
+                }
+                assert!(lease.until() <= granted, "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_failed_keep_alive_does_not_shorten_later_leases() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut lease = Lease::default();
+        lease.keep_alive_sent(at(0));
+        lease.extended(LEASE);
+        for seconds in [4, 8] {
+            lease.keep_alive_sent(at(seconds));
+            lease.keep_alive_failed();
+            assert_eq!(lease.overdue(), Some(at(12)), "a replica that only fails is left");
+        }
+        lease.keep_alive_sent(at(11));
+        lease.extended(LEASE);
+        assert_eq!((lease.until(), lease.overdue()), (Some(at(11) + LEASE - LEASE / 50), None));
     }
 
     /// Merged or lost answers leave keep-alives on the list. The oldest one shows when too many are unanswered.

@@ -9,6 +9,7 @@ use bramah_wire::transport::{TLS_ONLY, Timeouts};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -56,6 +57,9 @@ pub(crate) struct OpenReply {
     pub(crate) leader: Option<v1::Leader>,
     /// Which of the session's handles hold their locks, or wait for them.
     pub(crate) handles: Vec<v1::HandleState>,
+    /// When the request was sent, and the lease that it got. Under load that is longer than the usual one.
+    pub(crate) asked: Instant,
+    pub(crate) lease: Duration,
 }
 
 /// Why there is no stream.
@@ -122,8 +126,9 @@ async fn open_session(
         None => OpenError::Unreachable(describe(&status)),
     };
     requests.try_send(Box::new(first)).map_err(|error| OpenError::Unreachable(error.to_string()))?;
-    let asked = signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request));
-    let mut replies = client(channel.clone()).session(asked).await.map_err(unreachable)?.into_inner();
+    let (stream, asked) =
+        (signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request)), Instant::now());
+    let mut replies = client(channel.clone()).session(stream).await.map_err(unreachable)?.into_inner();
     loop {
         let reply = replies.message().await.map_err(unreachable)?;
         let Some(reply) = reply else {
@@ -146,7 +151,11 @@ async fn open_session(
                 connection,
                 connected_in,
             };
-            return Ok((link, OpenReply { opened, leader: reply.leader, handles: reply.handles }));
+            let lease = Duration::from_millis(reply.lease_ms.max(usual_lease_ms).into());
+            return Ok((
+                link,
+                OpenReply { opened, leader: reply.leader, handles: reply.handles, asked, lease },
+            ));
         }
     }
 }

@@ -63,13 +63,13 @@ async fn many_breaks_under_load_neither_lose_nor_double() {
     for _ in 0..20 {
         let counter = client.counter("/c");
         tasks.spawn(async move {
-            for _ in 0..50 {
+            for _ in 0..100 {
                 counter.increment(1).await.expect("incremented");
                 sleep(Duration::from_millis(3)).await;
             }
         });
     }
-    for round in 0..100 {
+    for round in 0..200 {
         sleep(Duration::from_millis(7)).await;
         let replica = round % 3 + 1;
         let act = if round % 2 == 0 { Act::DoAndBreak } else { Act::Break };
@@ -77,8 +77,9 @@ async fn many_breaks_under_load_neither_lose_nor_double() {
         cell.network.cut(&address(round % 2 + 1));
     }
     tasks.join_all().await;
-    assert_eq!(cell.counter("/c"), 1000);
-    assert!(cell.state().opened.len() > 20, "connections did break");
+    assert_eq!(cell.counter("/c"), 2000);
+    let opened = cell.state().opened.len();
+    assert!(opened > 20, "only {opened} connections broke");
 }
 
 /// Guarantees S-1, S-6: the answer to the opening request was lost. The client repeats the request with the same

@@ -189,3 +189,17 @@ async fn an_opening_that_expired_is_begun_anew() {
     let nonces: Vec<_> = cell.state().opened.iter().map(|(_, open)| open.nonce.clone()).collect();
     assert_ne!(nonces.first(), nonces.last(), "{nonces:?}");
 }
+
+/// Guarantee S-4: as when the leader changes now and then, while the client stays at one replica.
+#[tokio::test(start_paused = true)]
+async fn keep_alives_that_fail_now_and_then_cause_no_jeopardy() {
+    let cell = Cell::start(1).await;
+    let client = cell.client().connect().await.unwrap();
+    let _watch = client.watch("/a").await.unwrap();
+    for second in 0..120 {
+        cell.behave(1, |replica| replica.extends_nothing = second % 20 < 4);
+        sleep(Duration::from_secs(1)).await;
+        assert!(!client.session().unwrap().lease_left.is_zero(), "after {second} s");
+    }
+    assert_eq!(cell.state().opened.len(), 1);
+}

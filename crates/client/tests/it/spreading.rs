@@ -40,7 +40,10 @@ async fn further_sessions_share_connections_spread_and_survive_a_replica() {
     assert_eq!((before.len(), replicas()), (30, [1, 2, 3].into()));
     assert_eq!([1, 2, 3].map(|replica| cell.network.attempts(&address(replica))), [1; 3]);
     first.close().await;
+    let moving: Vec<_> = sessions.iter().filter(|(client, _)| replica_of(client) == 2).collect();
     cell.kill(2);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(moving.iter().map(|(client, _)| replica_of(client)).collect::<BTreeSet<_>>(), [1, 3].into());
     sleep(MINUTE).await;
     assert_eq!((numbers(), replicas()), (before.clone(), [1, 3].into()));
     cell.start_replica(2).await;

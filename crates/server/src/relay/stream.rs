@@ -60,8 +60,12 @@ impl Relay {
         loop {
             let failed = |_: &Status| self.upstream.note_failure();
             let mut reply = Box::new(replies.message().await.inspect_err(failed).ok()??);
+            let had_members = !reply.members.is_empty();
             hide_replicas(&mut reply, &self.replicas);
-            self.to_client.send(reply).await.ok()?;
+            // The client would take an empty reply for the failure of a KeepAlive.
+            if !had_members || *reply != v1::SessionReply::default() {
+                self.to_client.send(reply).await.ok()?;
+            }
         }
     }
 

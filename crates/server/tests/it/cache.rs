@@ -4,13 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bramah_client::{AclNames, Cache, Client, ClientBuilder, Error, LockMode, Route};
+use bramah_client::{AclNames, Cache, Client, ClientBuilder, Error, Guard, LockMode, Route, TxnOp};
 use bramah_server::TestCell;
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use futures_util::future::join_all;
 
+use crate::cell_proxy::Proxy;
+use crate::discovery::cuttable::Cuttable;
 use crate::http::get;
+use crate::principals::{guarded, token};
 use crate::raw::{Alone, LIMIT, alone, alone_with};
 
 fn builder(addresses: &[String]) -> ClientBuilder {
@@ -27,7 +31,8 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(LIMIT, waiting).await.expect("it holds in the end");
+    // On a busy machine, leases grow to a minute.
+    tokio::time::timeout(Duration::from_secs(150), waiting).await.expect("it holds in the end");
 }
 
 /// Reads until the cache answers all of it, and returns that.
@@ -132,7 +137,7 @@ async fn a_hit_needs_no_cell_but_a_lease() {
 #[tokio::test]
 async fn jeopardy_empties_the_cache_and_the_next_session_fills_it_again() {
     let mut cell = TestCell::start(1).await.unwrap();
-    let settings = builder(&cell.addresses()).lease(Duration::from_secs(1)).cache_clock(|| Duration::ZERO);
+    let settings = builder(&cell.addresses()).lease(Duration::from_secs(5)).cache_clock(|| Duration::ZERO);
     let patient = settings.clone().grace(Duration::from_secs(600)).connect().await.unwrap();
     let impatient = settings.grace(Duration::from_millis(300)).connect().await.unwrap();
     let caches = [patient.cache("/").await.unwrap(), impatient.cache("/").await.unwrap()];
@@ -248,4 +253,93 @@ async fn a_message_with_too_many_paths_ends_its_stream() {
     let cache = Some(v1::CacheRequest { register: vec!["/a".to_owned(); 1_025], ..Default::default() });
     stream.requests.send(v1::SessionRequest { cache, ..Default::default() }).unwrap();
     until(async || stream.reply().await.ended.is_some_and(|why| why.message.contains("1,024 paths"))).await;
+}
+
+/// Guarantee C-1.
+#[tokio::test]
+async fn a_client_sees_its_own_transactions_and_deleted_trees_in_its_cache() {
+    let replica = alone().await;
+    let client = builder_at(&replica).connect().await.unwrap();
+    client.set("/a/deep/file", "old").parents().await.unwrap();
+    // The second cache begins below the directory that is deleted.
+    let (all, deep) = (client.cache("/").await.unwrap(), client.cache("/a/deep").await.unwrap());
+    let read = async || {
+        let children = all.stat("/a/deep").await.ok().map(|stat| stat.children);
+        let listed = deep.list("/a/deep").await.ok().map(|entries| entries.len());
+        let file = deep.get("/a/deep/file").await.ok().map(|file| file.contents.to_vec());
+        (children, listed, file)
+    };
+    let shows = async |expected| {
+        assert_eq!(read().await, expected);
+        assert_eq!(cached(&all, async || cached(&deep, &read).await).await, expected);
+    };
+    let toggle = client
+        .txn()
+        .when([Guard::exists("/a/deep/file")])
+        .then([TxnOp::delete("/a/deep/file")])
+        .otherwise([TxnOp::set_with_parents("/a/deep/file", "new")]);
+    shows((Some(1), Some(1), Some(b"old".to_vec()))).await;
+    assert!(toggle.clone().commit().await.unwrap().held);
+    shows((Some(0), Some(0), None)).await;
+    assert!(!toggle.clone().commit().await.unwrap().held);
+    shows((Some(1), Some(1), Some(b"new".to_vec()))).await;
+    client.delete_tree("/a").await.unwrap();
+    shows((None, None, None)).await;
+    assert!(!toggle.commit().await.unwrap().held);
+    shows((Some(1), Some(1), Some(b"new".to_vec()))).await;
+}
+
+/// Guarantee C-2. Each task fills the cache while the writes of the others are under way.
+#[tokio::test]
+async fn overlapping_writes_of_one_client_leave_no_old_value_in_its_cache() {
+    let replica = alone().await;
+    let client = builder_at(&replica).connect().await.unwrap();
+    let cache = client.cache("/counter").await.unwrap();
+    let count = async || {
+        for _ in 0..10 {
+            let written = client.counter("/counter").increment(1).await.unwrap();
+            let read = cache.value("/counter").await.unwrap();
+            assert!(read >= written, "{read} was read after {written} was written");
+        }
+    };
+    join_all((0..4).map(|_| count())).await;
+    assert_eq!(cached(&cache, async || cache.value("/counter").await).await.unwrap(), 40);
+}
+
+/// Guarantees C-1, C-2. The write waits for the lease of the cache, by real clocks.
+#[tokio::test]
+async fn a_cache_that_is_cut_off_does_not_show_a_file_that_was_replaced() {
+    let (replica, network) = (alone().await, Cuttable::new());
+    let writer = builder_at(&replica).connect().await.unwrap();
+    writer.set("/file", "old").await.unwrap();
+    let reader = builder_at(&replica).transport(Arc::new(network.clone())).lease(Duration::from_secs(60));
+    let cache = reader.connect().await.unwrap().cache("/file").await.unwrap();
+    let old = cached(&cache, async || cache.get("/file").await).await.unwrap();
+    network.cut();
+    writer.delete("/file").await.unwrap();
+    assert!(!matches!(futures_util::FutureExt::now_or_never(cache.get("/file")), Some(Ok(_))));
+    writer.set("/file", "new").await.unwrap();
+    network.mend();
+    until(async || cache.get("/file").await.inspect(|file| assert_eq!(file.contents, "new")).is_ok()).await;
+    let new = cached(&cache, async || cache.get("/file").await).await.unwrap();
+    assert_eq!(new.contents, "new");
+    assert_ne!(new.stat.instance, old.stat.instance);
+}
+
+/// Guarantees C-1, S-7.
+#[tokio::test]
+async fn a_cache_behind_a_proxy_shows_writes_that_took_another_way_and_only_to_its_owner() {
+    let replica = guarded().await;
+    let addresses = vec![replica.server.client_address().to_string()];
+    let (proxy, other_proxy) = (Proxy::of(addresses.clone()).await, Proxy::of(addresses).await);
+    let of_ann = proxy.client().token(token("ann")).connect().await.unwrap().cache("/").await.unwrap();
+    let of_ben = proxy.client().token(token("ben")).connect().await.unwrap().cache("/").await.unwrap();
+    let ways = [proxy.client(), other_proxy.client(), builder_at(&replica)];
+    for (number, way) in ways.into_iter().enumerate() {
+        let writer = way.token(token("ann")).without_session().await.unwrap();
+        cached(&of_ann, async || of_ann.get("/secret/a").await).await.unwrap();
+        assert!(matches!(of_ben.get("/secret/a").await, Err(Error::PermissionDenied { .. })));
+        writer.set("/secret/a", number.to_string()).await.unwrap();
+        assert_eq!(of_ann.get("/secret/a").await.unwrap().contents, number.to_string());
+    }
 }

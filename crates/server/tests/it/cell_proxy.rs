@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_client::transport::Tcp;
-use bramah_client::{Client, ClientBuilder, Code, SessionEvent};
+use bramah_client::{Client, ClientBuilder, Code, Handle, SessionEvent};
 use bramah_server::{CellProxy, CellProxyConfig, TestCell};
 use bramah_wire::leases::leases_client::LeasesClient;
 use bramah_wire::leases::{KeepAlive, RenewRequest};
 use bramah_wire::v1;
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::discovery::cuttable::Cuttable;
 use crate::principals::{guarded, token};
@@ -30,13 +31,23 @@ impl Proxy {
         Proxy { address, _stop: stop }
     }
 
-    async fn of(addresses: Vec<String>) -> Proxy {
+    pub(crate) async fn of(addresses: Vec<String>) -> Proxy {
         Proxy::serving(CellProxy::listen(CellProxyConfig::new("127.0.0.1:0", addresses)).await.unwrap())
     }
 
     pub(crate) fn client(&self) -> ClientBuilder {
         Client::builder().addresses(&self.address).deadline(LIMIT)
     }
+}
+
+/// Waits until the sessions of the ephemeral files in a directory have ended. On a busy machine, leases grow to a minute.
+async fn until_empty(client: &Client, directory: &str) {
+    let waiting = async {
+        while !client.list(directory).await.unwrap().is_empty() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(Duration::from_secs(150), waiting).await.expect("the sessions end");
 }
 
 #[tokio::test]
@@ -69,16 +80,12 @@ async fn a_proxy_extends_leases_only_while_it_reaches_the_leader() {
     let client = proxy.client().lease(Duration::from_secs(4)).connect().await.unwrap();
     let (session, mut events) = (client.session().unwrap().session, client.session_events());
     sleep(Duration::from_secs(6)).await;
-    client.set("/a", "").await.unwrap();
+    let _file = client.open("/go/file").create().ephemeral().parents().await.unwrap();
     assert_eq!(client.session().unwrap().session, session);
     network.cut();
+    let direct = Client::builder().addresses(replica.server.client_address().to_string()).deadline(LIMIT);
+    until_empty(&direct.without_session().await.unwrap(), "/go").await;
     while !matches!(in_time(events.next()).await, Some(SessionEvent::Jeopardy { .. })) {}
-    in_time(async {
-        while replica.server.status().sessions > 0 {
-            sleep(Duration::from_millis(100)).await;
-        }
-    })
-    .await;
     network.mend();
     while !matches!(in_time(events.next()).await, Some(SessionEvent::Expired { .. })) {}
 }
@@ -106,18 +113,75 @@ async fn a_renewal_needs_the_secret_of_the_session_and_its_stream() {
     let keep_alives: Vec<_> = asked.map(|(session, nonce)| KeepAlive { session, nonce, confirmed: 0 }).into();
     let mut client =
         LeasesClient::connect(format!("http://{}", replica.server.client_address())).await.unwrap();
-    let reply =
-        in_time(client.renew(RenewRequest { keep_alives: keep_alives.clone() })).await.unwrap().into_inner();
+    // A renewal fails if the machine is so busy that it takes most of a second.
+    let mut renew = async || loop {
+        match client.renew(RenewRequest { keep_alives: keep_alives.clone() }).await {
+            Err(status) if status.code() == tonic::Code::Unavailable => {}
+            renewed => return renewed.unwrap().into_inner().lease_ms,
+        }
+    };
     assert_eq!(
-        reply.lease_ms.iter().map(|lease_ms| *lease_ms >= 12_000).collect::<Vec<_>>(),
+        in_time(renew()).await.iter().map(|lease_ms| *lease_ms >= 12_000).collect::<Vec<_>>(),
         [false, true, false, false]
     );
     drop(stream);
-    let request = RenewRequest { keep_alives };
     in_time(async {
-        while client.renew(request.clone()).await.unwrap().into_inner().lease_ms != [0; 4] {
+        while renew().await != [0; 4] {
             sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
+}
+
+/// Further sessions on the connections of `first`, each with an ephemeral file in the directory.
+async fn members(first: &Client, directory: &str, count: usize) -> Vec<Handle> {
+    let join = async |number: usize| {
+        let client = first.another_session().await.unwrap();
+        client.open(format!("{directory}/{number}")).create().ephemeral().await.unwrap()
+    };
+    join_all((0..count).map(join)).await
+}
+
+#[tokio::test]
+async fn a_proxy_keeps_no_session_alive_whose_client_is_gone() {
+    let (replica, network) = (alone().await, Cuttable::new());
+    let proxy = Proxy::of(vec![replica.server.client_address().to_string()]).await;
+    let staying = proxy.client().lease(Duration::from_secs(60)).connect().await.unwrap();
+    staying.mkdir("/stay").await.unwrap();
+    staying.mkdir("/go").await.unwrap();
+    let stayed = members(&staying, "/stay", 5).await;
+    let going = proxy.client().transport(Arc::new(network.clone())).lease(Duration::from_secs(5));
+    let _gone = members(&going.connect().await.unwrap(), "/go", 20).await;
+    network.cut();
+    until_empty(&staying, "/go").await;
+    for handle in &stayed {
+        handle.stat().await.unwrap();
+    }
+}
+
+/// Guarantee S-5.
+#[tokio::test]
+async fn many_sessions_on_one_connection_to_a_proxy_outlive_the_leader() {
+    const SESSIONS: usize = 50;
+    let mut cell = TestCell::start(3).await.unwrap();
+    let proxy = Proxy::of(cell.addresses()).await;
+    let first = proxy.client().lease(Duration::from_secs(60)).connect().await.unwrap();
+    first.mkdir("/members").await.unwrap();
+    let handles = members(&first, "/members", SESSIONS).await;
+    let direct = Client::builder().addresses(cell.addresses()).deadline(LIMIT).connect().await.unwrap();
+    let leader = in_time(async {
+        loop {
+            match direct.status().await.unwrap().leader {
+                Some(leader) => break leader.replica,
+                None => sleep(Duration::from_millis(20)).await,
+            }
+        }
+    })
+    .await;
+    cell.kill(leader).await;
+    // A handle works only in the session that opened it.
+    for stat in join_all(handles.iter().map(Handle::stat)).await {
+        stat.unwrap();
+    }
+    assert_eq!(first.list("/members").await.unwrap().len(), SESSIONS);
 }

@@ -310,3 +310,32 @@ async fn a_copy_has_a_bound() {
     })
     .await;
 }
+
+/// The new file has the contents and the generation of the old one, so only its instance tells them apart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_reports_a_file_that_was_recreated_while_it_had_no_connection() {
+    let (replica, network) = (crate::raw::alone().await, Cuttable::new());
+    let address = replica.server.client_address().to_string();
+    in_time(async {
+        let settings = Client::builder().addresses(&address).deadline(crate::raw::LIMIT);
+        let writer = settings.clone().connect().await.unwrap();
+        let reader = settings.transport(Arc::new(network.clone())).connect().await.unwrap();
+        writer.set("/file", "same").await.unwrap();
+        let cache = reader.tree_cache("/file").await.unwrap();
+        let mut changes = cache.changes();
+        let Some(TreeChange::Anew(first)) = changes.next().await else { panic!("all comes first") };
+        until(&cache, |state| *state == TreeState::Current).await;
+        network.cut();
+        until(&cache, |state| *state != TreeState::Current).await;
+        writer.delete("/file").await.unwrap();
+        writer.set("/file", "same").await.unwrap();
+        network.mend();
+        let (removed, added) = (changes.next().await, changes.next().await);
+        assert!(matches!(removed, Some(TreeChange::Removed(_))), "{removed:?}");
+        let Some(TreeChange::Added(now)) = &added else { panic!("{added:?}") };
+        let before = first.get("/file").unwrap();
+        assert_eq!(now.stat.content_generation, before.stat.content_generation);
+        assert!(now.stat.instance > before.stat.instance);
+    })
+    .await;
+}

@@ -1,22 +1,29 @@
 //! What a client has cached. A hit takes a shared lock, looks at the clock, and allocates nothing.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use parking_lot::RwLock;
+use smallvec::SmallVec;
 
 use super::clock::Clock;
 
 /// Maximum number of cached paths. The leader remembers about as many for a session.
 const MAX_PATHS: usize = 50_000;
-/// What a path takes besides its text and its answers.
+/// What a path takes besides its answers and the two copies of its text.
 const PATH_OVERHEAD: usize = 256;
 
 /// Names one registration of a path. An answer may be kept only if the registration from before its read still holds.
 pub(crate) type Registration = u64;
+
+/// What the cell has answered to one kind of read: a value, or why there is none.
+pub(crate) type Answer<T, E> = Result<Arc<T>, Arc<E>>;
+
+type Kept = Arc<dyn Any + Send + Sync>;
 
 /// A path that is registered at the leader.
 struct Slot {
@@ -24,8 +31,9 @@ struct Slot {
     /// Its key in `Slots::order`.
     place: u64,
     was_used: AtomicBool,
-    /// At most one of each type.
-    answers: Vec<Box<dyn Any + Send + Sync>>,
+    /// At most one for each kind of read. The first is stored inline, because each further pointer may miss the
+    /// processor's cache.
+    answers: SmallVec<[Kept; 1]>,
     bytes: usize,
 }
 
@@ -33,7 +41,8 @@ struct Slot {
 struct Slots {
     /// The end of the lease, by the clock of the store.
     usable_until: Duration,
-    by_path: HashMap<Arc<str>, Slot>,
+    /// Short paths are stored inline, like the first answer.
+    by_path: HashMap<SmallVec<[u8; 32]>, Slot>,
     /// The order of eviction. A path that was used gets a second chance at the end.
     order: BTreeMap<u64, Arc<str>>,
     /// Numbers places and registrations.
@@ -55,41 +64,47 @@ impl Store {
         Self { clock, max_bytes, slots: RwLock::default() }
     }
 
-    /// Looks at the answer of this type for a path, if there is one and the lease is valid (guarantee C-2).
-    pub(crate) fn get<T: Any, R>(&self, path: &str, look: impl FnOnce(&T) -> R) -> Option<R> {
+    /// The answer of this type for a path, if there is one and the lease is valid (guarantee C-2).
+    pub(crate) fn get<T: Any + Send + Sync, E: Any + Send + Sync>(&self, path: &str) -> Option<Answer<T, E>> {
         let slots = self.slots.read();
-        let slot = slots.by_path.get(path)?;
-        let answer = slot.answers.iter().find_map(|answer| answer.downcast_ref())?;
-        if self.now() >= slots.usable_until {
-            return None;
-        }
+        let slot = slots.by_path.get(path.as_bytes())?;
+        let (answer, usable_until) = (Arc::clone(slot.answer::<T, E>()?), slots.usable_until);
         // Readers on several cores would otherwise all write the same memory.
         if !slot.was_used.load(Ordering::Relaxed) {
             slot.was_used.store(true, Ordering::Relaxed);
         }
-        Some(look(answer))
+        drop(slots);
+        if self.now() >= usable_until {
+            return None;
+        }
+        match answer.downcast() {
+            Ok(value) => Some(Ok(value)),
+            Err(error) => error.downcast().ok().map(Err),
+        }
     }
 
     pub(crate) fn registration(&self, path: &str) -> Option<Registration> {
-        self.slots.read().by_path.get(path).map(|slot| slot.registration)
+        self.slots.read().by_path.get(path.as_bytes()).map(|slot| slot.registration)
     }
 
     /// Keeps the answer of a read that began after `registration`, unless the path was invalidated since.
-    pub(crate) fn keep<T: Any + Send + Sync>(
+    pub(crate) fn keep<T: Any + Send + Sync, E: Any + Send + Sync>(
         &self,
         path: &str,
         registration: Registration,
-        answer: T,
+        answer: Answer<T, E>,
         bytes: usize,
     ) {
         let slots = &mut *self.slots.write();
-        let Some(slot) = slots.by_path.get_mut(path).filter(|slot| slot.registration == registration) else {
+        let Some(slot) =
+            slots.by_path.get_mut(path.as_bytes()).filter(|slot| slot.registration == registration)
+        else {
             return;
         };
-        if slot.bytes + bytes > self.max_bytes || slot.answers.iter().any(|kept| kept.is::<T>()) {
+        if slot.bytes + bytes > self.max_bytes || slot.answer::<T, E>().is_some() {
             return;
         }
-        slot.answers.push(Box::new(answer));
+        slot.answers.push(answer.map_or_else(|error| error as Kept, |value| value as Kept));
         (slot.bytes, slots.bytes) = (slot.bytes + bytes, slots.bytes + bytes);
         slots.evict_to(self.max_bytes);
     }
@@ -118,9 +133,12 @@ impl Store {
     pub(super) fn register(&self, path: Arc<str>) -> Registration {
         let slots = &mut *self.slots.write();
         slots.remove(&path);
-        let (place, bytes) = (slots.enqueue(Arc::clone(&path)), PATH_OVERHEAD + path.len());
+        let (place, bytes) = (slots.enqueue(Arc::clone(&path)), PATH_OVERHEAD + 2 * path.len());
         let was_used = AtomicBool::new(false);
-        slots.by_path.insert(path, Slot { registration: place, place, was_used, answers: Vec::new(), bytes });
+        slots.by_path.insert(
+            SmallVec::from_slice(path.as_bytes()),
+            Slot { registration: place, place, was_used, answers: SmallVec::new(), bytes },
+        );
         slots.bytes += bytes;
         slots.evict_to(self.max_bytes);
         place
@@ -162,6 +180,12 @@ impl Store {
     }
 }
 
+impl Slot {
+    fn answer<T: Any, E: Any>(&self) -> Option<&Kept> {
+        self.answers.iter().find(|kept| kept.is::<T>() || kept.is::<E>())
+    }
+}
+
 impl Slots {
     fn enqueue(&mut self, path: Arc<str>) -> u64 {
         self.counter += 1;
@@ -170,7 +194,7 @@ impl Slots {
     }
 
     fn remove(&mut self, path: &str) {
-        if let Some(slot) = self.by_path.remove(path) {
+        if let Some(slot) = self.by_path.remove(path.as_bytes()) {
             self.order.remove(&slot.place);
             self.bytes -= slot.bytes;
         }
@@ -181,7 +205,7 @@ impl Slots {
         while (self.bytes > max_bytes || self.by_path.len() > MAX_PATHS)
             && let Some((_, path)) = self.order.pop_first()
         {
-            match self.by_path.get_mut(&path) {
+            match self.by_path.get_mut(path.as_bytes()) {
                 Some(slot) if slot.was_used.load(Ordering::Relaxed) => {
                     self.counter += 1;
                     (slot.place, slot.was_used) = (self.counter, AtomicBool::new(false));

@@ -50,21 +50,21 @@ impl Session {
             if let Some(address) = self.leader_elsewhere(link).filter(|_| now >= self.leader.next_move()) {
                 let address = address.to_owned();
                 tracing::debug!(from = %link.address, to = %address, "moving the session to the leader");
-                self.start_attempt(address, Purpose::MoveToLeader, now);
+                self.start_attempt(address, Purpose::MoveToLeader);
             } else if let Some((address, _)) = self.next_search().filter(|(_, at)| now >= *at) {
                 let address = address.to_owned();
                 tracing::debug!(from = %link.address, to = %address, "no leader is known here: trying another replica");
                 self.addresses.advance_search();
-                self.start_attempt(address, Purpose::FindMajority, now);
+                self.start_attempt(address, Purpose::FindMajority);
             } else if let Some(address) = self.better_replica(link, now) {
                 let address = address.to_owned();
                 tracing::debug!(from = %link.address, to = %address, "moving the session to spread the load");
                 self.placement.pause(now, &mut self.random);
-                self.start_attempt(address, Purpose::Spread, now);
+                self.start_attempt(address, Purpose::Spread);
             }
         } else if self.wants_link() && now >= self.reconnect.next_attempt() {
             let address = self.addresses.current().to_owned();
-            self.start_attempt(address, Purpose::Connect, now);
+            self.start_attempt(address, Purpose::Connect);
         }
     }
 
@@ -110,7 +110,7 @@ impl Session {
         (stays && (has_session || !self.watches.is_empty())) || !self.calls.is_empty()
     }
 
-    fn start_attempt(&mut self, address: String, purpose: Purpose, now: Instant) {
+    fn start_attempt(&mut self, address: String, purpose: Purpose) {
         let request = v1::OpenSession {
             session: self.identity.id(),
             nonce: self.identity.nonce(),
@@ -119,7 +119,7 @@ impl Session {
         };
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
         let link = Box::pin(link::open(pool, token, address.clone(), request));
-        self.attempt = Some(Attempt { link, address, purpose, started: now });
+        self.attempt = Some(Attempt { link, address, purpose });
     }
 
     pub(super) fn cancel_attempt(&mut self) {
@@ -179,7 +179,7 @@ impl Session {
     }
 
     fn install(&mut self, attempt: &Attempt, link: Link, reply: OpenReply, now: Instant) {
-        let OpenReply { opened, leader, handles } = reply;
+        let OpenReply { opened, leader, handles, asked, lease } = reply;
         let session = self.identity.id();
         if opened.session == 0 || (session != 0 && opened.session != session) {
             let text = format!("asked for session {session}, but the replica opened {}", opened.session);
@@ -202,8 +202,8 @@ impl Session {
         (0..self.random.random_range(0..self.addresses.len())).for_each(|_| self.addresses.advance_search());
         // The request that opened the session extended its lease, as a keep-alive does.
         self.lease.connection_lost();
-        self.lease.keep_alive_sent(attempt.started);
-        self.lease.extended(Duration::from_millis(opened.lease_ms.into()));
+        self.lease.keep_alive_sent(asked);
+        self.lease.extended(lease);
         *self.view.lock() = SessionView {
             session: opened.session,
             cell: opened.cell,

@@ -150,6 +150,10 @@ impl Session {
         self.silence.heard(now);
         self.link.iter().for_each(|link| link.connection.note_heard(now));
         self.reconnect.replied();
+        // Only a keep-alive that got no lease is answered with nothing.
+        if reply.lease_ms == 0 && reply == v1::SessionReply::default() {
+            return self.lease.keep_alive_failed();
+        }
         if let Some(leader) = reply.leader {
             self.learn_leader(leader, now);
         }

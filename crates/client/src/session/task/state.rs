@@ -45,7 +45,6 @@ pub(super) struct Attempt {
     pub(super) link: BoxFuture<'static, Result<(Link, OpenReply), OpenError>>,
     pub(super) address: String,
     pub(super) purpose: Purpose,
-    pub(super) started: Instant,
 }
 
 /// What a connection is made for.

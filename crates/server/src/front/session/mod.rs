@@ -21,6 +21,7 @@ use bramah_wire::v1::failure::Code;
 use futures_util::Stream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 
 use self::cache::CacheStream;
@@ -189,14 +190,14 @@ struct Writes {
 }
 
 impl Session {
-    /// Processes the first message, and the others in a task. That task is most of what an idle session costs, so it keeps
+    /// Processes the first message, and the others in a task. That task is much of what an idle session costs, so it keeps
     /// no second copy of anything.
     fn start(
         mut self,
         first: v1::SessionRequest,
         first_reply: &v1::SessionReply,
         mut requests: Streaming<v1::SessionRequest>,
-        mut stop: watch::Receiver<bool>,
+        stop: watch::Receiver<bool>,
     ) {
         let (mut leadership, mut members_now) = (self.cell.leadership(), self.cell.follow_members());
         leadership.mark_unchanged();
@@ -206,8 +207,10 @@ impl Session {
             return self.refuse(why);
         }
         let ends_at_once = self.process(first);
+        let following = follow_cell(self.cell.clone(), self.out.clone(), leadership, members_now, stop);
+        let following = AbortOnDropHandle::new(tokio::spawn(following));
         tokio::spawn(async move {
-            if ends_at_once || self.run(&mut requests, (&mut leadership, &mut members_now), &mut stop).await {
+            if ends_at_once || self.run(&mut requests, following).await {
                 Box::pin(self.finish()).await;
             }
         });
@@ -217,8 +220,7 @@ impl Session {
     async fn run(
         &mut self,
         requests: &mut Streaming<v1::SessionRequest>,
-        (leadership, members_now): (&mut watch::Receiver<Leadership>, &mut watch::Receiver<Members>),
-        stop: &mut watch::Receiver<bool>,
+        mut following: AbortOnDropHandle<()>,
     ) -> bool {
         loop {
             tokio::select! {
@@ -238,16 +240,7 @@ impl Session {
                     Ok(None) | Err(_) => return false,
                 },
                 notifications = self.notifier.next() => self.send(Outgoing::Notifications(notifications)),
-                Ok(()) = leadership.changed() => {
-                    leadership.mark_unchanged();
-                    self.send(Outgoing::Leader(leader(&self.cell)));
-                }
-                Ok(()) = members_now.changed() => {
-                    members_now.mark_unchanged();
-                    self.send(Outgoing::Members(members(&self.cell)));
-                }
-                () = stopped(stop) => return false,
-                () = self.out.closed() => return false,
+                _ = &mut following => return false,
             }
         }
     }
@@ -280,7 +273,7 @@ impl Session {
     }
 
     fn send(&self, out: Outgoing) {
-        // If the client is gone, `closed` ends the task.
+        // If the client is gone, `follow_cell` ends the task.
         self.out.send(out);
     }
 
@@ -499,6 +492,25 @@ impl Writes {
             self.requests.trace(context);
         }
         self.observed.extend(observed);
+    }
+}
+
+/// Tells a client of new leaders and members, until the client is gone or the replica stops. This is a task of its own,
+/// because all streams wait in the same lists for these, and each KeepAlive would otherwise rearrange them.
+async fn follow_cell(
+    cell: Cell,
+    out: Outbox,
+    mut leadership: watch::Receiver<Leadership>,
+    mut members_now: watch::Receiver<Members>,
+    mut stop: watch::Receiver<bool>,
+) {
+    loop {
+        tokio::select! {
+            Ok(()) = leadership.changed() => out.send(Outgoing::Leader(leader(&cell))),
+            Ok(()) = members_now.changed() => out.send(Outgoing::Members(members(&cell))),
+            () = stopped(&mut stop) => return,
+            () = out.closed() => return,
+        }
     }
 }
 

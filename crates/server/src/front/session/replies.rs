@@ -133,7 +133,7 @@ pub(super) fn replies(
                 Poll::Ready(0) if packer.is_empty() => return Poll::Ready(None),
                 Poll::Pending if packer.is_empty() => {
                     // An idle stream keeps no buffers.
-                    (packer.answers, packer.notifications) = Default::default();
+                    (gathered, packer.answers, packer.leases, packer.notifications) = Default::default();
                     return Poll::Pending;
                 }
                 _ => gathered.drain(..).for_each(|out| packer.put(*out)),
@@ -251,6 +251,11 @@ impl Packer {
     /// The answers and notifications that fit into the next reply. The end of a session must follow the
     /// answers to all its calls. `None` if there is nothing to send.
     fn pack(&mut self) -> Option<v1::SessionReply> {
+        // An empty reply tells the client that a KeepAlive has failed.
+        if self.leases.pop_front_if(|lease_ms| *lease_ms == 0).is_some() {
+            self.backlog.keep_alives.fetch_sub(1, Ordering::Relaxed);
+            return Some(v1::SessionReply::default());
+        }
         let mut reply = v1::SessionReply {
             leader: self.leader.take(),
             members: std::mem::take(&mut self.members),
@@ -261,16 +266,14 @@ impl Packer {
         self.pack_notifications(&mut reply);
         self.backlog.in_flight.fetch_sub(reply.answers.len(), Ordering::Relaxed);
         self.backlog.watch_states.fetch_sub(reply.watches.len(), Ordering::Relaxed);
-        let lease = self.leases.pop_front();
-        if let Some(lease_ms) = lease {
+        if let Some(lease_ms) = self.leases.pop_front() {
             self.backlog.keep_alives.fetch_sub(1, Ordering::Relaxed);
             reply.lease_ms = lease_ms;
         }
         if self.nothing_waits() {
             reply.ended = self.ended.take();
         }
-        // A KeepAlive is answered even if the lease could not be renewed.
-        (lease.is_some() || reply != v1::SessionReply::default()).then_some(reply)
+        (reply != v1::SessionReply::default()).then_some(reply)
     }
 
     fn pack_cache(&mut self, reply: &mut v1::SessionReply) {
@@ -530,6 +533,7 @@ mod tests {
             .is_empty()
         );
         assert_eq!(turn.available_permits(), 1, "more may be taken");
-        assert_eq!(packed(vec![Outgoing::Lease(0)]).len(), 1);
+        let replies = packed(vec![Outgoing::Leader(v1::Leader::default()), Outgoing::Lease(0)]);
+        assert_eq!((replies.len(), &replies[0]), (2, &v1::SessionReply::default()));
     }
 }

@@ -61,7 +61,7 @@ impl Client {
 
     fn cache(&mut self, path: &str, bytes: usize) -> CacheRequest {
         let (registration, request) = self.register(path);
-        self.store.keep(path, registration, (), bytes);
+        self.store.keep::<(), ()>(path, registration, Ok(Arc::default()), bytes);
         request
     }
 
@@ -70,7 +70,7 @@ impl Client {
     }
 
     fn hits(&self, path: &str) -> bool {
-        self.store.get(path, |(): &()| ()).is_some()
+        self.store.get::<(), ()>(path).is_some()
     }
 }
 
@@ -94,7 +94,7 @@ fn an_invalidation_is_acknowledged_and_voids_the_reads_under_way() {
     client.invalidate("/a");
     assert_eq!(client.sent().unwrap().acknowledged, client.replies);
     client.register("/a");
-    client.store.keep("/a", before, (), 0);
+    client.store.keep::<(), ()>("/a", before, Ok(Arc::default()), 0);
     assert!(!client.hits("/a"));
 }
 
