@@ -5,12 +5,17 @@
 //! for all the keep-alives of a client with very many leases.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 use bramah_etcd::Status;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 
 /// How many keep-alives of all streams are under way, unless more streams than that are busy.
 const TURN: usize = 512;
@@ -29,6 +34,7 @@ pub(super) struct KeepAlives {
 /// The ids that a stream has sent, and that wait for their turn.
 struct Queue {
     all: Arc<KeepAlives>,
+    requests: BoxStream<'static, Result<i64, Status>>,
     ids: VecDeque<i64>,
     is_busy: bool,
     /// How the requests have ended.
@@ -36,41 +42,46 @@ struct Queue {
 }
 
 impl KeepAlives {
-    /// The results of `renew` for the ids of a stream, some at a time and in their order.
-    pub(super) fn in_turns<T, F: Future<Output = Result<T, Status>>>(
+    /// The results of `renew` for the ids of a stream, some at a time and in their order. A task of its own reads the ids,
+    /// because the results are not polled while the client is slow to take them.
+    pub(super) fn in_turns<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send>(
         self: Arc<Self>,
-        mut ids: impl Stream<Item = Result<i64, Status>> + Unpin,
-        renew: impl Fn(Vec<i64>) -> F,
+        requests: impl Stream<Item = Result<i64, Status>> + Send + 'static,
+        mut renew: impl FnMut(Vec<i64>) -> F + Send + 'static,
     ) -> impl Stream<Item = Result<T, Status>> {
-        let mut queue = Queue { all: self, ids: VecDeque::new(), is_busy: false, end: None };
-        let mut renewing = None;
+        let requests = requests.boxed();
+        let mut queue = Queue { all: self, requests, ids: VecDeque::new(), is_busy: false, end: None };
+        let (sender, mut results) = mpsc::channel(1);
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            while let Ok(place) = queue.read_during(sender.reserve()).await {
+                match poll_fn(|context| queue.poll_turn(context)).await {
+                    Some(Ok(ids)) => place.send(queue.read_during(renew(ids)).await),
+                    Some(Err(status)) => return place.send(Err(status)),
+                    None => return,
+                }
+                queue.set_busy(false);
+            }
+        }));
         stream::poll_fn(move |context| {
-            queue.read(&mut ids, context);
-            if renewing.is_none() {
-                renewing = queue.next_turn().map(|ids| Box::pin(renew(ids)));
-            }
-            match (&mut renewing, &mut queue.end) {
-                (Some(turn), _) => turn.as_mut().poll(context).map(|result| {
-                    renewing = None;
-                    // If the client takes no responses, the stream is not polled again.
-                    queue.set_busy(false);
-                    Some(result)
-                }),
-                (None, Some(end)) => Poll::Ready(std::mem::replace(end, Ok(())).err().map(Err)),
-                (None, None) => Poll::Pending,
-            }
+            let _ends_with_the_stream = &task;
+            results.poll_recv(context)
         })
     }
 }
 
 impl Queue {
-    fn read(
-        &mut self,
-        ids: &mut (impl Stream<Item = Result<i64, Status>> + Unpin),
-        context: &mut Context<'_>,
-    ) {
+    async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            self.read(context);
+            work.as_mut().poll(context)
+        })
+        .await
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) {
         while self.end.is_none() && self.has_room() {
-            match ids.poll_next_unpin(context) {
+            match self.requests.poll_next_unpin(context) {
                 Poll::Ready(Some(Ok(id))) => {
                     self.all.waiting.fetch_add(1, Relaxed);
                     self.ids.push_back(id);
@@ -85,15 +96,17 @@ impl Queue {
         self.ids.len() < if self.all.waiting.load(Relaxed) < MAX_WAITING { MAX_OF_STREAM } else { TURN }
     }
 
-    fn next_turn(&mut self) -> Option<Vec<i64>> {
-        self.set_busy(!self.ids.is_empty());
+    /// The next ids, and after the last ones how the requests have ended.
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Vec<i64>, Status>>> {
+        self.read(context);
         if self.ids.is_empty() {
             self.ids.shrink_to(TURN);
-            return None;
+            return self.end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err)));
         }
+        self.set_busy(true);
         let share = (TURN / self.all.busy_streams.load(Relaxed)).clamp(1, self.ids.len());
         self.all.waiting.fetch_sub(share, Relaxed);
-        Some(self.ids.drain(..share).collect())
+        Poll::Ready(Some(Ok(self.ids.drain(..share).collect())))
     }
 
     fn set_busy(&mut self, is_busy: bool) {
@@ -114,42 +127,64 @@ impl Drop for Queue {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
+    use std::time::Duration;
+
+    use tokio_stream::wrappers::ReceiverStream;
 
     use super::*;
 
-    type Turns = stream::BoxStream<'static, Result<Vec<i64>, Status>>;
+    type Turns = BoxStream<'static, Result<Vec<i64>, Status>>;
 
     fn turns(all: &Arc<KeepAlives>, ids: impl Iterator<Item = i64> + Send + Unpin + 'static) -> Turns {
         Arc::clone(all).in_turns(stream::iter(ids.map(Ok)), |ids| std::future::ready(Ok(ids))).boxed()
     }
 
-    fn next(turns: &mut Turns) -> Option<Vec<i64>> {
-        turns.next().now_or_never().expect("nothing waits").map(|ids| ids.expect("no error"))
+    async fn next(turns: &mut Turns) -> Option<Vec<i64>> {
+        turns.next().await.map(|ids| ids.expect("no error"))
     }
 
-    #[test]
-    fn busy_streams_share_a_turn() {
+    /// Lets all other tasks run until they wait.
+    async fn settle() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_streams_share_a_turn() {
         let all = Arc::default();
-        let (mut first, mut unread) = (turns(&all, 0..1_400), turns(&all, 0..9_000));
-        next(&mut unread);
-        assert_eq!(next(&mut first), Some((0..512).collect()), "a stream that nobody reads is not busy");
-        let mut busy = Arc::clone(&all).in_turns(stream::iter([Ok(1)]), |_| std::future::pending()).boxed();
-        assert_eq!(busy.next().now_or_never(), None::<Option<Result<(), Status>>>);
-        assert_eq!(next(&mut first), Some((512..768).collect()));
+        let (_unread, mut first) = (turns(&all, 0..9_000), turns(&all, 0..1_400));
+        settle().await;
+        let busy = Arc::clone(&all).in_turns::<(), _>(stream::iter([Ok(1)]), |_| std::future::pending());
+        assert_eq!(
+            next(&mut first).await,
+            Some((0..512).collect()),
+            "a stream that nobody reads is not busy"
+        );
+        settle().await;
         drop(busy);
-        assert_eq!(next(&mut first), Some((768..1_280).collect()));
-        assert_eq!((next(&mut first), next(&mut first)), (Some((1_280..1_400).collect()), None));
+        settle().await;
+        assert_eq!(next(&mut first).await, Some((512..768).collect()));
+        assert_eq!(next(&mut first).await, Some((768..1_280).collect()));
+        assert_eq!((next(&mut first).await, next(&mut first).await), (Some((1_280..1_400).collect()), None));
     }
 
-    #[test]
-    fn endless_streams_take_bounded_memory_and_others_go_on() {
+    #[tokio::test(start_paused = true)]
+    async fn requests_are_read_although_nobody_takes_the_responses() {
+        let (all, (ids, requests)) = (Arc::<KeepAlives>::default(), mpsc::channel(1));
+        let _unread = all.in_turns(ReceiverStream::new(requests), |ids| std::future::ready(Ok(ids)));
+        for id in 0..20_000 {
+            ids.send_timeout(Ok(id), Duration::from_secs(1)).await.expect("it is read");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn endless_streams_take_bounded_memory_and_others_go_on() {
         let all: Arc<KeepAlives> = Arc::default();
-        let mut endless: Vec<_> = (0..20).map(|_| turns(&all, 0..)).collect();
-        endless.iter_mut().for_each(|stream| _ = next(stream));
-        assert_eq!(all.waiting.load(Relaxed), MAX_WAITING - TURN);
-        assert_eq!(next(&mut turns(&all, 0..600)), Some((0..512).collect()));
+        let endless: Vec<_> = (0..20).map(|_| turns(&all, 0..)).collect();
+        settle().await;
+        assert!((MAX_WAITING..MAX_WAITING + 20 * TURN).contains(&all.waiting.load(Relaxed)));
+        assert_eq!(next(&mut turns(&all, 0..600)).await, Some((0..512).collect()));
         drop(endless);
+        settle().await;
         assert_eq!((all.waiting.load(Relaxed), all.busy_streams.load(Relaxed)), (0, 0));
     }
 

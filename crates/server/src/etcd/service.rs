@@ -86,12 +86,15 @@ impl Etcd {
 
     /// Passes what happens in the keyspace to the watches, and then to the writers.
     pub(super) async fn follow(self: Arc<Self>, mut feed: KeyspaceFeed) {
-        loop {
-            let mut news = feed.next().await;
-            let replies = std::mem::take(&mut news.replies);
-            self.hub.publish(news);
-            self.writer.deliver(replies);
-        }
+        let passing = async {
+            loop {
+                let mut news = feed.next().await;
+                let replies = std::mem::take(&mut news.replies);
+                self.hub.publish(news);
+                self.writer.deliver(replies);
+            }
+        };
+        tokio::join!(biased; passing, self.hub.pace());
     }
 
     /// The number of watches of the keyspace at this replica.

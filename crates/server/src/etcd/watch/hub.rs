@@ -7,12 +7,14 @@ use std::task::{Context, Poll};
 use bramah_cell::{Cell, KeyspaceNews};
 use bramah_etcd::Status;
 use bramah_machine::State;
-use bramah_machine::keyspace::{Error, KeyRange};
+use bramah_machine::keyspace::{Error, KeyEvent, KeyRange};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-use super::index::Index;
+use super::index::{Index, WatchId};
 use super::message::{Content, Event, Message, NO_WATCH};
+use super::pacing::{self, CROWD};
 use super::stream::{Due, Stream, WatchOptions};
 use crate::etcd::caller::Caller;
 
@@ -27,6 +29,7 @@ const MAX_RANGES_BYTES: usize = 256 << 20;
 pub(in crate::etcd) struct Hub {
     cell: Cell,
     table: Mutex<Table>,
+    has_paced_streams: Notify,
 }
 
 #[derive(Default)]
@@ -42,11 +45,13 @@ struct Table {
     ranges_bytes: usize,
     /// The streams that wait for a revision, in order to tell of progress.
     awaiting: BTreeSet<u64>,
+    /// The streams with events that [`Hub::pace`] has yet to wake.
+    paced: BTreeSet<u64>,
 }
 
 impl Hub {
     pub(in crate::etcd) fn new(cell: Cell) -> Arc<Hub> {
-        Arc::new(Hub { cell, table: Mutex::default() })
+        Arc::new(Hub { cell, table: Mutex::default(), has_paced_streams: Notify::new() })
     }
 
     /// The number of watches.
@@ -68,13 +73,14 @@ impl Hub {
         if has_gap {
             table.streams.values_mut().for_each(|stream| stream.fall_behind(table.revision + 1));
         } else if table.watches > 0 {
+            let mut watches = Vec::new();
             for change in events {
-                let mut event = None;
-                for (stream, id) in table.index.watches_of(&change.version.key) {
-                    if let Some(stream) = table.streams.get_mut(&stream) {
-                        stream.offer(id, event.get_or_insert_with(|| Event::of(change.clone())));
-                    }
-                }
+                watches.clear();
+                watches.extend(table.index.watches_of(&change.version.key));
+                table.offer(change, &watches);
+            }
+            if !table.paced.is_empty() {
+                self.has_paced_streams.notify_one();
             }
         }
         table.revision = revision;
@@ -84,6 +90,20 @@ impl Hub {
                 stream.wake();
             }
         }
+    }
+
+    /// Wakes the streams of crowds of watches, for as long as it is polled.
+    pub(in crate::etcd) async fn pace(&self) {
+        let wake = || {
+            let Table { streams, paced, .. } = &mut *self.table.lock();
+            let messages = std::mem::take(paced).into_iter().filter_map(|stream| {
+                let stream = streams.get_mut(&stream)?;
+                stream.wake();
+                Some(stream.ready_watches())
+            });
+            messages.sum()
+        };
+        pacing::pace(&self.has_paced_streams, wake).await;
     }
 
     /// Opens a stream without watches.
@@ -97,6 +117,22 @@ impl Hub {
 }
 
 impl Table {
+    fn offer(&mut self, change: KeyEvent, watches: &[WatchId]) {
+        if watches.is_empty() {
+            return;
+        }
+        let event = Event::of(change);
+        for of_stream in watches.chunk_by(|one, other| one.0 == other.0) {
+            let Some(stream) = self.streams.get_mut(&of_stream[0].0) else { continue };
+            of_stream.iter().for_each(|(_, id)| stream.offer(*id, &event));
+            if watches.len() < CROWD {
+                stream.wake();
+            } else {
+                self.paced.insert(of_stream[0].0);
+            }
+        }
+    }
+
     fn stream(&mut self, stream: u64) -> &mut Stream {
         self.streams.get_mut(&stream).expect("a stream exists as long as its watcher")
     }

@@ -7,6 +7,7 @@
 
 mod message;
 mod index;
+mod pacing;
 mod stream;
 mod hub;
 

@@ -104,7 +104,12 @@ impl Stream {
         }
     }
 
-    /// Queues a new event in the range of a watch, if the watch wants it.
+    /// The number of watches that have events in their queues.
+    pub(super) fn ready_watches(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// Queues a new event in the range of a watch, if the watch wants it. The caller wakes the stream.
     pub(super) fn offer(&mut self, id: i64, event: &Arc<Event>) {
         let version = event.version();
         let is_wanted = |watch: &&mut Watch| {
@@ -126,7 +131,6 @@ impl Stream {
         self.queued_bytes += if is_shared { size_of::<Arc<Event>>() as u64 } else { event.bytes() };
         self.ready.extend(watch.queue.is_empty().then_some(id));
         watch.queue.push_back(Arc::clone(event));
-        self.wake();
     }
 
     /// Has all watches read the history from a revision on, because the hub lacks its events.

@@ -60,6 +60,25 @@ async fn watches_of_one_stream_have_ids_and_end_one_by_one() {
     assert_eq!(watches.next().await.watch_id, 2);
 }
 
+#[tokio::test]
+async fn each_of_a_crowd_of_watches_gets_all_events_in_order() {
+    let (_replica, etcd) = alone().await;
+    let (mut watches, mut seen) = (etcd.watches().await, vec![Vec::new(); 150]);
+    for _ in 0..seen.len() {
+        watches.create(watch_of("a", 0)).await;
+    }
+    let mut written = Vec::new();
+    for _ in 0..20 {
+        written.push(etcd.put("a", "").await);
+    }
+    while seen.iter().any(|revisions| revisions.len() < written.len()) {
+        let response = watches.next().await;
+        let revisions = response.events.iter().flat_map(|event| &event.kv).map(|kv| kv.mod_revision);
+        seen[response.watch_id as usize].extend(revisions);
+    }
+    assert!(seen.iter().all(|revisions| *revisions == written), "{seen:?}");
+}
+
 /// More than the windows of HTTP/2 and the queue of the stream hold.
 #[tokio::test]
 async fn a_client_that_stops_reading_delays_nobody_and_misses_nothing_and_progress_comes_last() {
