@@ -220,6 +220,20 @@ fn newer_snapshots_keep_their_format() {
     assert_eq!(parts[last - 5..last], NEWER);
 }
 
+/// With the rules of version 4, a snapshot ends with the subtrees that sessions may cache.
+#[test]
+fn declared_subtrees_keep_their_format() {
+    let mut state = State::new();
+    let declare = |text| Command::DeclareCache(bramah_machine::DeclareCache { path: path(text) });
+    let requests = vec![anonymous(open("")), numbered(1, 1, declare("/b")), numbered(1, 2, declare("/a"))];
+    apply_all(
+        &mut state,
+        &[(1, vec![anonymous(Command::RaiseVersion(RaiseVersion { to: 4 }))]), (2, requests)],
+    );
+    let parts = parts(&snapshot_of(&state), 12);
+    assert_eq!(parts[parts.len() - 3..parts.len() - 1], ["0100000001", "080000000102022f62022f61"]);
+}
+
 #[test]
 fn snapshots_keep_their_format() {
     let mut state = State::new();

@@ -1,4 +1,4 @@
-//! The leader is lost while it invalidates caches: before they are told, before they answer, or before the write commits.
+//! The leader is lost while it invalidates caches, in each [`Phase`] of that.
 
 use rand::RngExt;
 
@@ -10,6 +10,50 @@ const NAME: &str = "interrupted invalidation";
 const PATIENCE_MS: u64 = 1_500;
 /// How long a cache misses the change of leader, if one does.
 const CUT_OFF_MS: u64 = 4_000;
+/// How long a write may take that waits for the lease of a cache. One that is refused never reaches the last phase.
+const WRITE_MS: u64 = 6_000;
+
+/// How far a write to a cached file has got. The report counts in which phases leaders were lost.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Invalidating,
+    AwaitingCaches,
+    Proposed,
+    Committed,
+}
+
+impl Phase {
+    const ALL: [Phase; 4] = [Phase::Invalidating, Phase::AwaitingCaches, Phase::Proposed, Phase::Committed];
+
+    fn name(self) -> &'static str {
+        match self {
+            Phase::Invalidating => "fail-over as caches are told",
+            Phase::AwaitingCaches => "fail-over before caches answer",
+            Phase::Proposed => "fail-over before the commit",
+            Phase::Committed => "fail-over after the commit",
+        }
+    }
+}
+
+/// A write that a leader has held back.
+struct Write {
+    leader: usize,
+    began_ms: u64,
+    /// Those of the cached files before it.
+    revisions: Vec<Option<u64>>,
+}
+
+impl Write {
+    fn phase(&self, storm: &Storm) -> Phase {
+        let has_arrived = storm.now_ms() > self.began_ms + storm.network().usual().delay_ms.0;
+        match storm.leader_that_awaits_caches() {
+            Some(_) if has_arrived => Phase::AwaitingCaches,
+            Some(_) => Phase::Invalidating,
+            None if storm.cached_revisions(self.leader) == self.revisions => Phase::Proposed,
+            None => Phase::Committed,
+        }
+    }
+}
 
 pub(super) struct InterruptedInvalidation;
 
@@ -40,10 +84,22 @@ fn await_invalidation(storm: &mut Storm, left_ms: u64) {
     {
         storm.block("lost acknowledgements", storm.links_to_replicas(host, true), CUT_OFF_MS);
     }
-    // An invalidation and its write take about six packets.
-    let packet_ms = storm.network().usual().delay_ms.1;
-    let phase_ms = storm.random().random_range(0..6 * packet_ms);
-    storm.later(phase_ms, move |storm| lose(storm, leader));
+    let wanted = Phase::ALL[storm.random().random_range(0..Phase::ALL.len())];
+    let began_ms = storm.now_ms();
+    await_phase(storm, Write { leader, began_ms, revisions: storm.cached_revisions(leader) }, wanted);
+}
+
+/// Loses the leader in the wanted phase, or in the next one if the write has passed that too fast.
+fn await_phase(storm: &mut Storm, write: Write, wanted: Phase) {
+    if storm.leader() != Some(write.leader) || storm.now_ms() > write.began_ms + WRITE_MS {
+        return;
+    }
+    let phase = write.phase(storm);
+    if phase >= wanted {
+        storm.fired(phase.name());
+        return lose(storm, write.leader);
+    }
+    storm.later(1, move |storm| await_phase(storm, write, wanted));
 }
 
 fn lose(storm: &mut Storm, leader: usize) {

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 use super::application::{Application, OWNER};
 use crate::history::{Answer, Call, Contents, Outcome, Refusal};
 
-const DIRECTORY: &str = "/cached";
-const FILES: u64 = 4;
+pub(super) const DIRECTORY: &str = "/cached";
+pub(super) const FILES: u64 = 4;
 /// The longest pauses between two reads of a reader, and between two writes, in milliseconds.
 const READ_PAUSE_MS: u64 = 160;
 const WRITE_PAUSE_MS: u64 = 1_200;

@@ -70,4 +70,13 @@ impl Storm {
         };
         self.leader().filter(holds)
     }
+
+    /// The revision of each file that applications cache, as a replica has applied it.
+    pub(crate) fn cached_revisions(&self, replica: usize) -> Vec<Option<u64>> {
+        let revision = |file| {
+            let path = format!("{}/file-{file}", caching_client::DIRECTORY).parse().ok()?;
+            self.replicas[replica].cell()?.read(|state| Some(state.node(&path)?.modified_revision))
+        };
+        (0..caching_client::FILES).map(revision).collect()
+    }
 }

@@ -432,7 +432,7 @@ impl Inner {
         trace.write(name.as_bytes());
         // The lock file contains the id of the real process.
         if let (Kind::Write { bytes, .. }, false) = (operation.kind, operation.thing() == "lock file") {
-            trace.write(bytes);
+            trace.write_u32(crc32c::crc32c(bytes));
         }
         trace.write_u8(u8::from(matches!(verdict, Verdict::Proceed)));
     }

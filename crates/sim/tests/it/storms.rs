@@ -119,6 +119,24 @@ fn bugs_of_caches_are_found() {
     }
 }
 
+/// Guarantee C-3.
+#[test]
+fn no_cached_read_is_stale_after_a_fail_over_in_any_phase_of_an_invalidation() {
+    let phases = ["as caches are told", "before caches answer", "before the commit", "after the commit"];
+    let mut missing = phases.map(|phase| format!("fail-over {phase}")).to_vec();
+    let options = ["--seconds", "20", "--replicas", "3", "--far-apart", "0"];
+    for seed in 1..=20 {
+        let report = storm(seed, &[&options[..], &["--faults", "interrupted invalidation"]].concat());
+        assert!(anomalies(&report).is_empty(), "seed {seed}: {:?}", anomalies(&report));
+        assert!(report["cache_hits"].as_u64() > Some(0), "{report}");
+        missing.retain(|phase| report["faults"][phase].is_null());
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("twenty seeds had no {missing:?}");
+}
+
 /// Guarantees C-1, C-3: under the same leader, and under a new one.
 #[test]
 fn a_silent_cache_delays_only_the_writes_to_its_subtree() {
