@@ -26,6 +26,9 @@ pub(super) const SUITE: &str = "cache";
 /// How many clients cache the file, or watch it.
 const CLIENTS: [u32; 4] = [1, 10, 100, 1_000];
 
+/// The prefixes of the figures of reads, and the numbers of cached files. The larger cache does not fit into that of a core.
+const CACHE_SIZES: [(&str, &str); 2] = [("", "1000"), ("large_", "10000")];
+
 /// The figures that have a value for each of these numbers, with their titles and their colours in the picture.
 const SERIES: [(&str, &str, &str); 3] = [
     ("write", "a write to the cached file", "#b3261e"),
@@ -93,10 +96,12 @@ impl Suite<'_> {
 
     fn measure_own(&mut self, cell: &Cell<'_>) -> Result<()> {
         self.measure_without_cache(cell, "uncached_read_ns", "uncached_write_us")?;
-        let report = self.generate(cell, "cached-read", 1)?;
-        self.note("cached_read_ns", &report, "/latency_ns/p50", 1.0)?;
-        self.note("cached_read_p99_ns", &report, "/latency_ns/p99", 1.0)?;
-        self.note("cached_reads_per_second", &report, "/operations_per_second", 1.0)?;
+        for (prefix, keys) in CACHE_SIZES {
+            let report = self.run(cell, Load { keys, ..load_of("cached-read", 1) })?;
+            self.note(&format!("{prefix}cached_read_ns"), &report, "/latency_ns/p50", 1.0)?;
+            self.note(&format!("{prefix}cached_read_p99_ns"), &report, "/latency_ns/p99", 1.0)?;
+            self.note(&format!("{prefix}cached_reads_per_second"), &report, "/operations_per_second", 1.0)?;
+        }
         for clients in CLIENTS {
             let report = self.generate(cell, "cached-write", clients)?;
             self.note(&key("write", clients), &report, "/latency_us/p50", 1.0)?;
@@ -115,9 +120,12 @@ impl Suite<'_> {
     }
 
     fn generate(&self, cell: &Cell<'_>, workload: &'static str, clients: u32) -> Result<Value> {
+        self.run(cell, load_of(workload, clients))
+    }
+
+    fn run(&self, cell: &Cell<'_>, load: Load) -> Result<Value> {
         thread::sleep(PAUSE);
-        eprintln!("xtask: {}: {workload} with {clients}", cell.name());
-        let load = Load { key: workload, workload, clients, ..WRITE_256 };
+        eprintln!("xtask: {}: {} with {}", cell.name(), load.workload, load.clients);
         let report = load::run(None, self.generator, cell, load, self.times)?;
         cell.all_alive()?;
         ensure!(report["errors"].as_u64().is_none_or(|errors| errors == 0), "calls failed: {report}");
@@ -141,16 +149,23 @@ impl Suite<'_> {
     }
 }
 
+fn load_of(workload: &'static str, clients: u32) -> Load {
+    Load { key: workload, workload, clients, ..WRITE_256 }
+}
+
 fn key(series: &str, clients: u32) -> String {
     format!("{series}_{clients}_us")
 }
 
 fn table(figures: &Figures) -> String {
     let mut text = format!(
-        "a read by one caller: cached {:.0} ns ({:.0} a second), not cached {:.0} ns, at etcd {:.0} ns\n\
+        "a cached read: {:.0} ns ({:.0} a second) of 1,000 files, {:.0} ns ({:.0} a second) of 10,000\n\
+         a read by one caller without a cache: {:.0} ns, at etcd {:.0} ns\n\
          a write by one caller without caches: {:.0} µs, at etcd {:.0} µs\n{:<34}",
         figures["cached_read_ns"],
         figures["cached_reads_per_second"],
+        figures["large_cached_read_ns"],
+        figures["large_cached_reads_per_second"],
         figures["uncached_read_ns"],
         figures["etcd_read_ns"],
         figures["uncached_write_us"],

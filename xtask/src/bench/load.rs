@@ -23,6 +23,8 @@ pub(super) struct Load {
     pub(super) key: &'static str,
     pub(super) workload: &'static str,
     pub(super) clients: u32,
+    /// How many files are used.
+    pub(super) keys: &'static str,
     /// The suite that contains it.
     pub(super) suite: Suite,
     /// Whether `--quick` includes it.
@@ -43,15 +45,15 @@ pub(super) enum Suite {
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
-    Load { key, workload, clients, suite: Suite::Files, quick }
+    Load { key, workload, clients, keys: KEYS, suite: Suite::Files, quick }
 }
 
 const fn lock_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
-    Load { key, workload, clients, suite: Suite::Locks, quick: true }
+    Load { suite: Suite::Locks, ..load(key, workload, clients, true) }
 }
 
 const fn etcd_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
-    Load { key, workload, clients, suite: Suite::Etcd, quick: true }
+    Load { suite: Suite::Etcd, ..load(key, workload, clients, true) }
 }
 
 pub(super) const ETCD_PUT: &str = "etcd_put";
@@ -141,7 +143,7 @@ pub(super) fn run(
         .args(["--addresses", &cell.addresses(), "--server-pids", &cell.pids()])
         .args(["--clients", &load.clients.to_string(), "--route", "spread"])
         .args(["--seconds", &times.seconds.to_string(), "--warmup", &times.warmup.to_string()])
-        .args(["--keys", KEYS, "--value-bytes", VALUE_BYTES, "--counters", "1"])
+        .args(["--keys", load.keys, "--value-bytes", VALUE_BYTES, "--counters", "1"])
         .args(rate.map(|rate| format!("--rate={rate:.0}")))
         .args(cell.client_flags());
     let limit = Duration::from_secs(times.seconds + times.warmup) + PREPARE_WITHIN;

@@ -28,8 +28,8 @@ pub(super) const SUITE: &str = "sessions";
 /// How long opening all sessions may take.
 const OPEN_WITHIN: Duration = Duration::from_secs(600);
 
-/// How long sessions have to find another replica after the kill, and leases to end: more than two leases.
-const AFTERMATH: Duration = Duration::from_secs(30);
+/// How long sessions have to find another replica after the kill, and leases to end: the longest lease.
+const AFTERMATH: Duration = Duration::from_secs(60);
 
 /// The flood of writes, which also lasts longer than a lease.
 const FLOOD: Times = Times { seconds: 14, warmup: 1 };
@@ -66,7 +66,11 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     let mut report = json!({ "figures": plan.measure(&bramah, &bramah.program, &scratch.folder)? });
     if plan.with_peer {
         let etcd = Etcd::install(&root)?;
-        let figures = plan.measure(&etcd, &bramah.program, &scratch.folder)?;
+        // That the peer cannot carry the load is a result, too.
+        let figures = plan.measure(&etcd, &bramah.program, &scratch.folder).unwrap_or_else(|error| {
+            println!("{}: {error:#}", etcd.name());
+            json!({ "error": format!("{error:#}") })
+        });
         report["peer"] = json!({ "name": etcd.name(), "version": etcd.version, "figures": figures });
     }
     if json {
@@ -84,9 +88,12 @@ impl Plan {
     fn measure(&self, system: &dyn System, program: &Path, folder: &Path) -> Result<Value> {
         let mut cell = Cell::start(system, &folder.join(system.name()))?;
         let empty = total(&cell.usage()?);
-        let hold = self.rest + Duration::from_secs(FLOOD.seconds + FLOOD.warmup) + AFTERMATH * 3 / 2;
+        let hold = self.rest + Duration::from_secs(FLOOD.seconds + FLOOD.warmup) + AFTERMATH * 5 / 4;
         let (generator, lines) = self.start_generator(program, &cell, hold)?;
-        let opened = next(&lines, OPEN_WITHIN).context("the sessions were not opened; see sessions.log")?;
+        let opened = next(&lines, OPEN_WITHIN).with_context(|| {
+            let log = std::fs::read_to_string(cell.file("sessions.log")).unwrap_or_default();
+            format!("the sessions were not opened at {}: {}", system.name(), log.trim_end())
+        })?;
         let (all_open, leader) = (Instant::now(), cell.leader()?);
         let sample = || -> Result<_> {
             Ok((cell.usage()?, Usage::of(generator.pid())?.cpu_seconds, renewal_rounds(&cell, leader)))

@@ -24,7 +24,7 @@ const CACHED: &str = "/bench/cached";
 const FILL_LIMIT: Duration = Duration::from_secs(60);
 /// How many reads fill a cache at the same time.
 const FILLED_AT_ONCE: usize = 256;
-/// One read in this many is timed, because reading the clock twice takes about as long as the read.
+/// One read in this many is timed, because reading the clock twice takes a third as long as the read.
 const TIMED_EVERY: u64 = 101;
 /// After this many reads, the task of the session gets its turn to renew the lease.
 const YIELD_EVERY: u64 = 10_000;
@@ -47,7 +47,7 @@ pub(super) async fn read(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -
     let (rate, misses) = (reads as f64 / began.elapsed().as_secs_f64(), cache.usage().misses - misses);
     target.close().await;
     let text = format!(
-        "{} cached reads per second on one thread\n  {} files, {misses} misses\n  latency ns, with reading the clock: p50 {}  p99 {}",
+        "{} cached reads per second on one thread\n  {} files, {misses} misses\n  latency ns: p50 {}  p99 {}",
         with_separators(rate as u64),
         with_separators(paths.len() as u64),
         latency.value_at_quantile(0.5),
@@ -65,8 +65,15 @@ pub(super) async fn read(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -
     Printer { json: shared.is_json() }.answer(text, answer)
 }
 
-/// Returns the number of reads, and the nanoseconds that some of them took.
+/// The median time between two readings of the clock with nothing in between.
+fn timer_cost() -> Duration {
+    let mut costs: Vec<_> = (0..1_001).map(|_| Instant::now().elapsed()).collect();
+    *costs.select_nth_unstable(500).1
+}
+
+/// Returns the number of reads, and the nanoseconds that some of them took, without the cost of timing them.
 async fn read_for(cache: &Cache, paths: &[String], seconds: f64) -> Result<(u64, Histogram<u64>), Failure> {
+    let timer = timer_cost();
     let (end, mut latency, mut reads) = (Instant::now() + Duration::from_secs_f64(seconds), histogram()?, 0);
     for path in paths.iter().cycle() {
         reads += 1;
@@ -74,7 +81,7 @@ async fn read_for(cache: &Cache, paths: &[String], seconds: f64) -> Result<(u64,
         std::hint::black_box(cache.get(path).await?);
         if let Some(began) = began {
             let now = Instant::now();
-            latency.saturating_record((now - began).as_nanos() as u64);
+            latency.saturating_record((now - began).saturating_sub(timer).as_nanos() as u64);
             if now >= end {
                 break;
             }

@@ -28,7 +28,7 @@ const WATCHED: &str = "/bench/idle";
 const LEASE: Duration = Duration::from_secs(12);
 
 /// How many sessions or leases are opened at the same time.
-const OPENING: usize = 64;
+const OPENING: usize = 512;
 
 /// How many leases of etcd share a connection and its stream of keep-alives: about as many as sessions do.
 const LEASES_OF_STREAM: usize = 2_000;
@@ -109,8 +109,7 @@ async fn grant_leases(addresses: &[String], count: usize) -> Result<Vec<i64>, St
     for (index, first) in (0..count).step_by(LEASES_OF_STREAM).enumerate() {
         let connected = bramah_etcd::Client::connect_in_plain_text(&addresses[index % addresses.len()]).await;
         let client = connected.map_err(|status| status.to_string())?;
-        let request = pb::LeaseGrantRequest { ttl: LEASE.as_secs() as i64, id: 0 };
-        let grant = async |_| client.call(methods::LEASE_GRANT, &request).await.map(|granted| granted.id);
+        let grant = async |_| grant_lease(&client).await;
         let granted =
             stream::iter(first..count.min(first + LEASES_OF_STREAM)).map(grant).buffer_unordered(OPENING);
         let leases: Vec<i64> = granted.try_collect().await.map_err(|status| status.to_string())?;
@@ -118,6 +117,18 @@ async fn grant_leases(addresses: &[String], count: usize) -> Result<Vec<i64>, St
         tokio::spawn(keep_leases(addresses.to_vec(), index, leases));
     }
     Ok(all)
+}
+
+/// A busy etcd refuses some grants, so this tries for about a minute.
+async fn grant_lease(client: &bramah_etcd::Client) -> Result<i64, bramah_etcd::Status> {
+    let (request, end) =
+        (pb::LeaseGrantRequest { ttl: LEASE.as_secs() as i64, id: 0 }, Instant::now() + LEASE * 5);
+    loop {
+        match client.call(methods::LEASE_GRANT, &request).await {
+            Err(_) if Instant::now() < end => sleep(Duration::from_millis(200)).await,
+            granted => return granted.map(|granted| granted.id),
+        }
+    }
 }
 
 /// Asks the first member that answers.
