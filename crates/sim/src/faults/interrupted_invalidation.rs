@@ -38,14 +38,15 @@ impl Phase {
 /// A write that a leader has held back.
 struct Write {
     leader: usize,
-    began_ms: u64,
+    /// Counted in steps, because the clock stands still when the storm ends and does all that was left for later.
+    age_ms: u64,
     /// Those of the cached files before it.
     revisions: Vec<Option<u64>>,
 }
 
 impl Write {
     fn phase(&self, storm: &Storm) -> Phase {
-        let has_arrived = storm.now_ms() > self.began_ms + storm.network().usual().delay_ms.0;
+        let has_arrived = self.age_ms > storm.network().usual().delay_ms.0;
         match storm.leader_that_awaits_caches() {
             Some(_) if has_arrived => Phase::AwaitingCaches,
             Some(_) => Phase::Invalidating,
@@ -85,13 +86,12 @@ fn await_invalidation(storm: &mut Storm, left_ms: u64) {
         storm.block("lost acknowledgements", storm.links_to_replicas(host, true), CUT_OFF_MS);
     }
     let wanted = Phase::ALL[storm.random().random_range(0..Phase::ALL.len())];
-    let began_ms = storm.now_ms();
-    await_phase(storm, Write { leader, began_ms, revisions: storm.cached_revisions(leader) }, wanted);
+    await_phase(storm, Write { leader, age_ms: 0, revisions: storm.cached_revisions(leader) }, wanted);
 }
 
 /// Loses the leader in the wanted phase, or in the next one if the write has passed that too fast.
 fn await_phase(storm: &mut Storm, write: Write, wanted: Phase) {
-    if storm.leader() != Some(write.leader) || storm.now_ms() > write.began_ms + WRITE_MS {
+    if storm.leader() != Some(write.leader) || write.age_ms > WRITE_MS {
         return;
     }
     let phase = write.phase(storm);
@@ -99,7 +99,7 @@ fn await_phase(storm: &mut Storm, write: Write, wanted: Phase) {
         storm.fired(phase.name());
         return lose(storm, write.leader);
     }
-    storm.later(1, move |storm| await_phase(storm, write, wanted));
+    storm.later(1, move |storm| await_phase(storm, Write { age_ms: write.age_ms + 1, ..write }, wanted));
 }
 
 fn lose(storm: &mut Storm, leader: usize) {
