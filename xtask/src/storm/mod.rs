@@ -136,8 +136,7 @@ pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<Strin
     let unchecked = total.keyspace.iter().filter(|(_, count)| **count == 0);
     failures.extend(unchecked.map(|(kind, _)| format!("no seed had {kind} of the keyspace to check")));
     checks += REPEATED_SEEDS.len() as u64;
-    let changing = REPEATED_SEEDS.iter().filter(|seed| !is_repeatable(program, **seed, &total));
-    failures.extend(changing.map(|seed| format!("seed {seed} gave another storm when it ran again")));
+    failures.extend(REPEATED_SEEDS.iter().filter_map(|seed| repeat(program, *seed, &total).err()));
     Ok((checks - failures.len() as u64, failures))
 }
 
@@ -151,10 +150,16 @@ fn counts_alone(program: &Path, fault: &str) -> bool {
     })
 }
 
-/// Whether a seed gives the same storm again, including the order of its packets. Its first run shared the machine with
+/// Checks that a seed gives the same storm again, including the order of its packets. Its first run shared the machine with
 /// other seeds and with the tests.
-fn is_repeatable(program: &Path, seed: u64, first: &Total) -> bool {
-    one(program, seed, &[]).is_ok_and(|report| first.to_repeat.contains(&without_duration(report)))
+fn repeat(program: &Path, seed: u64, first: &Total) -> std::result::Result<(), String> {
+    let again = without_duration(one(program, seed, &[])?);
+    match first.to_repeat.iter().find(|report| report["seed"] == seed) {
+        Some(first) if *first == again => Ok(()),
+        first => {
+            Err(format!("seed {seed} gave another storm when it ran again: {}, then {again}", json!(first)))
+        }
+    }
 }
 
 fn without_duration(mut report: Value) -> Value {

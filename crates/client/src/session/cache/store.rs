@@ -1,12 +1,12 @@
 //! What a client has cached. A hit takes a shared lock, looks at the clock, and allocates nothing.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 use parking_lot::RwLock;
 use smallvec::SmallVec;
 
@@ -37,12 +37,11 @@ struct Slot {
     bytes: usize,
 }
 
-#[derive(Default)]
 struct Slots {
     /// The end of the lease, by the clock of the store.
     usable_until: Duration,
     /// Short paths are stored inline, like the first answer.
-    by_path: HashMap<SmallVec<[u8; 32]>, Slot>,
+    by_path: HashMap<SmallVec<[u8; 32]>, Slot, FixedState>,
     /// The order of eviction. A path that was used gets a second chance at the end.
     order: BTreeMap<u64, Arc<str>>,
     /// Numbers places and registrations.
@@ -50,6 +49,16 @@ struct Slots {
     bytes: usize,
     /// Paths that the leader still believes to be here.
     evicted: BTreeSet<Arc<str>>,
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        // The hasher's own seed depends on addresses in memory. Cached handles are closed in the order of this map, so a
+        // simulation could not be repeated.
+        let by_path = HashMap::with_hasher(FixedState::with_seed(rand::random()));
+        let (order, evicted) = Default::default();
+        Self { usable_until: Duration::ZERO, by_path, order, counter: 0, bytes: 0, evicted }
+    }
 }
 
 pub(crate) struct Store {
