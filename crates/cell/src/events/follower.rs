@@ -45,6 +45,7 @@ use tokio::sync::Notify;
 
 use super::interest::Watches;
 use super::ring::{Batch, End};
+use super::summaries::{BLOCK, Subject};
 use super::{Hub, Interest};
 
 /// The most watches that one follower may have.
@@ -53,7 +54,7 @@ pub const MAX_WATCHES_OF_ONE: usize = 10_000;
 pub const MAX_WATCHES: usize = 1_000_000;
 
 /// How many events of the ring are examined in one step.
-const SCAN: usize = 512;
+const SCAN: usize = BLOCK as usize;
 
 /// The watch is refused. Ending another one makes room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -371,6 +372,7 @@ impl Follower {
     }
 
     fn catch_up(&self, state: &mut State, place: u64, most: usize, told: &mut Told) {
+        let place = self.skip(state, place);
         let ring = self.hub.ring.lock();
         let (chunk, first, end) = (ring.from(place, SCAN), ring.first(), ring.end());
         drop(ring);
@@ -386,6 +388,23 @@ impl Follower {
         if state.ring_from == Some(end.place) {
             state.caught_up(end);
         }
+    }
+
+    /// Passes over events that are certainly of no interest, and returns the place after them.
+    fn skip(&self, state: &mut State, from: u64) -> u64 {
+        // Asking for more subjects would take longer than examining the events.
+        if state.watches.len() > SCAN {
+            return from;
+        }
+        let watched = state.watches.places();
+        let subjects = watched
+            .map(|(path, subtree)| if subtree { Subject::Subtree(path) } else { Subject::Node(path) })
+            .chain([Subject::Session(self.inbox.session)]);
+        let place = self.hub.summaries.skip(&self.hub.ring, from, subjects);
+        if place > from {
+            (state.delivered, state.ring_from) = (place, Some(place));
+        }
+        place
     }
 
     /// The newest ACL names of the events' nodes, or those that a node had when it was deleted. An event must

@@ -8,6 +8,7 @@
 
 mod interest;
 mod ring;
+mod summaries;
 mod follower;
 mod counts;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub(crate) use ring::{Bounds, Ring};
 
 use follower::Inbox;
 use interest::ancestors;
+use summaries::Summaries;
 
 /// How many events are taken from the ring at once.
 const CHUNK: usize = 1_024;
@@ -91,10 +93,11 @@ impl Index {
 
 /// The ring and its followers.
 ///
-/// Locks are taken in this order: a follower's inbox, the index, the ring.
+/// Locks are taken in this order: a follower's inbox, the index, the summaries, the ring.
 pub(crate) struct Hub {
     bounds: Bounds,
     ring: Mutex<Ring>,
+    summaries: Summaries,
     index: RwLock<Index>,
     /// The number of the newest follower.
     followers: AtomicU64,
@@ -121,6 +124,7 @@ impl Hub {
         Arc::new(Self {
             bounds,
             ring: Mutex::new(Ring::new(bounds, revision)),
+            summaries: Summaries::default(),
             index: RwLock::default(),
             followers: AtomicU64::new(0),
             watches: AtomicUsize::new(0),

@@ -156,7 +156,7 @@ impl Ring {
         Some(batch.first + batch.events.partition_point(|event| event.revision <= revision) as u64)
     }
 
-    /// The batches from a place on, until they contain `most` events. `None` if some of them are no longer
+    /// The batches from a place on, until they contain `most` events from that place on. `None` if some of them are no longer
     /// kept.
     pub(crate) fn from(&self, place: u64, most: usize) -> Option<Vec<Batch>> {
         if place < self.first() {
@@ -166,7 +166,7 @@ impl Ring {
         let mut events = 0;
         let wanted = self.batches.range(at..).take_while(|batch| {
             let enough = events >= most;
-            events += batch.events.len();
+            events += (batch.end() - batch.first.max(place)) as usize;
             !enough
         });
         Some(wanted.cloned().collect())

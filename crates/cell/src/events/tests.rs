@@ -423,3 +423,31 @@ fn the_newest_names_are_known_as_long_as_their_event() {
     hub.push((4..=6).map(|revision| written(revision, "/g")).collect());
     assert_eq!(newest(), Arc::default());
 }
+
+/// Guarantees E-4, S-5: after a fail-over all sessions of a replica resume their watches at once.
+#[test]
+fn resumed_watches_skip_the_events_of_others() {
+    let (hub, last) = (Hub::new(Bounds::default(), 1), 60_000);
+    for revisions in (2..=last).collect::<Vec<_>>().chunks(700) {
+        let at = |revision| match revision {
+            5_123 | 40_000 => "/a".to_owned(),
+            20_479 | 59_999 => "/b/c/d".to_owned(),
+            _ => format!("/other/{revision}"),
+        };
+        hub.push(revisions.iter().map(|revision| written(*revision, &at(*revision))).collect());
+    }
+    let resume = || {
+        let follower = hub.follow(SessionId(1));
+        for interest in [interest(1, "/a", 1), subtree(2, "/b", 1), interest(3, "/other", 1)] {
+            follower.watch(interest).expect("there is room");
+        }
+        let steps: Vec<_> = std::iter::from_fn(|| follower.take(100)).collect();
+        let revisions = steps.iter().flat_map(|told| &told.events).map(|delivery| delivery.event.revision);
+        assert_eq!(revisions.collect::<Vec<_>>(), [5_123, 20_479, 40_000, 59_999]);
+        assert_eq!(follower.seen(), last);
+        steps.len()
+    };
+    resume();
+    let steps = resume();
+    assert!(steps < 12, "the second follower took {steps} steps through the ring");
+}
