@@ -194,6 +194,8 @@ pub(crate) fn describe(status: &Status) -> String {
                 "the program at this address is not a replica of Bramah, or this is its port for other replicas ({text})"
             )
         }
+        // The library calls this a protocol error, too.
+        _ if text.contains("error reading a body from connection") => "the connection broke".to_owned(),
         Code::Internal | Code::Unknown if garbled(&text) => {
             format!(
                 "the program at this address does not support Bramah's protocol, gRPC over HTTP/2 ({text})"
@@ -215,4 +217,15 @@ fn garbled(text: &str) -> bool {
     ]
     .iter()
     .any(|sign| text.contains(sign))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_was_killed_is_not_called_another_program() {
+        let status = Status::unknown("h2 protocol error: error reading a body from connection");
+        assert_eq!(describe(&status), "the connection broke");
+    }
 }
