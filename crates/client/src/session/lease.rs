@@ -146,38 +146,12 @@ mod tests {
         assert_eq!(lease.until(), Some(at(1000) + LEASE - LEASE / 50));
     }
 
-    /// Guarantees S-2, S-4: the client's lease ends no later than the cell's, which counts from the newest keep-alive
-    /// it answered. That holds for any order of the answers, and if some are lost or merged.
+    /// Guarantees S-2, S-4: the client's lease ends no later than the cell's. That holds for any order of the answers, if
+    /// leases grow and shrink and some keep-alives fail, and if answers of one length are lost or merged.
     #[test]
     fn a_lease_never_ends_after_the_cell_s() {
-        for seed in 0..200 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let (mut lease, mut now) = (Lease::default(), Instant::now());
-            let (mut unanswered, mut newest) = (Vec::new(), None);
-            for _ in 0..100 {
-                now += Duration::from_millis(random.random_range(1..3000));
-                if unanswered.is_empty() || random.random_bool(0.5) {
-                    lease.keep_alive_sent(now);
-                    unanswered.push(now);
-                    continue;
-                }
-                for _ in 0..random.random_range(1..=unanswered.len()) {
-                    newest =
-                        newest.max(Some(unanswered.swap_remove(random.random_range(0..unanswered.len()))));
-                }
-                if random.random_bool(0.9) {
-                    lease.extended(LEASE);
-                }
-                assert!(lease.until() <= newest.map(|newest| newest + LEASE), "seed {seed}");
-            }
-        }
-    }
-
-    /// Guarantees S-2, S-4: the same if leases grow and shrink, and some keep-alives fail.
-    #[test]
-    fn a_lease_never_ends_after_the_cell_s_whatever_its_length() {
-        for seed in 0..500 {
-            let mut random = StdRng::seed_from_u64(seed);
+        for seed in 0..1_000 {
+            let (mut random, loses_answers) = (StdRng::seed_from_u64(seed), seed % 2 == 0);
             let (mut lease, mut now) = (Lease::default(), Instant::now());
             let (mut unanswered, mut granted) = (Vec::new(), None);
             for _ in 0..100 {
@@ -188,12 +162,14 @@ mod tests {
                     continue;
                 }
                 let sent = unanswered.swap_remove(random.random_range(0..unanswered.len()));
-                if random.random_bool(0.3) {
-                    lease.keep_alive_failed();
-                } else {
-                    let length = LEASE * random.random_range(1..=5);
-                    granted = granted.max(Some(sent + length));
-                    lease.extended(length);
+                match (random.random_bool(0.3), loses_answers) {
+                    (true, true) => granted = granted.max(Some(sent + LEASE)),
+                    (true, false) => lease.keep_alive_failed(),
+                    (false, _) => {
+                        let length = LEASE * if loses_answers { 1 } else { random.random_range(1..=5) };
+                        granted = granted.max(Some(sent + length));
+                        lease.extended(length);
+                    }
                 }
                 assert!(lease.until() <= granted, "seed {seed}");
             }

@@ -531,7 +531,7 @@ impl Stream {
         if keep_alive {
             let lease = if extends { LEASE } else { Duration::ZERO };
             let lease_ms = lease.as_millis().try_into().unwrap();
-            self.say(v1::SessionReply { lease_ms, ..Default::default() });
+            self.say(v1::SessionReply { lease_ms, keep_alive_failed: !extends, ..Default::default() });
         }
         if end {
             return self.end(failure(Code::SessionExpired, "ended by its client"));

@@ -60,12 +60,8 @@ impl Relay {
         loop {
             let failed = |_: &Status| self.upstream.note_failure();
             let mut reply = Box::new(replies.message().await.inspect_err(failed).ok()??);
-            let had_members = !reply.members.is_empty();
             hide_replicas(&mut reply, &self.replicas);
-            // The client would take an empty reply for the failure of a KeepAlive.
-            if !had_members || *reply != v1::SessionReply::default() {
-                self.to_client.send(reply).await.ok()?;
-            }
+            self.to_client.send(reply).await.ok()?;
         }
     }
 
@@ -102,7 +98,8 @@ impl Relay {
                 return None;
             }
         };
-        self.to_client.send(Box::new(v1::SessionReply { lease_ms, ..Default::default() })).await.ok()
+        let reply = v1::SessionReply { lease_ms, keep_alive_failed: lease_ms == 0, ..Default::default() };
+        self.to_client.send(Box::new(reply)).await.ok()
     }
 }
 

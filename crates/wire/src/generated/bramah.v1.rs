@@ -337,6 +337,9 @@ pub struct SessionReply {
     /// From the leader, about the cache of the session.
     #[prost(message, repeated, tag = "12")]
     pub cache: ::prost::alloc::vec::Vec<CacheReply>,
+    /// One KeepAlive got no lease, because the leader did not answer. Each KeepAlive is answered by this or by `lease_ms`.
+    #[prost(bool, tag = "13")]
+    pub keep_alive_failed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Opened {

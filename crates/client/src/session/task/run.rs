@@ -150,10 +150,6 @@ impl Session {
         self.silence.heard(now);
         self.link.iter().for_each(|link| link.connection.note_heard(now));
         self.reconnect.replied();
-        // Only a keep-alive that got no lease is answered with nothing.
-        if reply.lease_ms == 0 && reply == v1::SessionReply::default() {
-            return self.lease.keep_alive_failed();
-        }
         if let Some(leader) = reply.leader {
             self.learn_leader(leader, now);
         }
@@ -164,6 +160,8 @@ impl Session {
         self.watches.replied(reply.events, reply.watches, reply.revision, now);
         if reply.lease_ms > 0 {
             self.lease_extended(reply.lease_ms, now);
+        } else if reply.keep_alive_failed {
+            self.lease.keep_alive_failed();
         }
         if self.calls.session_refused() {
             self.end.refused(now);

@@ -251,11 +251,6 @@ impl Packer {
     /// The answers and notifications that fit into the next reply. The end of a session must follow the
     /// answers to all its calls. `None` if there is nothing to send.
     fn pack(&mut self) -> Option<v1::SessionReply> {
-        // An empty reply tells the client that a KeepAlive has failed.
-        if self.leases.pop_front_if(|lease_ms| *lease_ms == 0).is_some() {
-            self.backlog.keep_alives.fetch_sub(1, Ordering::Relaxed);
-            return Some(v1::SessionReply::default());
-        }
         let mut reply = v1::SessionReply {
             leader: self.leader.take(),
             members: std::mem::take(&mut self.members),
@@ -268,7 +263,7 @@ impl Packer {
         self.backlog.watch_states.fetch_sub(reply.watches.len(), Ordering::Relaxed);
         if let Some(lease_ms) = self.leases.pop_front() {
             self.backlog.keep_alives.fetch_sub(1, Ordering::Relaxed);
-            reply.lease_ms = lease_ms;
+            (reply.lease_ms, reply.keep_alive_failed) = (lease_ms, lease_ms == 0);
         }
         if self.nothing_waits() {
             reply.ended = self.ended.take();
@@ -533,7 +528,13 @@ mod tests {
             .is_empty()
         );
         assert_eq!(turn.available_permits(), 1, "more may be taken");
-        let replies = packed(vec![Outgoing::Leader(v1::Leader::default()), Outgoing::Lease(0)]);
-        assert_eq!((replies.len(), &replies[0]), (2, &v1::SessionReply::default()));
+    }
+
+    /// Guarantee S-4: the client matches leases to its KeepAlives by counting the answers.
+    #[test]
+    fn each_keep_alive_gets_its_own_answer() {
+        let replies = packed(vec![Outgoing::Lease(0), Outgoing::Lease(0), Outgoing::Lease(12_000)]);
+        let answers: Vec<_> = replies.iter().map(|reply| (reply.keep_alive_failed, reply.lease_ms)).collect();
+        assert_eq!(answers, [(true, 0), (true, 0), (false, 12_000)]);
     }
 }
