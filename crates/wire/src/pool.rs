@@ -25,12 +25,17 @@ const STREAM_WINDOW: u32 = 1_000_000;
 /// the KeepAlives at the others.
 const OPENING: usize = 32;
 
+/// How many sessions may move by choice in one step of time. When all replicas are slow, all sessions want to.
+const MOVES: (u32, Duration) = (50, Duration::from_millis(100));
+
 /// The connections of some sessions. Each ends with its last user.
 pub struct Pool {
     transport: Arc<dyn Transport>,
     timeouts: Timeouts,
     began: Instant,
     connections: Mutex<BTreeMap<String, Vec<Weak<Connection>>>>,
+    /// The present step of [`MOVES`], and how many sessions have moved in it.
+    moves: Mutex<(Instant, u32)>,
 }
 
 /// A connection to one replica. Each of its streams keeps one reference to it.
@@ -55,7 +60,8 @@ pub struct Connected {
 impl Pool {
     /// A pool without connections.
     pub fn new(transport: Arc<dyn Transport>, timeouts: Timeouts) -> Pool {
-        Pool { transport, timeouts, began: Instant::now(), connections: Mutex::default() }
+        let began = Instant::now();
+        Pool { transport, timeouts, began, connections: Mutex::default(), moves: Mutex::new((began, 0)) }
     }
 
     /// A connection to `host:port` with room for another stream. It may not be made yet.
@@ -84,6 +90,14 @@ impl Pool {
         };
         let opening = Semaphore::new(OPENING);
         Connection { made: made.boxed().shared(), opening, began: self.began, heard_ms: AtomicU64::new(0) }
+    }
+
+    /// Whether a session that has a working stream may open another one now. If so, it counts as done.
+    pub fn admit_move(&self, now: Instant) -> bool {
+        let (mut moves, step) =
+            (self.moves.lock().unwrap_or_else(PoisonError::into_inner), self.align(now, MOVES.1));
+        *moves = if step > moves.0 { (step, 1) } else { (moves.0, moves.1.saturating_add(1)) };
+        moves.1 <= MOVES.0
     }
 
     /// The last multiple of `step` up to `time`. What the sessions of a pool send at such times goes out together.
@@ -140,6 +154,13 @@ mod tests {
         assert!(is_first(&pool.connection("a:1"), &users) && !is_first(&pool.connection("b:1"), &users));
         users[0].retire();
         assert!(!is_first(&pool.connection("a:1"), &users) && users[0].turn_to_open().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_some_sessions_move_in_each_step() {
+        let (pool, now) = (Pool::new(Arc::new(Tcp), Timeouts::default()), Instant::now());
+        let moved = |at| (0..1_000).filter(|_| pool.admit_move(at)).count() as u32;
+        assert_eq!([now, now + MOVES.1 / 2, now + MOVES.1].map(moved), [MOVES.0, 0, MOVES.0]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -38,8 +38,8 @@ const GROWTH: u32 = 12;
 /// Fewer say something only about their clients.
 const CROWD: usize = 1_000;
 
-/// When a replica fails, all its sessions connect to the others at once, which takes time. A new leader waits for those that
-/// it has not heard while they are a crowd, and for this long afterwards.
+/// When a replica fails, all its sessions connect to the others at once, which takes time. A new leader waits while those that
+/// it has not heard are a crowd, and for this long afterwards.
 const STRAGGLERS: Duration = Duration::from_secs(10);
 /// The principal of the sessions that announce longer leases. A client that used this name would need a token
 /// for it, and would only make the next leader more patient.
@@ -164,22 +164,25 @@ impl Table {
         }
     }
 
-    /// The leases that are over, oldest session first. Under congestion the KeepAlive of a silent session may still be on
-    /// its way, so it gets the longest lease. So does one that may still be connecting after a fail-over.
-    fn over(&mut self, state: &State, now: Instant) -> Vec<SessionId> {
+    /// Whether the KeepAlive of a silent session may still be on its way: crowds of them arrive late, or a crowd is still
+    /// connecting after a fail-over.
+    fn is_congested(&mut self, now: Instant) -> bool {
         if self.unheard.len() >= CROWD {
             self.crowd_unheard = Some(now);
-        } else if self.crowd_unheard.is_none_or(|last| last + STRAGGLERS <= now) {
+        } else {
             self.unheard = HashSet::new();
         }
-        let is_congested = self.congestion.late(now) >= LATE;
+        self.crowd_unheard.is_some_and(|last| now < last + STRAGGLERS) || self.congestion.late(now) >= LATE
+    }
+
+    /// The leases that are over, oldest session first. Under congestion each session gets the longest lease.
+    fn over(&mut self, state: &State, now: Instant) -> Vec<SessionId> {
+        let is_congested = self.is_congested(now);
         let mut over = Vec::new();
         self.ends.retain(|id, lease| {
             let is_over = match lease {
                 Lease::Running { end, .. } if *end > now => false,
-                Lease::Running { began, .. } => {
-                    *began + millis(MAX_LEASE_MS) <= now || !(is_congested || self.unheard.contains(id))
-                }
+                Lease::Running { began, .. } => !is_congested || *began + millis(MAX_LEASE_MS) <= now,
                 // The proposal was lost, so propose it again.
                 Lease::Ending { proposed, .. } => *proposed + PROPOSAL_LIMIT <= now,
             };
@@ -549,6 +552,9 @@ mod tests {
             let crowd: Vec<_> =
                 (0..count).map(|_| open(&mut state, Principal::anonymous(), OWN_MS)).collect();
             let began = Instant::now();
+            leases.overdue(2, &state, Duration::ZERO);
+            // A session that was heard once may have lost its connection in the crowd.
+            leases.extend(2, &[dead], began, &state);
             while !leases.overdue(2, &state, Duration::ZERO).contains(&dead) {
                 // Too few of them are late to count as congestion.
                 if began.elapsed().as_secs() >= back_after {

@@ -56,7 +56,9 @@ impl Session {
                 tracing::debug!(from = %link.address, to = %address, "no leader is known here: trying another replica");
                 self.addresses.advance_search();
                 self.start_attempt(address, Purpose::FindMajority);
-            } else if let Some(address) = self.better_replica(link, now) {
+            } else if let Some(address) = self.better_replica(link, now)
+                && self.settings.pool.admit_move(now)
+            {
                 let address = address.to_owned();
                 tracing::debug!(from = %link.address, to = %address, "moving the session to spread the load");
                 self.placement.pause(now, &mut self.random);
