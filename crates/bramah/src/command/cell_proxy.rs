@@ -1,13 +1,12 @@
 //! `bramah proxy --cell`: serves the sessions of a cell, until a signal ends it.
 
-use std::path::PathBuf;
-
-use bramah_server::{CellProxy, CellProxyConfig, CertificateFiles, ConnectSettings};
+use bramah_server::{CellProxy, CellProxyConfig, CertificateFiles};
 use serde_json::json;
 use tokio::sync::oneshot;
 
+use super::connect::tls_settings;
 use super::server::{Signals, raise_open_files_limit};
-use crate::cli::{ClientTls, ProxyArgs, Shared};
+use crate::cli::{ProxyArgs, Shared};
 use crate::output::{Failure, Printer};
 
 /// Runs the proxy, and returns once it has stopped.
@@ -17,7 +16,7 @@ pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals)
     config.max_connections = args.limits.max_connections;
     let certificate = args.tls.tls_cert.clone().zip(args.tls.tls_key.clone());
     config.certificate = certificate.map(|(certificates, key)| CertificateFiles { certificates, key });
-    config.cell_tls = cell_tls(&shared.tls);
+    config.cell_tls = tls_settings(&shared.tls);
     let proxy = CellProxy::listen(config).await?;
     let address = proxy.address().to_string();
     let text = format!("The proxy is running on {address} for the cell at {}.", shared.addresses.join(", "));
@@ -38,20 +37,4 @@ pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals)
         }),
         () = signals.next() => Err(Failure::refused("a second signal came before all calls had ended")),
     }
-}
-
-/// What the flags of every command say about TLS. An empty variable counts as not set.
-fn cell_tls(tls: &ClientTls) -> Option<ConnectSettings> {
-    let file = |path: &Option<PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
-    let with_key = |own: PathBuf| CertificateFiles {
-        key: file(&tls.cert_key_file).unwrap_or_else(|| own.clone()),
-        certificates: own,
-    };
-    let settings = ConnectSettings {
-        authorities: file(&tls.ca_file),
-        certificate: file(&tls.cert_file).map(with_key),
-        name: tls.server_name.clone().filter(|name| !name.is_empty()),
-        plain_text: false,
-    };
-    (tls.https || settings != ConnectSettings::default()).then_some(settings)
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bramah_client::{Client, ClientBuilder, Code, Error, ReplicaStatus, Route};
+use bramah_server::{CertificateFiles, ConnectSettings};
 use tokio::task::JoinSet;
 
 use crate::cli::{ClientTls, Shared};
@@ -60,23 +61,34 @@ pub(super) fn builder(shared: &Shared, name: &str) -> ClientBuilder {
 
 /// The settings of a client that only has those for TLS.
 pub fn plain_builder(tls: &ClientTls) -> ClientBuilder {
-    // An empty variable counts as not set.
-    let file = |path: &Option<PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
-    let mut builder = Client::builder();
-    if tls.https {
-        builder = builder.tls();
-    }
-    if let Some(authorities) = file(&tls.ca_file) {
+    let Some(settings) = tls_settings(tls) else { return Client::builder() };
+    let mut builder = Client::builder().tls();
+    if let Some(authorities) = settings.authorities {
         builder = builder.tls_ca(authorities);
     }
-    if let Some(certificate) = file(&tls.cert_file) {
-        let key = file(&tls.cert_key_file).unwrap_or_else(|| certificate.clone());
-        builder = builder.tls_cert(certificate, key);
+    if let Some(CertificateFiles { certificates, key }) = settings.certificate {
+        builder = builder.tls_cert(certificates, key);
     }
-    match tls.server_name.as_deref().filter(|name| !name.is_empty()) {
+    match settings.name {
         Some(name) => builder.tls_name(name),
         None => builder,
     }
+}
+
+/// What the flags of every command say about TLS. An empty variable counts as not set.
+pub(super) fn tls_settings(tls: &ClientTls) -> Option<ConnectSettings> {
+    let file = |path: &Option<PathBuf>| path.clone().filter(|path| !path.as_os_str().is_empty());
+    let with_key = |own: PathBuf| CertificateFiles {
+        key: file(&tls.cert_key_file).unwrap_or_else(|| own.clone()),
+        certificates: own,
+    };
+    let settings = ConnectSettings {
+        authorities: file(&tls.ca_file),
+        certificate: file(&tls.cert_file).map(with_key),
+        name: tls.server_name.clone().filter(|name| !name.is_empty()),
+        plain_text: false,
+    };
+    (tls.https || settings != ConnectSettings::default()).then_some(settings)
 }
 
 async fn explained(shared: &Shared, connected: Result<Client, Error>) -> Result<Client, Failure> {
