@@ -13,7 +13,7 @@ pub(super) const CROWD: usize = 100;
 
 /// The pause for each message, which is about ten times its cost, and the longest pause.
 const PAUSE_PER_MESSAGE: Duration = Duration::from_micros(30);
-const MAX_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(15);
 
 /// Calls `send` whenever events are `waiting` and the pause is over. It returns how many messages it has caused.
 pub(super) async fn pace(waiting: &Notify, mut send: impl FnMut() -> usize) {
@@ -47,6 +47,6 @@ mod tests {
             () = events => {}
             () = pace(&waiting, send) => {}
         }
-        assert_eq!(sent, [0, 10, 50]);
+        assert_eq!(sent, [0, 15, 50]);
     }
 }
