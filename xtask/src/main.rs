@@ -56,6 +56,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
   bench --peer etcd --suite sessions  many live sessions: at rest, under a flood of writes, and through a leader kill
                          --sessions N  how many (100000)
                          --applications N  among how many applications, whose sessions share connections (1)
+                         --proxy      the sessions use `bramah proxy --cell`
                          --seconds S  how long they rest (600; with --quick 20)
                          --json       print one JSON object on one line at the end
   bench --peer nginx   the same with bramah proxy and nginx, each alone on one core; installs Debian packages

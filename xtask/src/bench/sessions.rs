@@ -28,6 +28,8 @@ pub(super) const SUITE: &str = "sessions";
 /// How long opening all sessions may take.
 const OPEN_WITHIN: Duration = Duration::from_secs(600);
 
+const PROXY_WITHIN: Duration = Duration::from_secs(30);
+
 /// How long sessions have to find another replica after the kill, and leases to end: the longest lease.
 const AFTERMATH: Duration = Duration::from_secs(60);
 
@@ -39,16 +41,31 @@ struct Plan {
     applications: u64,
     rest: Duration,
     with_peer: bool,
+    with_proxy: bool,
+}
+
+/// What the processes have used up to some moment.
+struct Sample {
+    replicas: Vec<Usage>,
+    generator: Usage,
+    proxy: Option<Usage>,
+    renewals: Option<f64>,
 }
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let mut plan =
-        Plan { sessions: 100_000, applications: 1, rest: Duration::from_secs(600), with_peer: false };
+    let mut plan = Plan {
+        sessions: 100_000,
+        applications: 1,
+        rest: Duration::from_secs(600),
+        with_peer: false,
+        with_proxy: false,
+    };
     let mut json = false;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("suite") => drop(arguments.value()?),
             Long("peer") => plan.with_peer = arguments.value()?.parse_with(only_etcd)?,
+            Long("proxy") => plan.with_proxy = true,
             Long("json") => json = true,
             Long("quick") => plan.rest = Duration::from_secs(20),
             Long("sessions") => plan.sessions = arguments.value()?.parse::<u64>()?.max(1),
@@ -89,14 +106,22 @@ impl Plan {
         let mut cell = Cell::start(system, &folder.join(system.name()))?;
         let empty = total(&cell.usage()?);
         let hold = self.rest + Duration::from_secs(FLOOD.seconds + FLOOD.warmup) + AFTERMATH * 5 / 4;
-        let (generator, lines) = self.start_generator(program, &cell, hold)?;
+        let proxy =
+            (self.with_proxy && cell.name() == OURS).then(|| start_proxy(program, &cell)).transpose()?;
+        let addresses = proxy.as_ref().map_or_else(|| cell.addresses(), |(_, address)| address.clone());
+        let (generator, lines) = self.start_generator(program, &cell, &addresses, hold)?;
         let opened = next(&lines, OPEN_WITHIN).with_context(|| {
             let log = std::fs::read_to_string(cell.file("sessions.log")).unwrap_or_default();
             format!("the sessions were not opened at {}: {}", system.name(), log.trim_end())
         })?;
         let (all_open, leader) = (Instant::now(), cell.leader()?);
         let sample = || -> Result<_> {
-            Ok((cell.usage()?, Usage::of(generator.pid())?.cpu_seconds, renewal_rounds(&cell, leader)))
+            Ok(Sample {
+                replicas: cell.usage()?,
+                generator: Usage::of(generator.pid())?,
+                proxy: proxy.as_ref().map(|(proxy, _)| Usage::of(proxy.pid())).transpose()?,
+                renewals: renewal_rounds(&cell, leader),
+            })
         };
         let before = sample()?;
         thread::sleep(self.rest);
@@ -110,6 +135,7 @@ impl Plan {
         );
         let end = next(&lines, left + AFTERMATH).context("the generator did not report its result")?;
         cell.all_alive()?;
+        let cores = |before: &Usage, after: &Usage| (after.cpu_seconds - before.cpu_seconds) / seconds;
         let figures = json!({
             "sessions": self.sessions,
             "applications": self.applications,
@@ -117,11 +143,13 @@ impl Plan {
             "seconds_at_rest": seconds,
             "sessions_lost": end["lost"],
             "jeopardies": end["jeopardies"],
-            "bytes_per_session": ((total(&after.0).resident_bytes - empty.resident_bytes) / self.sessions as f64).round(),
-            "server_cores": (total(&after.0).cpu_seconds - total(&before.0).cpu_seconds) / seconds,
-            "leader_cores": (after.0[leader].cpu_seconds - before.0[leader].cpu_seconds) / seconds,
-            "generator_cores": (after.1 - before.1) / seconds,
-            "leader_renewals_per_second": after.2.zip(before.2).map(|(after, before)| (after - before) / seconds),
+            "bytes_per_session": ((total(&after.replicas).resident_bytes - empty.resident_bytes) / self.sessions as f64).round(),
+            "server_cores": cores(&total(&before.replicas), &total(&after.replicas)),
+            "leader_cores": cores(&before.replicas[leader], &after.replicas[leader]),
+            "generator_cores": cores(&before.generator, &after.generator),
+            "proxy_cores": before.proxy.as_ref().zip(after.proxy.as_ref()).map(|(before, after)| cores(before, after)),
+            "proxy_bytes_per_session": after.proxy.as_ref().map(|proxy| (proxy.resident_bytes / self.sessions as f64).round()),
+            "leader_renewals_per_second": after.renewals.zip(before.renewals).map(|(after, before)| (after - before) / seconds),
             "flood_writes_per_second": flood.operations_per_second.round(),
         });
         println!("{}:", system.name());
@@ -137,29 +165,35 @@ impl Plan {
         &self,
         program: &Path,
         cell: &Cell<'_>,
+        addresses: &str,
         hold: Duration,
     ) -> Result<(Process, Receiver<String>)> {
         let mut command = Command::new(program);
         command
-            .args([
-                "bench",
-                "--workload",
-                "sessions",
-                "--protocol",
-                cell.name(),
-                "--addresses",
-                &cell.addresses(),
-            ])
+            .args(["bench", "--workload", "sessions", "--protocol", cell.name(), "--addresses", addresses])
             .args(["--clients", &self.sessions.to_string(), "--connections", &self.applications.to_string()])
             .args(["--seconds", &hold.as_secs().to_string(), "--timeout", "60s"]);
-        let process = Process::start(command, &cell.file("sessions.log"), Output::Pipe)?;
-        let output = process.take_stdout().context("the output of the generator is not a pipe")?;
-        let (sender, lines) = channel();
-        thread::spawn(move || {
-            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
-        });
-        Ok((process, lines))
+        start_with_lines(command, &cell.file("sessions.log"))
     }
+}
+
+/// Returns the proxy and its address.
+fn start_proxy(program: &Path, cell: &Cell<'_>) -> Result<(Process, String)> {
+    let mut command = Command::new(program);
+    command.args(["proxy", "--cell", "--json", "--listen", "127.0.0.1:0", "--addresses", &cell.addresses()]);
+    let (process, lines) = start_with_lines(command, &cell.file("proxy.log"))?;
+    let started = next(&lines, PROXY_WITHIN).context("the proxy did not start")?;
+    Ok((process, started["listen"].as_str().context("the proxy did not name its address")?.to_owned()))
+}
+
+fn start_with_lines(command: Command, log: &Path) -> Result<(Process, Receiver<String>)> {
+    let process = Process::start(command, log, Output::Pipe)?;
+    let output = process.take_stdout().context("the output is not a pipe")?;
+    let (sender, lines) = channel();
+    thread::spawn(move || {
+        BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+    });
+    Ok((process, lines))
 }
 
 fn next(lines: &Receiver<String>, limit: Duration) -> Result<Value> {
