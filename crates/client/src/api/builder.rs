@@ -172,7 +172,7 @@ impl ClientBuilder {
     }
 
     /// Which replica the client connects to. By default that is the leader for the first 30 s, and whenever the client makes
-    /// ten calls in 30 s. At other times it is a replica that the client has chosen at random.
+    /// ten writes in 30 s. At other times it is a replica that the client has chosen at random.
     pub fn route(mut self, route: Route) -> Self {
         self.route = Some(route);
         self

@@ -86,6 +86,13 @@ async fn quiet_sessions_leave_the_leader_and_return_when_they_get_busy() {
     }
     sleep(Duration::from_secs(1)).await;
     assert_eq!((replicas(), cell.counter("/c")), ([1].into(), 300));
+    for _ in 0..90 {
+        sleep(Duration::from_secs(1)).await;
+        for (_, client) in &sessions {
+            assert_eq!(client.counter("/c").get().await.unwrap(), 300);
+        }
+    }
+    assert_eq!(replicas(), [1, 2, 3].into(), "reads spread, however many they are");
 }
 
 #[tokio::test(start_paused = true)]

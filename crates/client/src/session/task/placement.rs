@@ -1,5 +1,5 @@
-//! At which replica a session should be (guarantee F-4): a busy one at the leader, where calls take the shortest way, a quiet
-//! one at a replica of its own choice, and none at a slow replica.
+//! At which replica a session should be (guarantee F-4): a busy one at the leader, where writes take the shortest way, one that
+//! is quiet or only reads at a replica of its own choice, and none at a slow replica.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use crate::session::settings::Route;
 
-/// A session is busy from this many calls in one period on, until a period has fewer.
-const BUSY_CALLS: usize = 10;
+/// A session is busy from this many writes in one period on, until a period has fewer.
+const BUSY_WRITES: usize = 10;
 const PERIOD: Duration = Duration::from_secs(30);
 
 /// An answer to a KeepAlive is slow if it takes this much longer than three round trips. A replica gathers KeepAlives for a
@@ -36,10 +36,10 @@ pub(super) enum Destination<'a> {
 }
 
 pub(super) struct Placement {
-    /// `None`: the calls decide.
+    /// `None`: the writes decide.
     route: Option<Route>,
     is_busy: bool,
-    calls: usize,
+    writes: usize,
     period_ends: Instant,
     /// The replica for quiet times, with its address.
     home: Option<(u64, String)>,
@@ -58,7 +58,7 @@ impl Placement {
         Self {
             route,
             is_busy: !is_spread,
-            calls: 0,
+            writes: 0,
             period_ends: now + PERIOD,
             home: None,
             adopts_next: is_spread,
@@ -70,12 +70,12 @@ impl Placement {
         }
     }
 
-    pub(super) fn count_calls(&mut self, calls: usize, now: Instant) {
+    pub(super) fn count_writes(&mut self, writes: usize, now: Instant) {
         if now >= self.period_ends {
-            (self.is_busy, self.calls, self.period_ends) = (self.calls >= BUSY_CALLS, 0, now + PERIOD);
+            (self.is_busy, self.writes, self.period_ends) = (self.writes >= BUSY_WRITES, 0, now + PERIOD);
         }
-        self.calls += calls;
-        self.is_busy |= self.calls >= BUSY_CALLS;
+        self.writes += writes;
+        self.is_busy |= self.writes >= BUSY_WRITES;
     }
 
     pub(super) fn wants_leader(&self) -> bool {
@@ -158,16 +158,16 @@ mod tests {
         for _ in 0..300 {
             let mut placement = Placement::new(None, false, now, &mut random);
             placement.learn_members(&members(), &mut random);
-            placement.count_calls(BUSY_CALLS - 1, now);
+            placement.count_writes(BUSY_WRITES - 1, now);
             assert!(placement.wants_leader() && placement.destination(9, now).is_none());
             let later = now + PERIOD;
-            placement.count_calls(0, later);
+            placement.count_writes(0, later);
             let (home, address) = placement.home.clone().expect("a home");
             assert_eq!(placement.destination(9, later), Some(Destination::Address(&address)));
             assert_eq!(placement.destination(home, later), None);
             homes[home as usize - 1] += 1;
-            placement.count_calls(BUSY_CALLS, later);
-            placement.count_calls(0, later + PERIOD);
+            placement.count_writes(BUSY_WRITES, later);
+            placement.count_writes(0, later + PERIOD);
             assert!(placement.wants_leader(), "for the whole next period");
         }
         assert!(homes[..3].iter().all(|count| *count > 70) && homes[3] == 0, "{homes:?}");

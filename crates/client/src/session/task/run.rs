@@ -94,7 +94,7 @@ impl Session {
     /// Takes over what waits in the queue, and says whether the client is closing.
     fn drain_queue(&mut self, now: Instant) -> bool {
         let closing = self.queue.drain(&mut self.drained);
-        self.placement.count_calls(self.drained.calls.len(), now);
+        self.placement.count_writes(self.drained.calls.iter().filter(|call| call.has_effect).count(), now);
         for call in self.drained.calls.drain(..) {
             self.calls.submit(call);
         }
