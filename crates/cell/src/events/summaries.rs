@@ -51,6 +51,8 @@ impl Summaries {
         mut place: u64,
         subjects: impl Iterator<Item = Subject<'a>>,
     ) -> u64 {
+        // Locked first, because a filter that is made later lacks the events that the ring has dropped meanwhile.
+        let mut filters = self.0.lock();
         let (first, end) = {
             let ring = ring.lock();
             (ring.first(), ring.end().place)
@@ -59,7 +61,6 @@ impl Summaries {
             return place;
         }
         let wanted: Vec<_> = subjects.map(Subject::bits).collect();
-        let mut filters = self.0.lock();
         *filters = filters.split_off(&(first / BLOCK));
         for block in place / BLOCK..end / BLOCK {
             let Some(filter) = filters.get(&block) else {
