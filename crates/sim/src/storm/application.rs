@@ -60,7 +60,10 @@ impl Application {
 
     /// The settings of a client of this principal.
     pub(super) fn settings(&self, principal: &str, route: Route, random: &mut StdRng) -> ClientBuilder {
+        let began = tokio::time::Instant::now();
         Client::builder()
+            // The client's own clock asks the kernel directly, and so would measure real time.
+            .cache_clock(move || began.elapsed())
             .token(self.key.token(principal))
             .addresses(&self.addresses[..])
             .transport(Arc::clone(&self.transport))
