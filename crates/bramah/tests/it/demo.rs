@@ -1,10 +1,12 @@
 //! `bramah demo` and `bramah dev` as a user runs them.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{bramah, first_line, json, port_base, run, stderr, stdout, wait};
+use crate::support::{bramah, first_line, json, port_base, ports, run, stderr, stdout, wait};
 
 /// Guarantees K-2, G-1, S-6: leaders killed with SIGKILL lose nothing and double nothing.
 #[test]
@@ -77,17 +79,27 @@ fn a_development_cell_keeps_its_data() {
     let data = data.to_str().expect("a plain path");
     let port = port_base().to_string();
     let address = format!("127.0.0.1:{port}");
+    let etcd = format!("127.0.0.1:{}", ports(1)[0]);
     for value in 1..=2 {
-        let mut command = bramah(&["dev", "--data", data, "--port-base", &port]);
+        let mut command = bramah(&["dev", "--data", data, "--port-base", &port, "--etcd-listen", &etcd]);
         let mut dev =
             command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().expect("the binary starts");
         let greeting = first_line(dev.stdout.as_mut().expect("it is piped"));
         assert!(greeting.contains(&address), "{greeting}");
         let counted = run(&["--addresses", &address, "--json", "counter", "incr", "/visits"]);
+        let version = version_of_etcd(&etcd);
         kill_process(Pid::from_raw(dev.id() as i32).expect("not 0"), Signal::INT).expect("it is our child");
         assert_eq!(wait(&mut dev, crate::support::PATIENCE).code(), Some(0));
         assert_eq!(json(&counted)["value"], value);
+        assert!(version.expect("it listens").contains("etcdserver"));
     }
+}
+
+fn version_of_etcd(address: &str) -> std::io::Result<String> {
+    let mut connection = TcpStream::connect(address)?;
+    connection.set_read_timeout(Some(crate::support::PATIENCE))?;
+    write!(connection, "GET /version HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n")?;
+    std::io::read_to_string(connection)
 }
 
 /// Guarantee F-2: no request fails while servers come, become slow, leave and die, and in the end those that are left answer.

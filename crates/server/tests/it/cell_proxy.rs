@@ -55,6 +55,8 @@ async fn a_session_keeps_its_lock_and_counts_once_while_replicas_and_proxies_fai
     let mut cell = TestCell::start(3).await.unwrap();
     let (first, second) =
         (Proxy::of(cell.addresses()[..1].to_vec()).await, Proxy::of(cell.addresses()).await);
+    // A proxy learns the members from a session.
+    first.client().connect().await.unwrap().close().await;
     let client = first.client().addresses([&first.address, &second.address]).connect().await.unwrap();
     let (held, session) = (client.lock("/lock").await.unwrap(), client.session().unwrap().session);
     let mut watch = client.watch("/hits").await.unwrap();
@@ -77,9 +79,9 @@ async fn a_proxy_extends_leases_only_while_it_reaches_the_leader() {
     let (replica, network) = (alone().await, Cuttable::new());
     let config = CellProxyConfig::new("127.0.0.1:0", vec![replica.server.client_address().to_string()]);
     let proxy = Proxy::serving(CellProxy::listen_on(config, &Tcp, Arc::new(network.clone())).await.unwrap());
-    let client = proxy.client().lease(Duration::from_secs(4)).connect().await.unwrap();
+    let client = proxy.client().lease(Duration::from_secs(8)).connect().await.unwrap();
     let (session, mut events) = (client.session().unwrap().session, client.session_events());
-    sleep(Duration::from_secs(6)).await;
+    sleep(Duration::from_secs(10)).await;
     let _file = client.open("/go/file").create().ephemeral().parents().await.unwrap();
     assert_eq!(client.session().unwrap().session, session);
     network.cut();

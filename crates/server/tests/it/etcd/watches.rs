@@ -146,3 +146,19 @@ async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
         }
     }
 }
+
+#[tokio::test]
+async fn too_many_ranges_are_refused_while_keys_can_still_be_watched() {
+    let (_replica, etcd) = alone().await;
+    let mut watches = etcd.watches().await;
+    let range =
+        |number| pb::WatchCreateRequest { range_end: bytes(&format!("y{number}")), ..watch_of("x", 0) };
+    for number in 0..4_096 {
+        assert!(!watches.create(range(number)).await.canceled);
+    }
+    let refused = watches.create(range(4_096)).await;
+    assert!(refused.canceled && refused.cancel_reason.contains("too many requests"), "{refused:?}");
+    let id = watches.create(watch_of("a", 0)).await.watch_id;
+    etcd.put("a", "").await;
+    assert_eq!(watches.next().await.watch_id, id);
+}
