@@ -93,7 +93,7 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     if json {
         println!("{report}");
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(if report["figures"]["sessions_lost"] == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn only_etcd(peer: &str) -> Result<bool, &'static str> {

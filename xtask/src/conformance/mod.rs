@@ -15,6 +15,7 @@ mod kubernetes_tests;
 mod control_plane;
 mod kubernetes;
 mod kubernetes_idle;
+mod floods;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -63,6 +64,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "kubernetes-integration", run: kubernetes_tests::integration, cost: Cost::Large },
     Suite { name: "kubernetes", run: kubernetes::run, cost: Cost::Large },
     Suite { name: "kubernetes-idle", run: kubernetes_idle::run, cost: Cost::Measurement },
+    Suite { name: "floods", run: floods::run, cost: Cost::Measurement },
 ];
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
