@@ -180,14 +180,22 @@ fn a_command_is_at_home_in_its_terminal() {
     terminal.types("typed\n");
     terminal.shows("typed and from the pipe");
 
-    let count = "for s in INT USR1 HUP; do trap \"echo got $s\" $s; done; echo up; \
+    let count = "for s in INT USR1 USR2 HUP; do trap \"echo got $s\" $s; done; echo up; \
                  until test -e go; do sleep 0.01; done; echo end";
     std::fs::write(cell.folder.path().join("count"), count).expect("a folder for it");
     terminal.types("true | bramah lock /t -- bash count\n");
     terminal.shows("up");
     let holder = process_that_holds(&cell, "/t");
+    // As if Ctrl-Z came so soon after Ctrl-C that the process that records signals could not report it.
+    let all = descendants(holder.parse().expect("a process id"));
+    tell(
+        all.iter().find(|one| command_line(one).contains("exe listen ")).expect("it is there"),
+        Signal::STOP,
+    );
     terminal.types("\x03");
     let mut shown = terminal.shows("got INT");
+    tell(&holder, Signal::USR2);
+    shown += &terminal.shows("got USR2");
     terminal.types("\x1a");
     shown += &terminal.shows("Stopped");
     terminal.types("kill -USR1 %1; fg\n");

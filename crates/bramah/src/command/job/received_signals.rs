@@ -88,6 +88,8 @@ pub(super) struct GroupListener {
     line: UnixStream,
     /// Number of answers that did not arrive in time.
     missing_answers: usize,
+    /// The last question was not answered in time, although the process still exists.
+    pub(super) is_stopped: bool,
 }
 
 impl GroupListener {
@@ -101,7 +103,8 @@ impl GroupListener {
         // This closes our copy of the child's socket, so that we notice if it exits.
         drop(command);
         ours.set_nonblocking(true)?;
-        let mut listener = Self { process, line: UnixStream::from_std(ours)?, missing_answers: 0 };
+        let mut listener =
+            Self { process, line: UnixStream::from_std(ours)?, missing_answers: 0, is_stopped: false };
         listener.ask(START_LIMIT).await;
         Ok(listener)
     }
@@ -123,7 +126,7 @@ impl GroupListener {
             Ok::<_, std::io::Error>(())
         };
         // If it was killed or stopped together with its group, it cannot answer.
-        let _ = timeout(limit, answers).await;
+        self.is_stopped = timeout(limit, answers).await.is_err();
         new_signals
     }
 }

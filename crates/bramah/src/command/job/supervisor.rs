@@ -135,6 +135,8 @@ impl<'a> Supervisor<'a> {
             }
             let next = self.next_time();
             tokio::select! {
+                // A longer lease may have been reported while a signal was being passed on.
+                biased;
                 _ = children.recv() => {}
                 instruction = instructions.next_line(), if is_held => match instruction {
                     Ok(Some(line)) => self.handle(&line).await,
@@ -238,7 +240,8 @@ impl<'a> Supervisor<'a> {
             self.of_group.mark_handled(signal);
             return true;
         }
-        false
+        // Ctrl-Z came before the group could report the Ctrl-C.
+        signal == Signal::INT && self.group.is_stopped && self.is_in_group()
     }
 
     /// Whether the command is still in the group whose signals are recorded.
