@@ -49,6 +49,7 @@ async fn alone_with(change: impl FnOnce(&mut EtcdOptions)) -> (Alone, Etcd) {
     change(&mut options.etcd);
     let replica = alone_with_options(options).await;
     let etcd = Etcd::at(&replica.server.client_address().to_string()).await;
+    etcd.await_keyspace().await;
     (replica, etcd)
 }
 
@@ -63,8 +64,7 @@ async fn three() -> (TestCell, Vec<Etcd>, usize) {
     for address in cell.addresses() {
         replicas.push(Etcd::at(&address).await);
     }
-    // The first write waits until the cell has the version for it.
-    until(async || replicas[0].call(methods::DELETE_RANGE, deletion("none")).await.is_ok()).await;
+    replicas[0].await_keyspace().await;
     let leader = replicas[0].leader().await;
     (cell, replicas, leader)
 }
@@ -86,6 +86,11 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
 impl Etcd {
     async fn at(address: &str) -> Etcd {
         Etcd(in_time(Client::connect_in_plain_text(address)).await.expect("a connection"))
+    }
+
+    /// The first write waits until the cell has the version for it, which may take longer than one call.
+    async fn await_keyspace(&self) {
+        until(async || self.call(methods::DELETE_RANGE, deletion("none")).await.is_ok()).await;
     }
 
     async fn call<Q: Message, R: Message + Default>(
