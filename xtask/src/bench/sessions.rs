@@ -126,7 +126,14 @@ impl Plan {
         let before = sample()?;
         thread::sleep(self.rest);
         let (after, seconds) = (sample()?, all_open.elapsed().as_secs_f64());
-        let flood = load::measure(program, &cell, WRITE_256, FLOOD)?;
+        let flood = match load::measure(program, &cell, WRITE_256, FLOOD) {
+            // A peer that refuses the writes may still keep its leases.
+            Err(error) if cell.name() != OURS => {
+                println!("{error:#}");
+                None
+            }
+            flood => Some(flood?),
+        };
         cell.kill(cell.leader()?);
         let left = hold.saturating_sub(all_open.elapsed());
         anyhow::ensure!(
@@ -150,7 +157,7 @@ impl Plan {
             "proxy_cores": before.proxy.as_ref().zip(after.proxy.as_ref()).map(|(before, after)| cores(before, after)),
             "proxy_bytes_per_session": after.proxy.as_ref().map(|proxy| (proxy.resident_bytes / self.sessions as f64).round()),
             "leader_renewals_per_second": after.renewals.zip(before.renewals).map(|(after, before)| (after - before) / seconds),
-            "flood_writes_per_second": flood.operations_per_second.round(),
+            "flood_writes_per_second": flood.map(|flood| flood.operations_per_second.round()),
         });
         println!("{}:", system.name());
         for (name, value) in figures.as_object().into_iter().flatten() {
