@@ -19,6 +19,7 @@ pub mod probe;
 mod warnings;
 mod metrics;
 mod keep_alive_batcher;
+mod recent_clients;
 mod front;
 mod etcd;
 mod overview;

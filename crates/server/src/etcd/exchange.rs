@@ -123,3 +123,61 @@ impl Stream for Requests {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::FutureExt;
+    use hyper::server::conn::http1;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioIo;
+    use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
+    use tokio::sync::mpsc;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// A put of this length, of which all but the last byte is sent, and the connection for that byte.
+    async fn nearly_complete(bytes: usize, memory: &Arc<Semaphore>) -> (Requests, DuplexStream) {
+        let ((server, mut client), (bodies, mut body)) = (duplex(2 * bytes), mpsc::unbounded_channel());
+        let service = service_fn(move |request: http::Request<Incoming>| {
+            bodies.send(request.into_body()).expect("the test waits");
+            std::future::pending().map(|()| Ok::<_, Infallible>(http::Response::new(String::new())))
+        });
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(server), service));
+        let head = format!("POST / HTTP/1.1\r\ncontent-length: {}\r\n\r\n\0", 5 + bytes);
+        let sent = [head.as_bytes(), &(bytes as u32).to_be_bytes(), &vec![7; bytes - 1]].concat();
+        client.write_all(&sent).await.expect("it is open");
+        (Requests::arriving(Method::Put, body.recv().await.expect("a request"), memory), client)
+    }
+
+    async fn waits(requests: &mut Requests) -> bool {
+        timeout(Duration::from_secs(1), requests.next()).await.is_err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_incomplete_requests_share_a_limit_and_small_ones_need_none_of_it() {
+        const LARGE: usize = 1 << 20;
+        let memory = Arc::new(Semaphore::new(LARGE));
+        let (mut first, mut client) = nearly_complete(LARGE, &memory).await;
+        assert!(waits(&mut first).await);
+        let (second, _client) = nearly_complete(LARGE, &memory).await;
+        assert_eq!(second.only().await, Err(Error::TooManyRequests.into()));
+        let taken = memory.try_acquire_many(memory.available_permits() as u32);
+        let (mut small, _client) = nearly_complete(OWN_BYTES / 2, &memory).await;
+        assert!(waits(&mut small).await);
+        drop(taken);
+        client.write_all(&[7]).await.expect("it is open");
+        assert_eq!(first.only().await.map(|request| request.len()), Ok(LARGE));
+        assert_eq!(memory.available_permits(), LARGE);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_stays_incomplete_fails_and_frees_its_memory() {
+        let memory = Arc::new(Semaphore::new(1 << 20));
+        let (requests, _client) = nearly_complete(100_000, &memory).await;
+        assert_eq!(requests.only().await.map_err(|status| status.code), Err(Code::DeadlineExceeded));
+        assert_eq!(memory.available_permits(), 1 << 20);
+    }
+}

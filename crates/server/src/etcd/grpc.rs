@@ -26,7 +26,7 @@ pub(crate) async fn serve(
     request: Request<Incoming>,
     connection: Caller,
 ) -> Response<Body> {
-    etcd.front.observer.note_grpc_call();
+    etcd.front.observer.note_grpc_call(Some(connection.remote));
     let (head, body) = request.into_parts();
     let requests = Requests::arriving(method, body, &etcd.incomplete);
     let answer = etcd.call(method, &head.headers, Some(&connection), requests).await;

@@ -15,6 +15,7 @@ use bramah_etcd::Status;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How many keep-alives of all streams are under way, unless more streams than that are busy.
@@ -23,6 +24,18 @@ const TURN: usize = 512;
 /// How many keep-alives may wait at a replica, and for one stream. Beyond this, a stream is read only for its next turn.
 const MAX_WAITING: usize = 4 << 20;
 const MAX_OF_STREAM: usize = 256 << 10;
+
+/// A request, and from when on nothing may delay it.
+pub(super) struct KeepAlive {
+    pub(super) id: i64,
+    pub(super) urgent_at: Instant,
+}
+
+/// The next ids of a stream, and from when on nothing may delay them, because they or those behind them are urgent.
+pub(super) struct Turn {
+    pub(super) ids: Vec<i64>,
+    pub(super) urgent_at: Instant,
+}
 
 /// What the streams of a replica have in common.
 #[derive(Default)]
@@ -34,8 +47,10 @@ pub(super) struct KeepAlives {
 /// The ids that a stream has sent, and that wait for their turn.
 struct Queue {
     all: Arc<KeepAlives>,
-    requests: BoxStream<'static, Result<i64, Status>>,
+    requests: BoxStream<'static, Result<KeepAlive, Status>>,
     ids: VecDeque<i64>,
+    /// The earliest of all requests since no id waited.
+    urgent_at: Instant,
     is_busy: bool,
     /// How the requests have ended.
     end: Option<Result<(), Status>>,
@@ -46,16 +61,23 @@ impl KeepAlives {
     /// because the results are not polled while the client is slow to take them.
     pub(super) fn in_turns<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send>(
         self: Arc<Self>,
-        requests: impl Stream<Item = Result<i64, Status>> + Send + 'static,
-        mut renew: impl FnMut(Vec<i64>) -> F + Send + 'static,
+        requests: impl Stream<Item = Result<KeepAlive, Status>> + Send + 'static,
+        mut renew: impl FnMut(Turn) -> F + Send + 'static,
     ) -> impl Stream<Item = Result<T, Status>> {
         let requests = requests.boxed();
-        let mut queue = Queue { all: self, requests, ids: VecDeque::new(), is_busy: false, end: None };
+        let mut queue = Queue {
+            all: self,
+            requests,
+            ids: VecDeque::new(),
+            urgent_at: Instant::now(),
+            is_busy: false,
+            end: None,
+        };
         let (sender, mut results) = mpsc::channel(1);
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             while let Ok(place) = queue.read_during(sender.reserve()).await {
                 match poll_fn(|context| queue.poll_turn(context)).await {
-                    Some(Ok(ids)) => place.send(queue.read_during(renew(ids)).await),
+                    Some(Ok(turn)) => place.send(queue.read_during(renew(turn)).await),
                     Some(Err(status)) => return place.send(Err(status)),
                     None => return,
                 }
@@ -82,7 +104,9 @@ impl Queue {
     fn read(&mut self, context: &mut Context<'_>) {
         while self.end.is_none() && self.has_room() {
             match self.requests.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(id))) => {
+                Poll::Ready(Some(Ok(KeepAlive { id, urgent_at }))) => {
+                    self.urgent_at =
+                        if self.ids.is_empty() { urgent_at } else { urgent_at.min(self.urgent_at) };
                     self.all.waiting.fetch_add(1, Relaxed);
                     self.ids.push_back(id);
                 }
@@ -97,16 +121,18 @@ impl Queue {
     }
 
     /// The next ids, and after the last ones how the requests have ended.
-    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Vec<i64>, Status>>> {
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Turn, Status>>> {
         self.read(context);
         if self.ids.is_empty() {
             self.ids.shrink_to(TURN);
             return self.end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err)));
         }
         self.set_busy(true);
+        // Any of the requests that are not read may be urgent.
+        let urgent_at = if self.has_room() { self.urgent_at } else { Instant::now() };
         let share = (TURN / self.all.busy_streams.load(Relaxed)).clamp(1, self.ids.len());
         self.all.waiting.fetch_sub(share, Relaxed);
-        Poll::Ready(Some(Ok(self.ids.drain(..share).collect())))
+        Poll::Ready(Some(Ok(Turn { ids: self.ids.drain(..share).collect(), urgent_at })))
     }
 
     fn set_busy(&mut self, is_busy: bool) {
@@ -127,6 +153,7 @@ impl Drop for Queue {
 
 #[cfg(test)]
 mod tests {
+    use std::future::{Ready, ready};
     use std::time::Duration;
 
     use tokio_stream::wrappers::ReceiverStream;
@@ -135,8 +162,16 @@ mod tests {
 
     type Turns = BoxStream<'static, Result<Vec<i64>, Status>>;
 
+    fn request(id: i64) -> Result<KeepAlive, Status> {
+        Ok(KeepAlive { id, urgent_at: Instant::now() })
+    }
+
+    fn ids_of(turn: Turn) -> Ready<Result<Vec<i64>, Status>> {
+        ready(Ok(turn.ids))
+    }
+
     fn turns(all: &Arc<KeepAlives>, ids: impl Iterator<Item = i64> + Send + Unpin + 'static) -> Turns {
-        Arc::clone(all).in_turns(stream::iter(ids.map(Ok)), |ids| std::future::ready(Ok(ids))).boxed()
+        Arc::clone(all).in_turns(stream::iter(ids.map(request)), ids_of).boxed()
     }
 
     async fn next(turns: &mut Turns) -> Option<Vec<i64>> {
@@ -153,7 +188,7 @@ mod tests {
         let all = Arc::default();
         let (_unread, mut first) = (turns(&all, 0..9_000), turns(&all, 0..1_400));
         settle().await;
-        let busy = Arc::clone(&all).in_turns::<(), _>(stream::iter([Ok(1)]), |_| std::future::pending());
+        let busy = Arc::clone(&all).in_turns::<(), _>(stream::iter([request(1)]), |_| std::future::pending());
         assert_eq!(
             next(&mut first).await,
             Some((0..512).collect()),
@@ -170,9 +205,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_are_read_although_nobody_takes_the_responses() {
         let (all, (ids, requests)) = (Arc::<KeepAlives>::default(), mpsc::channel(1));
-        let _unread = all.in_turns(ReceiverStream::new(requests), |ids| std::future::ready(Ok(ids)));
+        let _unread = all.in_turns(ReceiverStream::new(requests), ids_of);
         for id in 0..20_000 {
-            ids.send_timeout(Ok(id), Duration::from_secs(1)).await.expect("it is read");
+            ids.send_timeout(request(id), Duration::from_secs(1)).await.expect("it is read");
         }
     }
 
@@ -188,11 +223,26 @@ mod tests {
         assert_eq!((all.waiting.load(Relaxed), all.busy_streams.load(Relaxed)), (0, 0));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn turns_are_as_urgent_as_any_request_behind_them() {
+        let now = Instant::now();
+        let seconds_of_turns = |seconds: Vec<u64>| {
+            let request =
+                move |seconds| Ok(KeepAlive { id: 1, urgent_at: now + Duration::from_secs(seconds) });
+            let seconds_of = move |turn: Turn| ready(Ok((turn.urgent_at - now).as_secs()));
+            Arc::<KeepAlives>::default().in_turns(stream::iter(seconds).map(request), seconds_of).boxed()
+        };
+        let short_lease_last = seconds_of_turns([vec![60; TURN], vec![5]].concat());
+        assert_eq!(short_lease_last.collect::<Vec<_>>().await, [Ok(5), Ok(5)]);
+        let partly_unread = seconds_of_turns(vec![60; MAX_OF_STREAM + 1]).next().await;
+        assert_eq!(partly_unread, Some(Ok(0)));
+    }
+
     #[tokio::test]
     async fn a_bad_request_ends_the_stream_after_those_before_it() {
-        let ids = stream::iter([Ok(1), Err(Status::TIMED_OUT), Ok(2)]);
+        let ids = stream::iter([request(1), Err(Status::TIMED_OUT), request(2)]);
         let all: Arc<KeepAlives> = Arc::default();
-        let results: Vec<_> = all.in_turns(ids, |ids| std::future::ready(Ok(ids))).collect().await;
+        let results: Vec<_> = all.in_turns(ids, ids_of).collect().await;
         assert_eq!(results, [Ok(vec![1]), Err(Status::TIMED_OUT)]);
     }
 }

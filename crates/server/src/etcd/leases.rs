@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use bramah_etcd::framing;
 use bramah_etcd::{Status, pb};
-use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
+use bramah_machine::keyspace::{Applied, Error, MIN_TTL, Operation, Reply};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
+use super::keep_alives::{KeepAlive, Turn};
+use super::lease_pacing::{CHANGE_COST, MAX_DELAY, RENEWAL_COST};
 use super::service::Etcd;
 use super::writer::CALL_LIMIT;
 
@@ -37,10 +39,19 @@ impl Etcd {
 
     async fn change_lease(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
         let in_turn = async {
+            self.pace(caller, CHANGE_COST, Instant::now() + MAX_DELAY).await;
             let _turn = self.lease_changes.acquire().await;
             self.write(caller, operation).await
         };
         timeout(CALL_LIMIT, in_turn).await.unwrap_or(Err(Status::TIMED_OUT))
+    }
+
+    /// Delays a caller that takes more than its share, but not beyond `latest`.
+    async fn pace(&self, caller: &Caller, cost: Duration, latest: Instant) {
+        let shared = caller.address.filter(|_| self.front.observer.note_request(caller.address));
+        if let Some(until) = shared.and_then(|connection| self.lease_pacing.admit(connection, cost, latest)) {
+            sleep_until(until).await;
+        }
     }
 
     fn lease_response(&self, id: i64, applied: &Applied) -> pb::LeaseResponse {
@@ -50,15 +61,34 @@ impl Etcd {
 
     pub(super) fn keep_alive(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
         let shared = Arc::new((Arc::clone(self), caller.clone()));
-        let ids = requests.decoded().map_ok(|request: pb::LeaseId| request.id);
-        let responses = Arc::clone(&self.keep_alives).in_turns(ids, move |ids| {
+        let etcd = Arc::clone(self);
+        let requests = requests
+            .decoded()
+            .map_ok(move |pb::LeaseId { id }| KeepAlive { id, urgent_at: etcd.urgent_at(id) });
+        let responses = Arc::clone(&self.keep_alives).in_turns(requests, move |turn| {
             let shared = Arc::clone(&shared);
-            async move { shared.0.renew_all(&shared.1, ids).await }
+            async move { shared.0.renew_all(&shared.1, turn).await }
         });
         self.streaming(caller, responses)
     }
 
-    async fn renew_all(&self, caller: &Caller, ids: Vec<i64>) -> Result<Bytes, Status> {
+    /// When half of the time of a lease is over. Clients renew it after a third. A lease that this replica does not know
+    /// may be a new one, with the shortest time.
+    pub(super) fn urgent_at(&self, id: i64) -> Instant {
+        let cell = &self.front.cell;
+        let left_ms =
+            cell.read(|state| state.keyspace().leases().get(id)).map_or(MIN_TTL as u64 * 500, |lease| {
+                lease.ends_ms.saturating_sub(lease.ttl as u64 * 500).saturating_sub(cell.estimated_time_ms())
+            });
+        Instant::now() + Duration::from_millis(left_ms)
+    }
+
+    pub(super) async fn renew_all(
+        &self,
+        caller: &Caller,
+        Turn { ids, urgent_at }: Turn,
+    ) -> Result<Bytes, Status> {
+        self.pace(caller, RENEWAL_COST * ids.len() as u32, urgent_at).await;
         let mut output = Vec::new();
         for response in try_join_all(ids.into_iter().map(|id| self.renew(caller, id))).await? {
             framing::put(&response, &mut output);

@@ -12,6 +12,7 @@ mod writer;
 mod exchange;
 mod watch;
 mod keep_alives;
+mod lease_pacing;
 mod service;
 mod upkeep;
 mod translate;
@@ -27,6 +28,8 @@ mod dispatch;
 pub(crate) mod grpc;
 #[cfg(test)]
 mod fuzz;
+#[cfg(test)]
+mod limit_tests;
 
 pub(crate) use exchange::{Answer, Requests};
 pub(crate) use service::Etcd;

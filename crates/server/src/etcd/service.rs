@@ -19,6 +19,7 @@ use super::caller::Caller;
 use super::exchange::Answer;
 use super::failures;
 use super::keep_alives::KeepAlives;
+use super::lease_pacing::LeasePacing;
 use super::watch::Hub;
 use super::writer::{CALL_LIMIT, Writer};
 use crate::etcd_options::EtcdOptions;
@@ -61,6 +62,7 @@ pub(crate) struct Etcd {
     pub(super) keep_alives: Arc<KeepAlives>,
     /// The grants and revocations of leases that are under way.
     pub(super) lease_changes: Semaphore,
+    pub(super) lease_pacing: LeasePacing,
     long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
 }
@@ -76,6 +78,7 @@ impl Etcd {
             hashing: Arc::new(Semaphore::new(1)),
             keep_alives: Arc::default(),
             lease_changes: Semaphore::new(LEASE_CHANGES),
+            lease_pacing: LeasePacing::new(),
             long_reads: Arc::new(Semaphore::new(LONG_READS)),
             has_keyspace: AtomicBool::new(false),
             front,
@@ -149,7 +152,7 @@ impl Etcd {
     }
 
     /// An older program would stop at a call, so none is sent before the cell has the version for it.
-    async fn await_keyspace(&self) -> Result<(), Status> {
+    pub(super) async fn await_keyspace(&self) -> Result<(), Status> {
         let has_version = || self.front.cell.read(State::version) >= SINCE_VERSION;
         if !has_version() {
             self.barrier().await?;

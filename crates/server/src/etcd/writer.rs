@@ -176,6 +176,11 @@ impl Writer {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn under_way(&self) -> usize {
+        self.calls.lock().waiting.iter().flatten().count()
+    }
+
     /// Fails the calls that are overdue. The leader may have done one whose entry never arrives here, or arrives within a
     /// snapshot.
     pub(super) fn expire(&self) {

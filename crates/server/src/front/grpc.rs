@@ -65,7 +65,7 @@ impl Bramah for Service {
     }
 
     async fn call(&self, request: Request<v1::CallRequest>) -> Result<Response<v1::CallReply>, Status> {
-        self.front.observer.note_grpc_call();
+        self.front.observer.note_grpc_call(None);
         let sender = self.sender(&request, RequestKind::of(request.get_ref().operation.as_ref()));
         let (metadata, _, call) = request.into_parts();
         let call = SingleCall {

@@ -21,4 +21,6 @@ mod backups;
 pub(crate) mod grpc;
 pub(crate) mod directory;
 #[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
 mod fuzz;

@@ -3,6 +3,7 @@
 //!
 //! All requests are counted. Changes are described only if somebody wants to know of them.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bramah_cell::spans::{OpenSpan, SpanRecorder, SpanValue};
@@ -18,6 +19,7 @@ use tracing::Level;
 use super::translate;
 use crate::audit::{AuditLog, Change, Record, Sender};
 use crate::metrics::{Arrival, RequestCounts};
+use crate::recent_clients::RecentClients;
 
 /// The part of the log that has a message for each change.
 const CHANGES: &str = "bramah_server::changes";
@@ -29,7 +31,14 @@ pub(crate) struct Observer {
     audit: Option<AuditLog>,
     spans: SpanRecorder,
     clock: WallClock,
-    last_grpc_call: Arc<Mutex<Option<Instant>>>,
+    activity: Arc<Mutex<Activity>>,
+}
+
+#[derive(Default)]
+struct Activity {
+    last_grpc_call: Option<Instant>,
+    /// All clients of Bramah's own protocol count as one, without an address.
+    connections: RecentClients<Option<SocketAddr>>,
 }
 
 /// A change that is under way.
@@ -53,7 +62,7 @@ impl Observed {
 
 impl Observer {
     pub(crate) fn new(audit: Option<AuditLog>, spans: SpanRecorder, clock: WallClock) -> Self {
-        Self { requests: Arc::default(), audit, spans, clock, last_grpc_call: Arc::default() }
+        Self { requests: Arc::default(), audit, spans, clock, activity: Arc::default() }
     }
 
     /// What was counted.
@@ -71,13 +80,20 @@ impl Observer {
         Arrival::now(&self.requests)
     }
 
-    pub(crate) fn note_grpc_call(&self) {
-        *self.last_grpc_call.lock() = Some(Instant::now());
+    pub(crate) fn note_grpc_call(&self, connection: Option<SocketAddr>) {
+        let (now, mut activity) = (Instant::now(), self.activity.lock());
+        activity.last_grpc_call = Some(now);
+        activity.connections.note(connection, now);
+    }
+
+    /// Notes a request in any protocol. Returns whether another connection uses the replica, too.
+    pub(crate) fn note_request(&self, connection: Option<SocketAddr>) -> bool {
+        self.activity.lock().connections.note(connection, Instant::now())
     }
 
     /// When a gRPC client last read or wrote something.
     pub(crate) fn last_grpc_call(&self) -> Option<Instant> {
-        *self.last_grpc_call.lock()
+        self.activity.lock().last_grpc_call
     }
 
     fn logs() -> bool {

@@ -16,12 +16,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::problem::{Problem, Result};
+use crate::recent_clients::{ACTIVE_FOR, RecentClients};
 
 /// Requests a second for each client, unless the settings say otherwise.
 const DEFAULT_RATE: u32 = 1_000;
-
-/// A client counts as a user of the replica for this long after a request.
-const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
 /// A client that has paused may send the requests of this time at once.
 const BURST: Duration = Duration::from_millis(100);
@@ -49,9 +47,7 @@ struct Table {
     /// When the requests that each client has made are paid for. Each request under way has a clone.
     clients: BTreeMap<ClientId, Arc<Mutex<Instant>>>,
     swept: Instant,
-    /// The newest request, and the newest one of any other client.
-    last: Option<(ClientId, Instant)>,
-    last_of_other: Option<Instant>,
+    recent: RecentClients<ClientId>,
 }
 
 /// A request under way.
@@ -65,14 +61,15 @@ impl Pacing {
     pub(super) fn new(rate: Option<u32>) -> Self {
         let interval = Duration::from_secs(1).checked_div(rate.unwrap_or(DEFAULT_RATE)).unwrap_or_default();
         let table =
-            Table { clients: BTreeMap::new(), swept: Instant::now(), last: None, last_of_other: None };
+            Table { clients: BTreeMap::new(), swept: Instant::now(), recent: RecentClients::default() };
         Self { interval, table: Mutex::new(table) }
     }
 
     pub(super) fn admit(&self, client: ClientId, last_grpc_call: Option<Instant>) -> Result<Admission> {
         let (now, mut table) = (Instant::now(), self.table.lock());
-        table.note(&client, now);
-        let is_shared = table.last_of_other.max(last_grpc_call).is_some_and(|last| now - last < ACTIVE_FOR);
+        table.sweep(now);
+        let is_shared = table.recent.note(client.clone(), now)
+            || last_grpc_call.is_some_and(|last| now - last < ACTIVE_FOR);
         let interval = if is_shared { self.interval } else { Duration::ZERO };
         let paid_until = table.clients.entry(client).or_insert_with(|| Arc::new(Mutex::new(now)));
         if Arc::strong_count(paid_until) > MAX_OPEN {
@@ -93,12 +90,7 @@ impl Pacing {
 }
 
 impl Table {
-    fn note(&mut self, client: &ClientId, now: Instant) {
-        if let Some((last, at)) = self.last.replace((client.clone(), now))
-            && last != *client
-        {
-            self.last_of_other = Some(at);
-        }
+    fn sweep(&mut self, now: Instant) {
         if now - self.swept > ACTIVE_FOR {
             self.swept = now;
             self.clients

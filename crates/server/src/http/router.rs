@@ -213,9 +213,12 @@ async fn admit(
     principal: Principal,
     is_urgent: bool,
 ) -> Result<Arc<Admission>> {
-    let address = head.extensions.get::<Caller>().map(|caller| caller.remote.ip());
+    let (observer, connection) =
+        (&context.front.observer, head.extensions.get::<Caller>().map(|caller| caller.remote));
+    observer.note_request(connection);
+    let address = connection.map(|connection| connection.ip());
     let pacing = if is_urgent { &context.urgent_pacing } else { &context.pacing };
-    let admission = pacing.admit((address, principal), context.front.observer.last_grpc_call())?;
+    let admission = pacing.admit((address, principal), observer.last_grpc_call())?;
     if !admission.delay.is_zero() {
         tokio::time::sleep(admission.delay).await;
     }

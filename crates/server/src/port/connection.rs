@@ -12,9 +12,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bramah_wire::transport::{self, Listener};
-use futures_util::{Stream, TryStreamExt};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::Version;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
@@ -75,6 +78,8 @@ pub(super) struct ClientConnection<S> {
     /// Runs while the client takes no data.
     stalled: Option<Pin<Box<Sleep>>>,
     read_without_pause: usize,
+    /// A set, because that polls the pause again only once it is over. HTTP/2 tries to read after each call that it accepts.
+    pause: FuturesUnordered<BoxFuture<'static, ()>>,
     traffic: Arc<Traffic>,
 }
 
@@ -83,7 +88,14 @@ impl<S> ClientConnection<S> {
         traffic.connections.fetch_add(1, Relaxed);
         let (beginning, deadline) = (Beginning::Http2 { bytes: 0 }, Box::pin(sleep(BEGINNING_LIMIT)));
         let phase = Phase::Silent { beginning, silent: places.arrive(), deadline };
-        ClientConnection { stream, phase, stalled: None, read_without_pause: 0, traffic }
+        ClientConnection {
+            stream,
+            phase,
+            stalled: None,
+            read_without_pause: 0,
+            pause: FuturesUnordered::new(),
+            traffic,
+        }
     }
 
     /// Finds out what the client speaks. An error is the protocol for which there is no place.
@@ -172,8 +184,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
         let this = self.get_mut();
         if this.read_without_pause >= READ_AT_ONCE {
             this.read_without_pause = 0;
-            context.waker().wake_by_ref();
-            return Poll::Pending;
+            this.pause.push(Box::pin(yield_now()));
+        }
+        if !this.pause.is_empty() {
+            ready!(this.pause.poll_next_unpin(context));
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(context, buffer);
@@ -230,6 +244,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientConnection<S> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::Instant;
 
@@ -285,6 +300,21 @@ mod tests {
             assert_eq!(server.read(&mut buffer).await.is_ok(), has_place, "{beginning:?}");
             connections.push((server, client));
         }
+    }
+
+    #[tokio::test]
+    async fn a_pause_lasts_until_other_tasks_have_run() {
+        let (server, mut client) = duplex(4 * READ_AT_ONCE);
+        let mut server = ClientConnection::new(server, Places::of(4), Arc::default());
+        client.write_all(&[HTTP2_BEGINNING, &[0; 2 * READ_AT_ONCE]].concat()).await.expect("it is open");
+        let mut buffer = vec![0; READ_AT_ONCE];
+        server.read_exact(&mut buffer).await.expect("it is there");
+        for _ in 0..3 {
+            assert!(server.read(&mut buffer).now_or_never().is_none());
+        }
+        let other = tokio::spawn(async {});
+        server.read_exact(&mut buffer).await.expect("it goes on");
+        assert!(other.is_finished());
     }
 
     /// A scraper that stops reading loses its connection, and one that reads slowly does not.

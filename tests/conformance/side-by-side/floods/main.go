@@ -183,7 +183,10 @@ func keepAlives(connection *grpc.ClientConn) error {
 		}
 		go func() {
 			// Recv reports why a stream has failed.
-			for sent := 0; sent < each && stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(number)}) == nil; sent++ {
+			for sent := range each {
+				if stream.Send(&pb.LeaseKeepAliveRequest{ID: int64((number*each+sent)%leases + 1)}) != nil {
+					return
+				}
 			}
 		}()
 		for range each {

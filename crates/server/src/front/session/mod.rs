@@ -334,7 +334,7 @@ impl Session {
     }
 
     fn process_calls(&self, calls: Vec<v1::SessionCall>, confirmed: u64) {
-        self.observer.note_grpc_call();
+        self.observer.note_grpc_call(None);
         let mut writes = Writes::default();
         let mut reads = Vec::new();
         let mut refused = Vec::new();

@@ -1,0 +1,92 @@
+//! The limits on calls under way. The front in these tests takes no replies from its cell, and their clock stands still.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_etcd::{Status, pb};
+use bramah_machine::Principal;
+use bramah_machine::keyspace::{Error, Operation};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use super::caller::Caller;
+use super::keep_alives::Turn;
+use super::service::Etcd;
+use crate::etcd_options::EtcdOptions;
+use crate::front::authenticator::Identity;
+use crate::front::testing::{alone, front};
+
+async fn without_replies() -> (TempDir, Arc<Etcd>) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let etcd = Etcd::new(front(alone(folder.path()).await), EtcdOptions::default(), false, 1);
+    let has_keyspace = async { while etcd.await_keyspace().await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(60), has_keyspace).await.expect("the version is raised");
+    (folder, Arc::new(etcd))
+}
+
+fn caller(port: u16) -> Caller {
+    let (identity, address) =
+        (Identity::without_token(Principal::anonymous()), ([127, 0, 0, 1], port).into());
+    Caller { identity, token: None, address: Some(address), needs_leader: false }
+}
+
+/// Polls a call once, so that it gets as far as it can without waiting.
+fn begin(call: impl Future) {
+    assert!(tokio::task::unconstrained(call).now_or_never().is_none());
+}
+
+fn begin_renewals(etcd: &Etcd, port: u16, count: usize, urgent_in: Duration) {
+    begin(etcd.renew_all(&caller(port), Turn { ids: vec![1; count], urgent_at: Instant::now() + urgent_in }));
+}
+
+#[tokio::test]
+async fn writes_and_keep_alives_have_separate_limits_and_leases_end_beyond_both() {
+    let (_folder, etcd) = without_replies().await;
+    let send = |operation| etcd.writer.send(&caller(1), operation).err();
+    for (operation, limit) in [(Operation::Revoke(1), 32_768), (Operation::Renew(1), 16_384)] {
+        (0..limit).for_each(|_| assert_eq!(send(operation.clone()), None));
+        assert_eq!(send(operation), Some(Status::from(Error::TooManyRequests)));
+    }
+    assert_eq!(send(Operation::Upkeep { ends_leases: true, compacts_to: None }), None);
+    etcd.writer.deliver(vec![(1, Err(Error::LeaseNotFound)), (2, Err(Error::LeaseNotFound))]);
+    assert_eq!(send(Operation::Revoke(1)), None);
+}
+
+#[tokio::test]
+async fn only_some_grants_are_under_way_and_the_others_wait() {
+    let (_folder, etcd) = without_replies().await;
+    tokio::time::pause();
+    let callers: Vec<_> = (0..200).map(caller).collect();
+    begin(join_all(callers.iter().map(|caller| etcd.grant(caller, pb::LeaseGrantRequest::default()))));
+    assert_eq!(etcd.writer.under_way(), 128);
+}
+
+#[tokio::test]
+async fn a_flood_waits_only_while_there_are_other_clients_and_its_leases_have_time() {
+    let ((_folder, etcd), long) = (without_replies().await, Duration::from_secs(60));
+    tokio::time::pause();
+    (0..2).for_each(|_| begin_renewals(&etcd, 1, 3_000, long));
+    assert_eq!(etcd.writer.under_way(), 6_000, "it is alone");
+    etcd.front.observer.note_grpc_call(None);
+    (0..2).for_each(|_| begin_renewals(&etcd, 1, 3_000, long));
+    begin(etcd.grant(&caller(1), pb::LeaseGrantRequest::default()));
+    assert_eq!(etcd.writer.under_way(), 9_000, "only the first ones go on");
+    begin_renewals(&etcd, 1, 10, Duration::ZERO);
+    begin_renewals(&etcd, 2, 1, long);
+    assert_eq!(etcd.writer.under_way(), 9_011, "urgent ones go on, and so do those of others");
+}
+
+#[tokio::test]
+async fn a_keep_alive_is_urgent_after_half_of_the_time_of_its_lease() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let etcd = Etcd::start(front(alone(folder.path()).await), EtcdOptions::default(), false);
+    let began = Instant::now();
+    let granted =
+        async { while etcd.grant(&caller(1), pb::LeaseGrantRequest { id: 7, ttl: 6_000 }).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(60), granted).await.expect("it is granted");
+    let seconds = (etcd.urgent_at(7) - began).as_secs();
+    assert!((2_900..3_100).contains(&seconds), "{seconds}");
+    assert!(etcd.urgent_at(8) <= Instant::now() + Duration::from_secs(1));
+}
