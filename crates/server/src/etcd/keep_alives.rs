@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bramah_etcd::Status;
 use futures_util::stream::{self, BoxStream};
@@ -25,16 +26,13 @@ const TURN: usize = 512;
 const MAX_WAITING: usize = 4 << 20;
 const MAX_OF_STREAM: usize = 256 << 10;
 
-/// A request, and from when on nothing may delay it.
-pub(super) struct KeepAlive {
-    pub(super) id: i64,
-    pub(super) urgent_at: Instant,
-}
+/// Requests that are read within this time count as having arrived with the first of them.
+const SAME_ARRIVAL: Duration = Duration::from_millis(10);
 
-/// The next ids of a stream, and from when on nothing may delay them, because they or those behind them are urgent.
+/// The next ids of a stream, and when the first of them arrived.
 pub(super) struct Turn {
     pub(super) ids: Vec<i64>,
-    pub(super) urgent_at: Instant,
+    pub(super) arrived: Instant,
 }
 
 /// What the streams of a replica have in common.
@@ -47,10 +45,10 @@ pub(super) struct KeepAlives {
 /// The ids that a stream has sent, and that wait for their turn.
 struct Queue {
     all: Arc<KeepAlives>,
-    requests: BoxStream<'static, Result<KeepAlive, Status>>,
+    requests: BoxStream<'static, Result<i64, Status>>,
     ids: VecDeque<i64>,
-    /// The earliest of all requests since no id waited.
-    urgent_at: Instant,
+    /// When how many of the ids arrived.
+    arrivals: VecDeque<(Instant, usize)>,
     is_busy: bool,
     /// How the requests have ended.
     end: Option<Result<(), Status>>,
@@ -61,7 +59,7 @@ impl KeepAlives {
     /// because the results are not polled while the client is slow to take them.
     pub(super) fn in_turns<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send>(
         self: Arc<Self>,
-        requests: impl Stream<Item = Result<KeepAlive, Status>> + Send + 'static,
+        requests: impl Stream<Item = Result<i64, Status>> + Send + 'static,
         mut renew: impl FnMut(Turn) -> F + Send + 'static,
     ) -> impl Stream<Item = Result<T, Status>> {
         let requests = requests.boxed();
@@ -69,7 +67,7 @@ impl KeepAlives {
             all: self,
             requests,
             ids: VecDeque::new(),
-            urgent_at: Instant::now(),
+            arrivals: VecDeque::new(),
             is_busy: false,
             end: None,
         };
@@ -104,16 +102,33 @@ impl Queue {
     fn read(&mut self, context: &mut Context<'_>) {
         while self.end.is_none() && self.has_room() {
             match self.requests.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(KeepAlive { id, urgent_at }))) => {
-                    self.urgent_at =
-                        if self.ids.is_empty() { urgent_at } else { urgent_at.min(self.urgent_at) };
-                    self.all.waiting.fetch_add(1, Relaxed);
-                    self.ids.push_back(id);
-                }
+                Poll::Ready(Some(Ok(id))) => self.push(id),
                 Poll::Ready(last) => self.end = Some(last.transpose().map(drop)),
                 Poll::Pending => return,
             }
         }
+    }
+
+    fn push(&mut self, id: i64) {
+        self.all.waiting.fetch_add(1, Relaxed);
+        self.ids.push_back(id);
+        let now = Instant::now();
+        match self.arrivals.back_mut() {
+            Some((arrived, count)) if now - *arrived < SAME_ARRIVAL => *count += 1,
+            _ => self.arrivals.push_back((now, 1)),
+        }
+    }
+
+    fn take(&mut self, count: usize) -> Turn {
+        self.all.waiting.fetch_sub(count, Relaxed);
+        let (arrived, mut left) = (self.arrivals[0].0, count);
+        while let Some((_, together)) = self.arrivals.pop_front_if(|(_, together)| *together <= left) {
+            left -= together;
+        }
+        if let Some((_, together)) = self.arrivals.front_mut() {
+            *together -= left;
+        }
+        Turn { ids: self.ids.drain(..count).collect(), arrived }
     }
 
     fn has_room(&self) -> bool {
@@ -128,11 +143,8 @@ impl Queue {
             return self.end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err)));
         }
         self.set_busy(true);
-        // Any of the requests that are not read may be urgent.
-        let urgent_at = if self.has_room() { self.urgent_at } else { Instant::now() };
         let share = (TURN / self.all.busy_streams.load(Relaxed)).clamp(1, self.ids.len());
-        self.all.waiting.fetch_sub(share, Relaxed);
-        Poll::Ready(Some(Ok(Turn { ids: self.ids.drain(..share).collect(), urgent_at })))
+        Poll::Ready(Some(Ok(self.take(share))))
     }
 
     fn set_busy(&mut self, is_busy: bool) {
@@ -154,7 +166,6 @@ impl Drop for Queue {
 #[cfg(test)]
 mod tests {
     use std::future::{Ready, ready};
-    use std::time::Duration;
 
     use tokio_stream::wrappers::ReceiverStream;
 
@@ -162,16 +173,12 @@ mod tests {
 
     type Turns = BoxStream<'static, Result<Vec<i64>, Status>>;
 
-    fn request(id: i64) -> Result<KeepAlive, Status> {
-        Ok(KeepAlive { id, urgent_at: Instant::now() })
-    }
-
     fn ids_of(turn: Turn) -> Ready<Result<Vec<i64>, Status>> {
         ready(Ok(turn.ids))
     }
 
     fn turns(all: &Arc<KeepAlives>, ids: impl Iterator<Item = i64> + Send + Unpin + 'static) -> Turns {
-        Arc::clone(all).in_turns(stream::iter(ids.map(request)), ids_of).boxed()
+        Arc::clone(all).in_turns(stream::iter(ids.map(Ok)), ids_of).boxed()
     }
 
     async fn next(turns: &mut Turns) -> Option<Vec<i64>> {
@@ -188,7 +195,7 @@ mod tests {
         let all = Arc::default();
         let (_unread, mut first) = (turns(&all, 0..9_000), turns(&all, 0..1_400));
         settle().await;
-        let busy = Arc::clone(&all).in_turns::<(), _>(stream::iter([request(1)]), |_| std::future::pending());
+        let busy = Arc::clone(&all).in_turns::<(), _>(stream::iter([Ok(1)]), |_| std::future::pending());
         assert_eq!(
             next(&mut first).await,
             Some((0..512).collect()),
@@ -207,7 +214,7 @@ mod tests {
         let (all, (ids, requests)) = (Arc::<KeepAlives>::default(), mpsc::channel(1));
         let _unread = all.in_turns(ReceiverStream::new(requests), ids_of);
         for id in 0..20_000 {
-            ids.send_timeout(request(id), Duration::from_secs(1)).await.expect("it is read");
+            ids.send_timeout(Ok(id), Duration::from_secs(1)).await.expect("it is read");
         }
     }
 
@@ -224,23 +231,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn turns_are_as_urgent_as_any_request_behind_them() {
-        let now = Instant::now();
-        let seconds_of_turns = |seconds: Vec<u64>| {
-            let request =
-                move |seconds| Ok(KeepAlive { id: 1, urgent_at: now + Duration::from_secs(seconds) });
-            let seconds_of = move |turn: Turn| ready(Ok((turn.urgent_at - now).as_secs()));
-            Arc::<KeepAlives>::default().in_turns(stream::iter(seconds).map(request), seconds_of).boxed()
-        };
-        let short_lease_last = seconds_of_turns([vec![60; TURN], vec![5]].concat());
-        assert_eq!(short_lease_last.collect::<Vec<_>>().await, [Ok(5), Ok(5)]);
-        let partly_unread = seconds_of_turns(vec![60; MAX_OF_STREAM + 1]).next().await;
-        assert_eq!(partly_unread, Some(Ok(0)));
+    async fn a_turn_knows_when_its_first_request_arrived() {
+        let (all, began, (ids, requests)) =
+            (Arc::<KeepAlives>::default(), Instant::now(), mpsc::channel(TURN));
+        let seconds = move |turn: Turn| ready(Ok((turn.ids.len(), (turn.arrived - began).as_secs())));
+        let turns = all.in_turns(ReceiverStream::new(requests), seconds);
+        for count in [1, TURN + 1, TURN] {
+            for _ in 0..count {
+                ids.send(Ok(7)).await.expect("it is read");
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        drop(ids);
+        assert_eq!(turns.collect::<Vec<_>>().await, [(1, 0), (TURN, 1), (TURN, 1), (1, 2)].map(Ok));
     }
 
     #[tokio::test]
     async fn a_bad_request_ends_the_stream_after_those_before_it() {
-        let ids = stream::iter([request(1), Err(Status::TIMED_OUT), request(2)]);
+        let ids = stream::iter([Ok(1), Err(Status::TIMED_OUT), Ok(2)]);
         let all: Arc<KeepAlives> = Arc::default();
         let results: Vec<_> = all.in_turns(ids, ids_of).collect().await;
         assert_eq!(results, [Ok(vec![1]), Err(Status::TIMED_OUT)]);

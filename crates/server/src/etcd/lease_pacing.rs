@@ -2,6 +2,8 @@
 //!
 //! While other clients use the replica, the calls of each connection are delayed so that they keep to a rate (the generic
 //! cell rate algorithm). Delayed calls go on together. They then share a log entry, and the cell is idle in between.
+//!
+//! The delay has a limit, so that it costs no lease. A client with very many calls under way therefore exceeds the rate.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,21 +12,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The time that a grant or revocation uses up, and a keep-alive: 4,000 and 25,000 a second.
-pub(super) const CHANGE_COST: Duration = Duration::from_micros(250);
-pub(super) const RENEWAL_COST: Duration = Duration::from_micros(40);
-
 /// A connection that has paused may make the calls of this time at once.
 const BURST: Duration = Duration::from_millis(100);
 
 /// Delayed calls go on at multiples of this.
 const STEP_MS: u64 = 10;
 
-/// No call is delayed for longer. So a client with very many calls under way exceeds the rate, and none of them times out.
-pub(super) const MAX_DELAY: Duration = Duration::from_secs(1);
+/// How often connections without a delay are forgotten.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Decides when calls for leases go on.
+/// Decides when calls of one kind go on.
 pub(super) struct LeasePacing {
+    /// The time that one call uses up.
+    interval: Duration,
+    max_delay: Duration,
     began: Instant,
     table: Mutex<Table>,
 }
@@ -36,27 +37,36 @@ struct Table {
 }
 
 impl LeasePacing {
-    pub(super) fn new() -> Self {
-        let began = Instant::now();
-        Self { began, table: Mutex::new(Table { paid_until: BTreeMap::new(), swept: began }) }
+    /// For grants and revocations.
+    pub(super) fn of_changes() -> Self {
+        Self::new(4_000, Duration::from_secs(1))
     }
 
-    /// When calls of this cost may go on; `None` for now. That is never after `latest`.
-    pub(super) fn admit(&self, connection: SocketAddr, cost: Duration, latest: Instant) -> Option<Instant> {
-        let (now, mut table) = (Instant::now(), self.table.lock());
-        if now - table.swept > MAX_DELAY {
+    /// For keep-alives. etcd's clients repeat one that has no answer after half a second.
+    pub(super) fn of_renewals() -> Self {
+        Self::new(25_000, Duration::from_millis(250))
+    }
+
+    fn new(rate: u32, max_delay: Duration) -> Self {
+        let began = Instant::now();
+        let table = Mutex::new(Table { paid_until: BTreeMap::new(), swept: began });
+        Self { interval: Duration::from_secs(1) / rate, max_delay, began, table }
+    }
+
+    /// When calls that have waited since they `arrived` may go on; `None` for now.
+    pub(super) fn admit(&self, connection: SocketAddr, calls: usize, arrived: Instant) -> Option<Instant> {
+        let (now, latest, mut table) = (Instant::now(), arrived + self.max_delay, self.table.lock());
+        if now - table.swept > SWEEP_INTERVAL {
             table.swept = now;
             table.paid_until.retain(|_, paid_until| *paid_until > now);
         }
         let paid_until = table.paid_until.entry(connection).or_insert(now);
-        let delay = paid_until.saturating_duration_since(now + BURST);
-        let longest = latest.saturating_duration_since(now).min(MAX_DELAY);
-        if delay > longest {
-            // These are not charged, so that the connection is soon free again after its flood.
-            return (!longest.is_zero()).then(|| now + longest);
+        let due = now + paid_until.saturating_duration_since(now + BURST);
+        // Calls beyond the rate are free, so that a flood leaves no debt.
+        if due <= latest {
+            *paid_until = now.max(*paid_until) + self.interval * calls as u32;
         }
-        *paid_until = now.max(*paid_until) + cost;
-        (!delay.is_zero()).then(|| self.next_step(now + delay).min(now + longest))
+        (due.min(latest) > now).then(|| self.next_step(due).min(latest))
     }
 
     fn next_step(&self, time: Instant) -> Instant {
@@ -67,40 +77,41 @@ impl LeasePacing {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(60);
-
-    /// The delays of grants that arrive together, in milliseconds.
-    fn delays(pacing: &LeasePacing, port: u16, grants: usize, patience: Duration) -> Vec<u128> {
+    /// The delays of single calls in milliseconds.
+    fn delays(pacing: &LeasePacing, port: u16, calls: usize, arrived: Instant) -> Vec<u128> {
         let (connection, now) = (SocketAddr::from(([127, 0, 0, 1], port)), Instant::now());
-        let admit = |_| pacing.admit(connection, CHANGE_COST, now + patience);
-        (0..grants).map(admit).map(|until| until.map_or(0, |until| (until - now).as_millis())).collect()
+        let admit = |_| pacing.admit(connection, 1, arrived);
+        (0..calls).map(admit).map(|until| until.map_or(0, |until| (until - now).as_millis())).collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_goes_on_in_steps_and_another_connection_at_once() {
-        let pacing = LeasePacing::new();
-        let flood = delays(&pacing, 1, 481, LONG);
+        let (pacing, now) = (LeasePacing::of_changes(), Instant::now());
+        let flood = delays(&pacing, 1, 481, now);
         let steps: Vec<_> = flood.chunk_by(PartialEq::eq).map(|step| (step[0], step.len())).collect();
         assert_eq!(steps, [(0, 401), (10, 40), (20, 40)]);
-        assert_eq!(delays(&pacing, 2, 1, LONG), [0]);
+        assert_eq!(delays(&pacing, 2, 1, now), [0]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_call_waits_longer_than_it_may() {
-        let pacing = LeasePacing::new();
-        assert_eq!(delays(&pacing, 1, 100_000, LONG).into_iter().max(), Some(MAX_DELAY.as_millis()));
-        assert_eq!(delays(&pacing, 1, 1, Duration::from_millis(7)), [7]);
-        assert_eq!(delays(&pacing, 1, 1, Duration::ZERO), [0]);
+    async fn the_limit_of_the_delay_counts_from_the_arrival() {
+        let (pacing, arrived) = (LeasePacing::of_renewals(), Instant::now());
+        for left in [250, 150, 50, 0] {
+            assert_eq!(delays(&pacing, 1, 10_000, arrived).into_iter().max(), Some(left));
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_is_soon_forgotten() {
-        let pacing = LeasePacing::new();
-        delays(&pacing, 1, 100_000, LONG);
-        tokio::time::sleep(MAX_DELAY + BURST * 2).await;
-        assert_eq!(delays(&pacing, 2, 1, LONG), [0]);
+        let pacing = LeasePacing::of_changes();
+        delays(&pacing, 1, 100_000, Instant::now());
+        sleep(pacing.max_delay + BURST * 2).await;
+        assert_eq!(delays(&pacing, 2, 1, Instant::now()), [0]);
         assert_eq!(pacing.table.lock().paid_until.len(), 1);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bramah_etcd::framing;
 use bramah_etcd::{Status, pb};
-use bramah_machine::keyspace::{Applied, Error, MIN_TTL, Operation, Reply};
+use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
-use super::keep_alives::{KeepAlive, Turn};
-use super::lease_pacing::{CHANGE_COST, MAX_DELAY, RENEWAL_COST};
+use super::keep_alives::Turn;
+use super::lease_pacing::LeasePacing;
 use super::service::Etcd;
 use super::writer::CALL_LIMIT;
 
@@ -39,17 +39,17 @@ impl Etcd {
 
     async fn change_lease(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
         let in_turn = async {
-            self.pace(caller, CHANGE_COST, Instant::now() + MAX_DELAY).await;
+            self.pace(caller, &self.change_pacing, 1, Instant::now()).await;
             let _turn = self.lease_changes.acquire().await;
             self.write(caller, operation).await
         };
         timeout(CALL_LIMIT, in_turn).await.unwrap_or(Err(Status::TIMED_OUT))
     }
 
-    /// Delays a caller that takes more than its share, but not beyond `latest`.
-    async fn pace(&self, caller: &Caller, cost: Duration, latest: Instant) {
+    /// Delays the calls of a caller that takes more than its share.
+    async fn pace(&self, caller: &Caller, pacing: &LeasePacing, calls: usize, arrived: Instant) {
         let shared = caller.address.filter(|_| self.front.observer.note_request(caller.address));
-        if let Some(until) = shared.and_then(|connection| self.lease_pacing.admit(connection, cost, latest)) {
+        if let Some(until) = shared.and_then(|connection| pacing.admit(connection, calls, arrived)) {
             sleep_until(until).await;
         }
     }
@@ -61,34 +61,20 @@ impl Etcd {
 
     pub(super) fn keep_alive(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
         let shared = Arc::new((Arc::clone(self), caller.clone()));
-        let etcd = Arc::clone(self);
-        let requests = requests
-            .decoded()
-            .map_ok(move |pb::LeaseId { id }| KeepAlive { id, urgent_at: etcd.urgent_at(id) });
-        let responses = Arc::clone(&self.keep_alives).in_turns(requests, move |turn| {
+        let ids = requests.decoded().map_ok(|request: pb::LeaseId| request.id);
+        let responses = Arc::clone(&self.keep_alives).in_turns(ids, move |turn| {
             let shared = Arc::clone(&shared);
             async move { shared.0.renew_all(&shared.1, turn).await }
         });
         self.streaming(caller, responses)
     }
 
-    /// When half of the time of a lease is over. Clients renew it after a third. A lease that this replica does not know
-    /// may be a new one, with the shortest time.
-    pub(super) fn urgent_at(&self, id: i64) -> Instant {
-        let cell = &self.front.cell;
-        let left_ms =
-            cell.read(|state| state.keyspace().leases().get(id)).map_or(MIN_TTL as u64 * 500, |lease| {
-                lease.ends_ms.saturating_sub(lease.ttl as u64 * 500).saturating_sub(cell.estimated_time_ms())
-            });
-        Instant::now() + Duration::from_millis(left_ms)
-    }
-
     pub(super) async fn renew_all(
         &self,
         caller: &Caller,
-        Turn { ids, urgent_at }: Turn,
+        Turn { ids, arrived }: Turn,
     ) -> Result<Bytes, Status> {
-        self.pace(caller, RENEWAL_COST * ids.len() as u32, urgent_at).await;
+        self.pace(caller, &self.renewal_pacing, ids.len(), arrived).await;
         let mut output = Vec::new();
         for response in try_join_all(ids.into_iter().map(|id| self.renew(caller, id))).await? {
             framing::put(&response, &mut output);

@@ -37,8 +37,8 @@ fn begin(call: impl Future) {
     assert!(tokio::task::unconstrained(call).now_or_never().is_none());
 }
 
-fn begin_renewals(etcd: &Etcd, port: u16, count: usize, urgent_in: Duration) {
-    begin(etcd.renew_all(&caller(port), Turn { ids: vec![1; count], urgent_at: Instant::now() + urgent_in }));
+fn begin_renewals(etcd: &Etcd, port: u16, count: usize) {
+    begin(etcd.renew_all(&caller(port), Turn { ids: vec![1; count], arrived: Instant::now() }));
 }
 
 #[tokio::test]
@@ -64,29 +64,16 @@ async fn only_some_grants_are_under_way_and_the_others_wait() {
 }
 
 #[tokio::test]
-async fn a_flood_waits_only_while_there_are_other_clients_and_its_leases_have_time() {
-    let ((_folder, etcd), long) = (without_replies().await, Duration::from_secs(60));
+async fn a_flood_waits_only_while_there_are_other_clients() {
+    let (_folder, etcd) = without_replies().await;
     tokio::time::pause();
-    (0..2).for_each(|_| begin_renewals(&etcd, 1, 3_000, long));
+    (0..2).for_each(|_| begin_renewals(&etcd, 1, 3_000));
     assert_eq!(etcd.writer.under_way(), 6_000, "it is alone");
     etcd.front.observer.note_grpc_call(None);
-    (0..2).for_each(|_| begin_renewals(&etcd, 1, 3_000, long));
-    begin(etcd.grant(&caller(1), pb::LeaseGrantRequest::default()));
+    (0..2).for_each(|_| begin_renewals(&etcd, 1, 3_000));
     assert_eq!(etcd.writer.under_way(), 9_000, "only the first ones go on");
-    begin_renewals(&etcd, 1, 10, Duration::ZERO);
-    begin_renewals(&etcd, 2, 1, long);
-    assert_eq!(etcd.writer.under_way(), 9_011, "urgent ones go on, and so do those of others");
-}
-
-#[tokio::test]
-async fn a_keep_alive_is_urgent_after_half_of_the_time_of_its_lease() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let etcd = Etcd::start(front(alone(folder.path()).await), EtcdOptions::default(), false);
-    let began = Instant::now();
-    let granted =
-        async { while etcd.grant(&caller(1), pb::LeaseGrantRequest { id: 7, ttl: 6_000 }).await.is_err() {} };
-    tokio::time::timeout(Duration::from_secs(60), granted).await.expect("it is granted");
-    let seconds = (etcd.urgent_at(7) - began).as_secs();
-    assert!((2_900..3_100).contains(&seconds), "{seconds}");
-    assert!(etcd.urgent_at(8) <= Instant::now() + Duration::from_secs(1));
+    begin_renewals(&etcd, 2, 1);
+    assert_eq!(etcd.writer.under_way(), 9_001, "so do those of others");
+    (0..1_000).for_each(|_| begin(etcd.grant(&caller(1), pb::LeaseGrantRequest::default())));
+    assert_eq!(etcd.writer.under_way(), 9_001 + 401, "grants have a rate of their own");
 }

@@ -62,7 +62,8 @@ pub(crate) struct Etcd {
     pub(super) keep_alives: Arc<KeepAlives>,
     /// The grants and revocations of leases that are under way.
     pub(super) lease_changes: Semaphore,
-    pub(super) lease_pacing: LeasePacing,
+    pub(super) change_pacing: LeasePacing,
+    pub(super) renewal_pacing: LeasePacing,
     long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
 }
@@ -78,7 +79,8 @@ impl Etcd {
             hashing: Arc::new(Semaphore::new(1)),
             keep_alives: Arc::default(),
             lease_changes: Semaphore::new(LEASE_CHANGES),
-            lease_pacing: LeasePacing::new(),
+            change_pacing: LeasePacing::of_changes(),
+            renewal_pacing: LeasePacing::of_renewals(),
             long_reads: Arc::new(Semaphore::new(LONG_READS)),
             has_keyspace: AtomicBool::new(false),
             front,

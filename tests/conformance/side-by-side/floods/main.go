@@ -51,8 +51,10 @@ func main() {
 	probe(other, "a watcher leaves 100 MB unread", func() error { return stalledWatcher(same) })
 	probe(other, "100,000 grants, 1,000 at once", func() error { return grants(same) })
 	probe(other, "the same at another cell", func() error { return grants(apart) })
-	probe(other, "400,000 keep-alives on 100 streams", func() error { return keepAlives(same) })
-	probe(other, "the same at another cell", func() error { return keepAlives(apart) })
+	probe(other, "400,000 keep-alives, 1,000 at once", func() error { return keepAlives(same, 10) })
+	probe(other, "the same at another cell", func() error { return keepAlives(apart, 10) })
+	probe(other, "400,000 keep-alives, all at once", func() error { return keepAlives(same, 4000) })
+	probe(other, "the same at another cell", func() error { return keepAlives(apart, 4000) })
 }
 
 func dial(address string) *grpc.ClientConn {
@@ -173,17 +175,22 @@ func grants(connection *grpc.ClientConn) error {
 	})
 }
 
-// keepAlives renews leases that grants has made, without waiting for the answers.
-func keepAlives(connection *grpc.ClientConn) error {
+// keepAlives renews the leases that grants has made. Each stream sends up to `ahead` requests before it has their answers.
+func keepAlives(connection *grpc.ClientConn, ahead int) error {
 	const each = 4000
 	return parallel(100, 100, func(number int) error {
 		stream, err := pb.NewLeaseClient(connection).LeaseKeepAlive(ctx)
 		if err != nil {
 			return err
 		}
+		answered := make(chan struct{}, each)
+		defer close(answered)
 		go func() {
-			// Recv reports why a stream has failed.
 			for sent := range each {
+				if sent >= ahead {
+					<-answered
+				}
+				// Recv reports why a stream has failed.
 				if stream.Send(&pb.LeaseKeepAliveRequest{ID: int64((number*each+sent)%leases + 1)}) != nil {
 					return
 				}
@@ -193,6 +200,7 @@ func keepAlives(connection *grpc.ClientConn) error {
 			if _, err := stream.Recv(); err != nil {
 				return err
 			}
+			answered <- struct{}{}
 		}
 		return nil
 	})
