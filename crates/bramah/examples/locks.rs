@@ -18,6 +18,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     restarted(cell.addresses()).await?;
     watching(&client).await?;
     copied(&client).await?;
+    cached(&client).await?;
     client.close().await;
     cell.stop().await;
     Ok(())
@@ -141,6 +142,14 @@ async fn copied(client: &Client) -> Result<(), Error> {
     }
     // An application would follow the changes for as long as it runs.
     let _ = tokio::time::timeout(Duration::from_millis(100), print_tree_changes(&config)).await;
+    Ok(())
+}
+
+async fn cached(client: &Client) -> Result<(), Error> {
+    client.set("/shop/settings/colour", "green").parents().await?;
+    let settings = client.cache("/shop/settings").await?;
+    let colour = settings.get("/shop/settings/colour").await?;
+    println!("the cached colour is {}", String::from_utf8_lossy(&colour.contents));
     Ok(())
 }
 

@@ -476,6 +476,8 @@ pub enum Workload {
     CachedWrite,
     /// Keep --clients sessions, or leases of etcd, alive as --connections applications would, and count those that are lost
     Sessions,
+    /// With --protocol etcd: read a random key without consensus, to measure what a call alone costs
+    SerializableRead,
 }
 
 /// Which replicas the connections of a benchmark go to.

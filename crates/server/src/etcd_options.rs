@@ -17,6 +17,9 @@ pub struct EtcdOptions {
     pub history_bytes: u64,
     /// For how long a token of etcd's Auth is valid.
     pub token_lifetime: Duration,
+    /// How many leases a connection may grant or revoke each second while others use the replica, too. It may renew six
+    /// times as many. 0: any number.
+    pub lease_rate: u32,
 }
 
 impl Default for EtcdOptions {
@@ -27,6 +30,7 @@ impl Default for EtcdOptions {
             history_age: Duration::from_secs(60 * 60),
             history_bytes: 512 << 20,
             token_lifetime: Duration::from_secs(24 * 60 * 60),
+            lease_rate: 4_000,
         }
     }
 }

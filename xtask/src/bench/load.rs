@@ -84,6 +84,7 @@ pub(super) const LOADS: &[Load] = &[
     Load { key: "http_read", suite: Suite::Http, ..READ_256 },
     etcd_load(ETCD_PUT, "write", 256),
     etcd_load("etcd_range", "read", 256),
+    etcd_load("etcd_front", "serializable-read", 256),
     etcd_load("etcd_txn", "update", 256),
     etcd_load("etcd_watch", "watch", 1_000),
     etcd_load(ETCD_PACED, "write", 256),

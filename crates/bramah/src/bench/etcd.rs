@@ -180,6 +180,11 @@ impl Target for Etcd {
         self.get(self.key(key)).await?.map(drop).ok_or_else(|| "the key is missing".into())
     }
 
+    async fn read_serializable(&self, key: usize) -> Result<(), String> {
+        let request = pb::RangeRequest { key: self.key(key), serializable: true, ..Default::default() };
+        self.call(methods::RANGE, &request).await.map(drop)
+    }
+
     /// As the cache of Kubernetes' API server does.
     async fn learn_revisions(&self) -> Result<(), String> {
         let KeyRange { start: key, end: range_end } = KeyRange::prefix(format!("{KEY_FOLDER}/").into());

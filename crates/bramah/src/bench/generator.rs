@@ -233,6 +233,9 @@ impl<T: Target> Caller for KeyOperations<T> {
         let plan = &self.plan;
         match plan.workload {
             Workload::Read => self.target.read(random.random_range(0..plan.keys)).await,
+            Workload::SerializableRead => {
+                self.target.read_serializable(random.random_range(0..plan.keys)).await
+            }
             Workload::Increment => self.target.increment(random.random_range(0..plan.counters)).await,
             workload => {
                 let value = plan.values[random.random_range(0..plan.values.len())].clone();

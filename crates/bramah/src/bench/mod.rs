@@ -56,7 +56,9 @@ async fn bench(shared: &Shared, args: &BenchArgs) -> Result<(), Failure> {
         (Workload::Idle, Protocol::Etcd) => {
             Err(Failure::usage("--workload idle works only with --protocol bramah"))
         }
-        (Workload::Update, Protocol::Bramah) => Err(Failure::usage(target::ONLY_FOR_ETCD)),
+        (Workload::Update | Workload::SerializableRead, Protocol::Bramah) => {
+            Err(Failure::usage(target::ONLY_FOR_ETCD))
+        }
         (Workload::CachedRead, Protocol::Bramah) => cache::read(shared, args, names).await,
         (Workload::CachedWrite, Protocol::Bramah) => cache::write(shared, args, names).await,
         (Workload::CachedRead | Workload::CachedWrite, Protocol::Etcd) => {
@@ -157,7 +159,10 @@ async fn measure<T: Target>(
     connections: Vec<T>,
     another: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> Result<(), Failure> {
-    if matches!(args.workload, Workload::Write | Workload::Read | Workload::Update) {
+    if matches!(
+        args.workload,
+        Workload::Write | Workload::Read | Workload::Update | Workload::SerializableRead
+    ) {
         generator::prepare(&connections, args).await.map_err(unavailable)?;
     }
     if args.workload == Workload::Update {

@@ -87,6 +87,7 @@ fn workload(workload: Workload) -> &'static str {
         Workload::Idle => "idle",
         Workload::Probe => "probe",
         Workload::Update => "update",
+        Workload::SerializableRead => "serializable-read",
         Workload::CachedRead => "cached-read",
         Workload::CachedWrite => "cached-write",
         Workload::Sessions => "sessions",
@@ -97,7 +98,7 @@ fn workload(workload: Workload) -> &'static str {
 fn operations_name(workload: Workload) -> &'static str {
     match workload {
         Workload::Write | Workload::Probe | Workload::CachedWrite => "writes",
-        Workload::Read | Workload::CachedRead => "reads",
+        Workload::Read | Workload::CachedRead | Workload::SerializableRead => "reads",
         Workload::Update => "updates",
         Workload::Increment => "increments",
         Workload::LockOwn | Workload::LockOne => "locks acquired and released",

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-pub(crate) const ONLY_FOR_ETCD: &str = "--workload update works only with --protocol etcd";
+pub(crate) const ONLY_FOR_ETCD: &str =
+    "--workload update and serializable-read work only with --protocol etcd";
 
 /// A connection to a system. Clones share it.
 pub(crate) trait Target: Clone + Send + Sync + 'static {
@@ -14,6 +15,10 @@ pub(crate) trait Target: Clone + Send + Sync + 'static {
     fn write(&self, key: usize, value: Bytes) -> impl Future<Output = Result<(), String>> + Send;
     /// Reads a file, linearizably.
     fn read(&self, key: usize) -> impl Future<Output = Result<(), String>> + Send;
+    /// Reads a key from the state of one replica.
+    fn read_serializable(&self, _key: usize) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err(ONLY_FOR_ETCD.into()) }
+    }
     /// Reads the revisions of all keys, for [`Target::update`].
     fn learn_revisions(&self) -> impl Future<Output = Result<(), String>> + Send {
         async { Err(ONLY_FOR_ETCD.into()) }

@@ -36,7 +36,7 @@ pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
     let files = args.tls.then(|| LocalFiles::create(&args.data.join("tls"), CELL)).transpose()?;
     let mut options = files.as_ref().map(options).unwrap_or_default();
     options.etcd.progress_interval = args.etcd_progress_interval;
-    options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(&flags));
+    options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(&flags, ETCD_ADDRESS));
     let etcd_address = options.etcd.listen.clone().unwrap_or_else(|| flags.clients(1));
     let mut servers = Vec::new();
     for replica in 1..=flags.replicas {
@@ -85,9 +85,9 @@ impl CellFlags {
 
 /// etcd's address, if it is free. A cell on other ports than the default ones leaves it alone, because it runs beside
 /// other cells, or in a test.
-fn free_etcd_address(flags: &CellFlags) -> Option<String> {
+fn free_etcd_address(flags: &CellFlags, address: &str) -> Option<String> {
     let is_default = crate::cli::DEFAULT_ADDRESSES.starts_with(&flags.clients(1));
-    (is_default && std::net::TcpListener::bind(ETCD_ADDRESS).is_ok()).then(|| ETCD_ADDRESS.to_owned())
+    (is_default && std::net::TcpListener::bind(address).is_ok()).then(|| address.to_owned())
 }
 
 /// All replicas have the same certificate.
@@ -183,6 +183,15 @@ fn greeting(data: &Path, addresses: &[String], etcd_address: &str, authority: Op
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_on_the_default_ports_takes_that_of_etcd_if_it_is_free() {
+        let (flags, free) = (CellFlags { replicas: 3, port_base: 7501 }, "127.0.0.1:0");
+        assert_eq!(free_etcd_address(&flags, free).as_deref(), Some(free));
+        let taken = std::net::TcpListener::bind(free).expect("a port");
+        assert_eq!(free_etcd_address(&flags, &taken.local_addr().expect("an address").to_string()), None);
+        assert_eq!(free_etcd_address(&CellFlags { port_base: 8501, ..flags }, free), None);
+    }
 
     #[test]
     fn a_folder_keeps_the_flags_of_its_cell() {

@@ -13,6 +13,7 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     let mut options = EtcdOptions::default();
     options.history_age = duration("etcd.history_age")?;
     options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?;
+    options.lease_rate = values.parse("etcd.lease_rate", value::number)?.try_into().unwrap_or(u32::MAX);
     options.progress_interval = values.parse("etcd.progress_interval", progress_interval)?;
     options.token_lifetime = duration("etcd.token_lifetime")?;
     if options.history_bytes < 1 << 20 {
@@ -63,6 +64,7 @@ mod tests {
     #[test]
     fn values_that_would_do_harm_are_refused() {
         assert_eq!(of("[etcd]\nlisten = '0.0.0.0:2379'").unwrap().listen.unwrap(), "0.0.0.0:2379");
+        assert_eq!(of("[etcd]\nlease_rate = 9").unwrap().lease_rate, 9);
         for (line, why) in [
             ("history_age = '0s'", "at least 1s"),
             ("history_bytes = '1KiB'", "at least 1MiB"),

@@ -239,6 +239,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "The oldest history of etcd's keys is compacted when all of it takes more memory than this",
     },
     Setting {
+        key: "etcd.lease_rate",
+        kind: Kind::Number,
+        default: Default::Value("4000"),
+        help: "Leases that one connection may grant or revoke each second while others use the replica, too. It may renew six times as many",
+    },
+    Setting {
         key: "etcd.progress_interval",
         kind: Kind::Duration,
         default: Default::Value("10m"),

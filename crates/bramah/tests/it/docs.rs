@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use crate::support::{BRAMAH, TestCell, finish};
 
-const GUIDES: [&str; 10] = [
+const GUIDES: [&str; 11] = [
     "README.md",
     "docs/client.md",
     "docs/getting-started.md",
@@ -18,6 +18,7 @@ const GUIDES: [&str; 10] = [
     "docs/elections.md",
     "docs/sessions.md",
     "docs/watching.md",
+    "docs/caching.md",
     "docs/discovery.md",
     "docs/http.md",
 ];
@@ -175,6 +176,7 @@ fn the_examples_of_the_guides_run() {
         "ContentsModified",
         "the colour is blue",
         "2 nodes",
+        "the cached colour is green",
     ];
     example_tells("locks", &of_locks);
     example_tells(

@@ -176,7 +176,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_that_stays_incomplete_fails_and_frees_its_memory() {
         let memory = Arc::new(Semaphore::new(1 << 20));
-        let (requests, _client) = nearly_complete(100_000, &memory).await;
+        let (mut requests, _client) = nearly_complete(100_000, &memory).await;
+        assert!(waits(&mut requests).await && memory.available_permits() < 1 << 20);
         assert_eq!(requests.only().await.map_err(|status| status.code), Err(Code::DeadlineExceeded));
         assert_eq!(memory.available_permits(), 1 << 20);
     }

@@ -1,11 +1,13 @@
 //! The stream of keep-alives by which a client renews its leases.
 //!
 //! Requests are read as they arrive, because HTTP/2 ends a connection on which some thousand small messages wait. They are
-//! done in turns, and the busy streams of a replica share the size of one turn. So other streams and writes never wait
-//! for all the keep-alives of a client with very many leases.
+//! done in turns, and the busy connections of a replica share the size of one turn, as do the busy streams of each. So
+//! other clients never wait for all the keep-alives of one with very many leases or streams.
 
-use std::collections::VecDeque;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -15,6 +17,7 @@ use std::time::Duration;
 use bramah_etcd::Status;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -39,12 +42,14 @@ pub(super) struct Turn {
 #[derive(Default)]
 pub(super) struct KeepAlives {
     waiting: AtomicUsize,
-    busy_streams: AtomicUsize,
+    /// How many streams of each connection have a turn under way. No entry is 0.
+    busy_streams: Mutex<BTreeMap<Option<SocketAddr>, usize>>,
 }
 
 /// The ids that a stream has sent, and that wait for their turn.
 struct Queue {
     all: Arc<KeepAlives>,
+    connection: Option<SocketAddr>,
     requests: BoxStream<'static, Result<i64, Status>>,
     ids: VecDeque<i64>,
     /// When how many of the ids arrived.
@@ -59,12 +64,14 @@ impl KeepAlives {
     /// because the results are not polled while the client is slow to take them.
     pub(super) fn in_turns<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send>(
         self: Arc<Self>,
+        connection: Option<SocketAddr>,
         requests: impl Stream<Item = Result<i64, Status>> + Send + 'static,
         mut renew: impl FnMut(Turn) -> F + Send + 'static,
     ) -> impl Stream<Item = Result<T, Status>> {
         let requests = requests.boxed();
         let mut queue = Queue {
             all: self,
+            connection,
             requests,
             ids: VecDeque::new(),
             arrivals: VecDeque::new(),
@@ -79,7 +86,7 @@ impl KeepAlives {
                     Some(Err(status)) => return place.send(Err(status)),
                     None => return,
                 }
-                queue.set_busy(false);
+                queue.end_turn();
             }
         }));
         stream::poll_fn(move |context| {
@@ -140,25 +147,36 @@ impl Queue {
         self.read(context);
         if self.ids.is_empty() {
             self.ids.shrink_to(TURN);
+            self.arrivals.shrink_to(TURN);
             return self.end.take().map_or(Poll::Pending, |end| Poll::Ready(end.err().map(Err)));
         }
-        self.set_busy(true);
-        let share = (TURN / self.all.busy_streams.load(Relaxed)).clamp(1, self.ids.len());
+        let share = self.begin_turn().clamp(1, self.ids.len());
         Poll::Ready(Some(Ok(self.take(share))))
     }
 
-    fn set_busy(&mut self, is_busy: bool) {
-        match (std::mem::replace(&mut self.is_busy, is_busy), is_busy) {
-            (false, true) => _ = self.all.busy_streams.fetch_add(1, Relaxed),
-            (true, false) => _ = self.all.busy_streams.fetch_sub(1, Relaxed),
-            _ => {}
+    /// Returns the share of this stream.
+    fn begin_turn(&mut self) -> usize {
+        self.is_busy = true;
+        let mut busy = self.all.busy_streams.lock();
+        let streams = *busy.entry(self.connection).and_modify(|streams| *streams += 1).or_insert(1);
+        TURN / busy.len() / streams
+    }
+
+    fn end_turn(&mut self) {
+        if std::mem::take(&mut self.is_busy)
+            && let Entry::Occupied(mut streams) = self.all.busy_streams.lock().entry(self.connection)
+        {
+            *streams.get_mut() -= 1;
+            if *streams.get() == 0 {
+                streams.remove();
+            }
         }
     }
 }
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.set_busy(false);
+        self.end_turn();
         self.all.waiting.fetch_sub(self.ids.len(), Relaxed);
     }
 }
@@ -178,7 +196,7 @@ mod tests {
     }
 
     fn turns(all: &Arc<KeepAlives>, ids: impl Iterator<Item = i64> + Send + Unpin + 'static) -> Turns {
-        Arc::clone(all).in_turns(stream::iter(ids.map(Ok)), ids_of).boxed()
+        Arc::clone(all).in_turns(None, stream::iter(ids.map(Ok)), ids_of).boxed()
     }
 
     async fn next(turns: &mut Turns) -> Option<Vec<i64>> {
@@ -195,7 +213,8 @@ mod tests {
         let all = Arc::default();
         let (_unread, mut first) = (turns(&all, 0..9_000), turns(&all, 0..1_400));
         settle().await;
-        let busy = Arc::clone(&all).in_turns::<(), _>(stream::iter([Ok(1)]), |_| std::future::pending());
+        let busy =
+            Arc::clone(&all).in_turns::<(), _>(None, stream::iter([Ok(1)]), |_| std::future::pending());
         assert_eq!(
             next(&mut first).await,
             Some((0..512).collect()),
@@ -210,9 +229,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn many_streams_of_one_connection_leave_another_one_half_of_a_turn() {
+        let (all, connection) = (Arc::<KeepAlives>::default(), Some(([127, 0, 0, 1], 1).into()));
+        let busy = |_| {
+            Arc::clone(&all).in_turns::<(), _>(connection, stream::iter([Ok(1)]), |_| std::future::pending())
+        };
+        let _busy: Vec<_> = (0..100).map(busy).collect();
+        settle().await;
+        assert_eq!(next(&mut turns(&all, 0..600)).await, Some((0..256).collect()));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn requests_are_read_although_nobody_takes_the_responses() {
         let (all, (ids, requests)) = (Arc::<KeepAlives>::default(), mpsc::channel(1));
-        let _unread = all.in_turns(ReceiverStream::new(requests), ids_of);
+        let _unread = all.in_turns(None, ReceiverStream::new(requests), ids_of);
         for id in 0..20_000 {
             ids.send_timeout(Ok(id), Duration::from_secs(1)).await.expect("it is read");
         }
@@ -227,7 +257,7 @@ mod tests {
         assert_eq!(next(&mut turns(&all, 0..600)).await, Some((0..512).collect()));
         drop(endless);
         settle().await;
-        assert_eq!((all.waiting.load(Relaxed), all.busy_streams.load(Relaxed)), (0, 0));
+        assert_eq!((all.waiting.load(Relaxed), all.busy_streams.lock().len()), (0, 0));
     }
 
     #[tokio::test(start_paused = true)]
@@ -235,7 +265,7 @@ mod tests {
         let (all, began, (ids, requests)) =
             (Arc::<KeepAlives>::default(), Instant::now(), mpsc::channel(TURN));
         let seconds = move |turn: Turn| ready(Ok((turn.ids.len(), (turn.arrived - began).as_secs())));
-        let turns = all.in_turns(ReceiverStream::new(requests), seconds);
+        let turns = all.in_turns(None, ReceiverStream::new(requests), seconds);
         for count in [1, TURN + 1, TURN] {
             for _ in 0..count {
                 ids.send(Ok(7)).await.expect("it is read");
@@ -250,7 +280,7 @@ mod tests {
     async fn a_bad_request_ends_the_stream_after_those_before_it() {
         let ids = stream::iter([Ok(1), Err(Status::TIMED_OUT), Ok(2)]);
         let all: Arc<KeepAlives> = Arc::default();
-        let results: Vec<_> = all.in_turns(ids, ids_of).collect().await;
+        let results: Vec<_> = all.in_turns(None, ids, ids_of).collect().await;
         assert_eq!(results, [Ok(vec![1]), Err(Status::TIMED_OUT)]);
     }
 }

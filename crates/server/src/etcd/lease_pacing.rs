@@ -3,7 +3,7 @@
 //! While other clients use the replica, the calls of each connection are delayed so that they keep to a rate (the generic
 //! cell rate algorithm). Delayed calls go on together. They then share a log entry, and the cell is idle in between.
 //!
-//! The delay has a limit, so that it costs no lease. A client with very many calls under way therefore exceeds the rate.
+//! The delay is short compared with the time of a lease. A client with very many calls under way therefore exceeds the rate.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,6 +17,9 @@ const BURST: Duration = Duration::from_millis(100);
 
 /// Delayed calls go on at multiples of this.
 const STEP_MS: u64 = 10;
+
+/// Keep-alives cost less than grants, and share their calls.
+const RENEWALS_PER_CHANGE: u32 = 6;
 
 /// How often connections without a delay are forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,20 +40,25 @@ struct Table {
 }
 
 impl LeasePacing {
-    /// For grants and revocations.
-    pub(super) fn of_changes() -> Self {
-        Self::new(4_000, Duration::from_secs(1))
+    /// For grants and revocations, at this rate. 0 is no limit.
+    pub(super) fn of_changes(rate: u32) -> Self {
+        Self::new(rate, Duration::from_secs(1))
     }
 
     /// For keep-alives. etcd's clients repeat one that has no answer after half a second.
-    pub(super) fn of_renewals() -> Self {
-        Self::new(25_000, Duration::from_millis(250))
+    pub(super) fn of_renewals(rate_of_changes: u32) -> Self {
+        Self::new(rate_of_changes.saturating_mul(RENEWALS_PER_CHANGE), Duration::from_millis(250))
     }
 
     fn new(rate: u32, max_delay: Duration) -> Self {
         let began = Instant::now();
         let table = Mutex::new(Table { paid_until: BTreeMap::new(), swept: began });
-        Self { interval: Duration::from_secs(1) / rate, max_delay, began, table }
+        Self {
+            interval: Duration::from_secs(1).checked_div(rate).unwrap_or_default(),
+            max_delay,
+            began,
+            table,
+        }
     }
 
     /// When calls that have waited since they `arrived` may go on; `None` for now.
@@ -90,16 +98,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_goes_on_in_steps_and_another_connection_at_once() {
-        let (pacing, now) = (LeasePacing::of_changes(), Instant::now());
+        let (pacing, now) = (LeasePacing::of_changes(4_000), Instant::now());
         let flood = delays(&pacing, 1, 481, now);
         let steps: Vec<_> = flood.chunk_by(PartialEq::eq).map(|step| (step[0], step.len())).collect();
         assert_eq!(steps, [(0, 401), (10, 40), (20, 40)]);
         assert_eq!(delays(&pacing, 2, 1, now), [0]);
+        assert_eq!(delays(&LeasePacing::of_changes(0), 1, 9_000, now), [0; 9_000]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_limit_of_the_delay_counts_from_the_arrival() {
-        let (pacing, arrived) = (LeasePacing::of_renewals(), Instant::now());
+        let (pacing, arrived) = (LeasePacing::of_renewals(4_000), Instant::now());
         for left in [250, 150, 50, 0] {
             assert_eq!(delays(&pacing, 1, 10_000, arrived).into_iter().max(), Some(left));
             sleep(Duration::from_millis(100)).await;
@@ -108,7 +117,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_is_soon_forgotten() {
-        let pacing = LeasePacing::of_changes();
+        let pacing = LeasePacing::of_changes(4_000);
         delays(&pacing, 1, 100_000, Instant::now());
         sleep(pacing.max_delay + BURST * 2).await;
         assert_eq!(delays(&pacing, 2, 1, Instant::now()), [0]);

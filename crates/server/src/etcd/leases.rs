@@ -48,8 +48,9 @@ impl Etcd {
 
     /// Delays the calls of a caller that takes more than its share.
     async fn pace(&self, caller: &Caller, pacing: &LeasePacing, calls: usize, arrived: Instant) {
-        let shared = caller.address.filter(|_| self.front.observer.note_request(caller.address));
-        if let Some(until) = shared.and_then(|connection| pacing.admit(connection, calls, arrived)) {
+        let Some(connection) = caller.address else { return };
+        let is_shared = self.front.observer.note_request(Some(connection));
+        if is_shared && let Some(until) = pacing.admit(connection, calls, arrived) {
             sleep_until(until).await;
         }
     }
@@ -62,7 +63,7 @@ impl Etcd {
     pub(super) fn keep_alive(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
         let shared = Arc::new((Arc::clone(self), caller.clone()));
         let ids = requests.decoded().map_ok(|request: pb::LeaseId| request.id);
-        let responses = Arc::clone(&self.keep_alives).in_turns(ids, move |turn| {
+        let responses = Arc::clone(&self.keep_alives).in_turns(caller.address, ids, move |turn| {
             let shared = Arc::clone(&shared);
             async move { shared.0.renew_all(&shared.1, turn).await }
         });

@@ -1,4 +1,4 @@
-//! The limits on calls under way. The front in these tests takes no replies from its cell, and their clock stands still.
+//! The limits on calls under way. The front in these tests takes no replies from its cell.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +7,8 @@ use bramah_etcd::{Status, pb};
 use bramah_machine::Principal;
 use bramah_machine::keyspace::{Error, Operation};
 use futures_util::FutureExt;
-use futures_util::future::join_all;
 use tempfile::TempDir;
-use tokio::time::Instant;
+use tokio::time::{Instant, advance};
 
 use super::caller::Caller;
 use super::keep_alives::Turn;
@@ -59,8 +58,13 @@ async fn only_some_grants_are_under_way_and_the_others_wait() {
     let (_folder, etcd) = without_replies().await;
     tokio::time::pause();
     let callers: Vec<_> = (0..200).map(caller).collect();
-    begin(join_all(callers.iter().map(|caller| etcd.grant(caller, pb::LeaseGrantRequest::default()))));
+    let mut grants: Vec<_> =
+        callers.iter().map(|caller| Box::pin(etcd.grant(caller, Default::default()))).collect();
+    grants.iter_mut().for_each(begin);
     assert_eq!(etcd.writer.under_way(), 128);
+    drop(grants.remove(0));
+    grants.iter_mut().for_each(begin);
+    assert_eq!(etcd.writer.under_way(), 129, "the next one takes the place");
 }
 
 #[tokio::test]
@@ -76,4 +80,10 @@ async fn a_flood_waits_only_while_there_are_other_clients() {
     assert_eq!(etcd.writer.under_way(), 9_001, "so do those of others");
     (0..1_000).for_each(|_| begin(etcd.grant(&caller(1), pb::LeaseGrantRequest::default())));
     assert_eq!(etcd.writer.under_way(), 9_001 + 401, "grants have a rate of their own");
+    let flooder = caller(1);
+    let mut delayed = Box::pin(etcd.grant(&flooder, pb::LeaseGrantRequest::default()));
+    begin(&mut delayed);
+    advance(Duration::from_secs(1)).await;
+    begin(&mut delayed);
+    assert_eq!(etcd.writer.under_way(), 9_001 + 402, "a delayed call goes on");
 }

@@ -18,7 +18,7 @@ use crate::cell_proxy::Proxy;
 use crate::raw::{LIMIT, config_of, member};
 use crate::recipes::in_time;
 
-const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// Three replicas, and the authority that signs certificates for them and their users.
 struct SecureCell {
@@ -28,31 +28,31 @@ struct SecureCell {
     files: Files,
 }
 
-struct Files {
-    authority: Authority,
+pub(crate) struct Files {
+    pub(crate) authority: Authority,
     folder: tempfile::TempDir,
 }
 
 impl Files {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (authority, root) = Authority::create("test", DAY).expect("an authority");
         std::fs::write(folder.path().join("ca.pem"), &root.certificate).expect("written");
         Self { authority, folder }
     }
 
-    fn ca(&self) -> PathBuf {
+    pub(crate) fn ca(&self) -> PathBuf {
         self.folder.path().join("ca.pem")
     }
 
-    fn write(&self, name: &str, signed: &SignedCertificate) -> PathBuf {
+    pub(crate) fn write(&self, name: &str, signed: &SignedCertificate) -> PathBuf {
         let path = self.folder.path().join(name);
         std::fs::write(&path, signed.certificate.clone() + &signed.key).expect("written");
         path
     }
 
     /// TLS at all ports.
-    fn options(&self) -> ServerOptions {
+    pub(crate) fn options(&self) -> ServerOptions {
         let signed = self.authority.sign_member("test", &[], DAY).expect("signed");
         let file = self.write("member.pem", &signed);
         let certificate = CertificateFiles { certificates: file.clone(), key: file };

@@ -15,14 +15,14 @@ use tokio::sync::Notify;
 use super::index::{Index, WatchId};
 use super::message::{Content, Event, Message, NO_WATCH};
 use super::pacing::{self, CROWD};
-use super::stream::{Due, Stream, WatchOptions};
+use super::stream::{Due, Stream, WatchOptions, bytes_of};
 use crate::etcd::caller::Caller;
 
 /// Maximum number of watches of one stream, and of all.
 const MAX_OF_STREAM: usize = 100_000;
 const MAX_WATCHES: usize = 1_000_000;
 
-/// Maximum size of the ranges of all watches.
+/// Maximum size of the ranges of all watches. One stream may have half of it.
 const MAX_RANGES_BYTES: usize = 256 << 20;
 
 /// The watches of a replica.
@@ -137,6 +137,15 @@ impl Table {
         self.streams.get_mut(&stream).expect("a stream exists as long as its watcher")
     }
 
+    fn has_room(&self, stream: u64, range: &KeyRange) -> bool {
+        let stream = &self.streams[&stream];
+        self.watches < MAX_WATCHES
+            && stream.watches.len() < MAX_OF_STREAM
+            && self.ranges_bytes < MAX_RANGES_BYTES
+            && stream.ranges_bytes < MAX_RANGES_BYTES / 2
+            && self.index.admits(range, stream.other_ranges)
+    }
+
     fn forget(&mut self, stream: u64, id: i64, range: &KeyRange) {
         self.index.remove(range, (stream, id));
         self.watches -= 1;
@@ -145,13 +154,9 @@ impl Table {
 
     /// Returns whether the watch existed.
     fn remove(&mut self, stream: u64, id: i64) -> bool {
-        let watch = self.stream(stream).watches.remove(&id);
+        let watch = self.stream(stream).remove(id);
         watch.map(|watch| self.forget(stream, id, &watch.options.range)).is_some()
     }
-}
-
-fn bytes_of(range: &KeyRange) -> usize {
-    range.start.len() + range.end.len()
 }
 
 /// A refusal in the words of etcd's Go client, which compares the reason with these.
@@ -180,9 +185,7 @@ impl Watcher {
             (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
         });
         let table = &mut *self.hub.table.lock();
-        let is_full = table.watches >= MAX_WATCHES
-            || table.ranges_bytes > MAX_RANGES_BYTES
-            || !table.index.admits(&options.range);
+        let is_full = !table.has_room(self.stream, &options.range);
         let reached = table.revision;
         let stream = table.stream(self.stream);
         let refusal = match permitted {
@@ -192,7 +195,7 @@ impl Watcher {
             _ if id != 0 && stream.watches.contains_key(&id) => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
             }
-            _ if is_full || stream.watches.len() >= MAX_OF_STREAM => Some(reason(Error::TooManyRequests)),
+            _ if is_full => Some(reason(Error::TooManyRequests)),
             Ok(()) => None,
         };
         if let Some(reason) = refusal {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bramah_machine::keyspace::KeyRange;
 use bytes::Bytes;
 
-/// Maximum number of different ranges that are neither a key nor a prefix, because each event tries them.
+/// Maximum number of different ranges that are neither a key nor a prefix, because each event tries them. One
+/// stream may add half of them.
 const MAX_OTHERS: usize = 4_096;
 
 /// A stream, and the id of a watch in it.
@@ -25,12 +26,16 @@ fn is_prefix(range: &KeyRange) -> bool {
     *range == KeyRange::prefix(range.start.clone())
 }
 
+/// Whether a range is neither a key nor a prefix.
+pub(super) fn is_other(range: &KeyRange) -> bool {
+    !range.is_key() && !is_prefix(range)
+}
+
 impl Index {
-    /// Whether there is room for a watch of this range.
-    pub(super) fn admits(&self, range: &KeyRange) -> bool {
-        self.others.len() < MAX_OTHERS
-            || range.is_key()
-            || is_prefix(range)
+    /// Whether there is room for a watch of this range, in a stream that watches this many other ranges.
+    pub(super) fn admits(&self, range: &KeyRange, others_of_stream: usize) -> bool {
+        (self.others.len() < MAX_OTHERS && others_of_stream < MAX_OTHERS / 2)
+            || !is_other(range)
             || self.others.contains_key(range)
     }
 

@@ -7,6 +7,7 @@ use std::task::Waker;
 use bramah_machine::keyspace::{KeyRange, Store, Version};
 use bramah_machine::planted::{self, Bug};
 
+use super::index::is_other;
 use super::message::{Content, Event, Message, NO_WATCH};
 
 /// How much memory the events in the queues of a stream may keep. Beyond this its watches fall behind.
@@ -61,6 +62,9 @@ impl Watch {
 #[derive(Default)]
 pub(super) struct Stream {
     pub(super) watches: BTreeMap<i64, Watch>,
+    /// The size of their ranges, and how many of these are neither a key nor a prefix.
+    pub(super) ranges_bytes: usize,
+    pub(super) other_ranges: usize,
     /// Messages without events. They are sent first, so that no event overtakes the creation of its watch.
     pub(super) notices: VecDeque<Message>,
     /// The watches that have events in their queues, and those that are behind. Both may name watches that have ended.
@@ -74,6 +78,10 @@ pub(super) struct Stream {
     pub(super) waker: Option<Waker>,
     /// Where the search for a free id continues.
     next_id: i64,
+}
+
+pub(super) fn bytes_of(range: &KeyRange) -> usize {
+    range.start.len() + range.end.len()
 }
 
 /// What a stream can do next.
@@ -94,8 +102,17 @@ impl Stream {
 
     /// Adds a watch whose first event has at least the revision `next`.
     pub(super) fn add(&mut self, id: i64, options: WatchOptions, next: i64, is_live: bool) {
+        self.ranges_bytes += bytes_of(&options.range);
+        self.other_ranges += usize::from(is_other(&options.range));
         self.watches.insert(id, Watch { options, next, is_live, queue: VecDeque::new(), had_events: false });
         self.behind.extend((!is_live).then_some(id));
+    }
+
+    pub(super) fn remove(&mut self, id: i64) -> Option<Watch> {
+        let watch = self.watches.remove(&id)?;
+        self.ranges_bytes -= bytes_of(&watch.options.range);
+        self.other_ranges -= usize::from(is_other(&watch.options.range));
+        Some(watch)
     }
 
     pub(super) fn wake(&mut self) {

@@ -1,11 +1,18 @@
 //! Who may use the keyspace (guarantee V-5).
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bramah_client::tls::{ConnectSettings, TlsTransport};
+use bramah_client::transport::Tcp;
+use bramah_server::CertificateFiles;
 use bramah_wire::v1;
 
 use super::*;
 use crate::principals::{guarded, token};
+use crate::raw::member;
+use crate::tls::{DAY, Files};
 
 const DENIED: &str = "etcdserver: permission denied";
 
@@ -115,6 +122,46 @@ async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller()
         assert_eq!(other.refusal(methods::LOCK, pb::LockRequest::default()).await, DENIED);
         assert!(other.watches().await.create(watch_of("a", 1)).await.canceled);
     }
+}
+
+#[tokio::test]
+async fn auth_opens_the_keyspace_of_a_cell_with_acls_to_its_users() {
+    let replica = guarded().await;
+    let anybody = Etcd::at(&replica.server.client_address().to_string()).await;
+    let acl = v1::SetContents { path: "/acl/etcd".into(), contents: bytes("ben"), ..Default::default() };
+    replica.single("", v1::operation::Operation::SetContents(acl)).await;
+    let ben = anybody.showing(&token("ben"));
+    ben.await_keyspace().await;
+    ben.enable_auth().await;
+    anybody.showing(&anybody.token_of("root").await).put("a", "").await;
+    assert_eq!(anybody.showing(&anybody.token_of("ann").await).count("a").await, 1);
+    assert_eq!(ben.refusal(methods::RANGE, prefix("a")).await, DENIED, "the ACL counts no longer");
+}
+
+#[tokio::test]
+async fn both_ports_speak_tls_and_a_certificate_names_the_user() {
+    let (files, second_port) = (Files::new(), member().client_address);
+    let mut options = files.options();
+    options.etcd.listen = Some(second_port.clone());
+    let replica = alone_with_options(options).await;
+    let connect = async |address: &str, user: &str| {
+        let file = files.write(user, &files.authority.sign_user(user, DAY).unwrap());
+        let certificate = Some(CertificateFiles { certificates: file.clone(), key: file });
+        let settings = ConnectSettings { authorities: Some(files.ca()), certificate, ..Default::default() };
+        let tls = TlsTransport::new(Arc::new(Tcp), Some(&settings), None).unwrap();
+        Etcd(in_time(Client::connect(&tls, address)).await.unwrap())
+    };
+    let root = connect(&second_port, "root").await;
+    root.await_keyspace().await;
+    root.enable_auth().await;
+    root.put("a", "").await;
+    for address in [second_port, replica.server.client_address().to_string()] {
+        let ann = connect(&address, "ann").await;
+        assert_eq!(ann.count("a").await, 1);
+        assert_eq!(ann.refusal(methods::PUT, put("a", "")).await, DENIED);
+    }
+    let members = root.must(methods::MEMBER_LIST, pb::MemberListRequest::default()).await.members;
+    assert!(members[0].client_ur_ls[0].starts_with("https://"), "{members:?}");
 }
 
 #[tokio::test]

@@ -84,3 +84,22 @@ async fn a_flood_of_keep_alives_is_answered_completely_while_writes_go_on() {
     requests.send(&pb::LeaseId { id }).unwrap();
     assert_eq!(in_time(responses.next()).await.unwrap().unwrap().header.unwrap().revision, 2);
 }
+
+/// HTTP/2 accepts the streams one by one, and would read all their messages before any stream takes one.
+#[tokio::test]
+async fn many_streams_may_begin_with_a_flood_of_keep_alives() {
+    let (_replica, etcd) = alone().await;
+    let id = etcd.grant(600).await;
+    let mut streams = Vec::new();
+    for _ in 0..100 {
+        let (mut requests, responses) = etcd.0.open(methods::LEASE_KEEP_ALIVE).await.unwrap();
+        (0..300).for_each(|_| requests.send(&pb::LeaseId { id }).unwrap());
+        streams.push((requests, responses));
+    }
+    let answered = streams.iter_mut().map(async |(_, responses)| {
+        for _ in 0..300 {
+            assert_eq!(in_time(responses.next()).await.unwrap().unwrap().ttl, 600);
+        }
+    });
+    futures_util::future::join_all(answered).await;
+}

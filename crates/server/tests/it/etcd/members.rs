@@ -1,7 +1,9 @@
 //! The services Cluster and Maintenance.
 
+use bramah_server::{Server, ServerConfig};
+
 use super::*;
-use crate::raw::member;
+use crate::raw::{config_of, member};
 
 #[tokio::test]
 async fn members_are_listed_added_as_learners_and_removed() {
@@ -24,6 +26,29 @@ async fn members_are_listed_added_as_learners_and_removed() {
         assert!(added.member.is_some_and(|new| new.id == id && new.is_learner));
         etcd.must(methods::MEMBER_REMOVE, pb::MemberId { id }).await;
     }
+}
+
+#[tokio::test]
+async fn a_learner_that_has_joined_is_promoted() {
+    let (_replica, etcd) = alone().await;
+    let members =
+        async || etcd.must(methods::MEMBER_LIST, pb::MemberListRequest { linearizable: true }).await.members;
+    let join = vec![members().await[0].peer_ur_ls[0].replace("http://", "")];
+    let mut new = member();
+    new.peer_address = new.peer_address.replace("127.0.0.1", "127.0.0.2");
+    let peer_ur_ls = vec![format!("http://{}", new.peer_address)];
+    etcd.must(methods::MEMBER_ADD, pb::MemberAddRequest { peer_ur_ls, is_learner: true }).await;
+    let folder = tempfile::tempdir().unwrap();
+    let config = config_of(folder.path(), 2, &[(2, new)]);
+    let _joined =
+        Server::start(ServerConfig { members: Vec::new(), bootstrap: false, join, ..config }).await.unwrap();
+    until(async || {
+        // It is refused until the learner has caught up.
+        let _ = etcd.call(methods::MEMBER_PROMOTE, pb::MemberId { id: 2 }).await;
+        !members().await[1].is_learner
+    })
+    .await;
+    until(async || etcd.call(methods::PUT, put("a", "")).await.is_ok()).await;
 }
 
 #[tokio::test]

@@ -147,18 +147,43 @@ async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
     }
 }
 
+impl Watches {
+    async fn is_refused(&mut self, request: pb::WatchCreateRequest) -> bool {
+        let response = self.create(request).await;
+        response.canceled && response.cancel_reason.contains("too many requests")
+    }
+}
+
 #[tokio::test]
 async fn too_many_ranges_are_refused_while_keys_can_still_be_watched() {
     let (_replica, etcd) = alone().await;
-    let mut watches = etcd.watches().await;
     let range =
         |number| pb::WatchCreateRequest { range_end: bytes(&format!("y{number}")), ..watch_of("x", 0) };
-    for number in 0..4_096 {
-        assert!(!watches.create(range(number)).await.canceled);
+    let mut streams = [etcd.watches().await, etcd.watches().await];
+    for (watches, numbers) in streams.iter_mut().zip([0..2_048, 2_048..4_096]) {
+        for number in numbers {
+            assert!(!watches.create(range(number)).await.canceled);
+        }
+        assert!(watches.is_refused(range(4_096)).await, "one stream gets half of them");
     }
-    let refused = watches.create(range(4_096)).await;
-    assert!(refused.canceled && refused.cancel_reason.contains("too many requests"), "{refused:?}");
+    assert!(etcd.watches().await.is_refused(range(4_096)).await);
+    let watches = &mut streams[0];
+    watches.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 }));
+    assert!(watches.next().await.canceled && !watches.create(range(4_096)).await.canceled);
     let id = watches.create(watch_of("a", 0)).await.watch_id;
     etcd.put("a", "").await;
     assert_eq!(watches.next().await.watch_id, id);
+}
+
+#[tokio::test]
+async fn a_stream_with_huge_ranges_leaves_room_for_others() {
+    const KEY_BYTES: usize = 16_000;
+    let (_replica, etcd) = alone().await;
+    let huge = pb::WatchCreateRequest { key: vec![b'x'; KEY_BYTES].into(), ..Default::default() };
+    let mut watches = etcd.watches().await;
+    for _ in 0..(128_usize << 20).div_ceil(KEY_BYTES) {
+        assert!(!watches.create(huge.clone()).await.canceled);
+    }
+    assert!(watches.is_refused(huge.clone()).await);
+    etcd.watch(huge).await;
 }
