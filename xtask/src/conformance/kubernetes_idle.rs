@@ -68,7 +68,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let etcd = cores_of("etcd", setting.etcd()?, 3)?.total();
     let one = cores_of("Bramah", setting.store.clone(), 1)?;
     tally.notes.push(format!("Bramah needs {:.2} of what etcd needs", three.total() / etcd));
-    // One replica serves the same clients, and the kernel carries the same messages and syncs whatever code causes them.
+    // An estimate: one replica serves the same clients, and replication makes the system calls that it makes now.
     let floor = (one.user + three.kernel) / etcd;
     tally.notes.push(format!("it would need {floor:.2} if replication cost only its system calls"));
     Ok(())
