@@ -93,9 +93,9 @@ impl ControlPlane {
     }
 
     /// Ends all programs, and starts an API server alone. It knows only what the store has.
-    pub(super) fn restart_api_server_alone(&mut self, store_urls: &str) -> Result<()> {
+    pub(super) fn restart_api_server_alone(&mut self, store_urls: &str, options: &str) -> Result<()> {
         self.running.retain(|(name, _)| *name == "kubectl");
-        self.start_api_server(store_urls, "")
+        self.start_api_server(store_urls, options)
     }
 
     fn start_api_server(&mut self, store_urls: &str, options: &str) -> Result<()> {

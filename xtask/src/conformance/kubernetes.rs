@@ -32,13 +32,13 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Config maps that are written all the time, to see whether one is lost.
 const MARKS: &str = "/api/v1/namespaces/default/configmaps";
 
+/// With the default of five minutes, nothing would be compacted here.
+const COMPACTION: &str = "--etcd-compaction-interval 10s";
+
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let mut plane = ControlPlane::prepare(setting)?;
     let mut cluster = setting.cluster(3)?;
-    // With the default of five minutes, nothing would be compacted here.
-    tally.step("the control plane starts", || {
-        plane.start(&cluster.urls(), "--etcd-compaction-interval 20s")
-    })?;
+    tally.step("the control plane starts", || plane.start(&cluster.urls(), COMPACTION))?;
     tally.step(&format!("{NODES} nodes become ready"), || plane.add_nodes(NODES))?;
 
     let watched = setting.folder.join("watch.log");
@@ -74,7 +74,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     })?;
     tally.step("a new API server finds every write and every pod", || {
         let pods = names(&plane, PODS)?;
-        plane.restart_api_server_alone(&cluster.urls())?;
+        plane.restart_api_server_alone(&cluster.urls(), COMPACTION)?;
         let stored = names(&plane, MARKS)?;
         let lost: Vec<_> = acknowledged.difference(&stored).collect();
         ensure!(written > 0 && lost.is_empty(), "of {written} writes, these are lost: {lost:?}");
@@ -82,10 +82,13 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         Ok(())
     })?;
     tally.step("the replicas hold the same history, which Kubernetes compacted", || {
-        cluster.same_history()?;
-        let (_, compacted) = cluster.hash(0, 0)?;
-        ensure!(compacted.as_str().is_some_and(|revision| revision != "-1"), "nothing was compacted");
-        Ok(())
+        // A fast machine is here before the first compaction.
+        within(120, || {
+            let (_, compacted) = cluster.hash(0, 0)?;
+            ensure!(compacted.as_str().is_some_and(|revision| revision != "-1"), "nothing was compacted");
+            Ok(())
+        })?;
+        cluster.same_history()
     })
 }
 

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How many keep-alives of all streams are under way, unless more streams than that are busy.
+/// How many keep-alives the streams share while they stay busy. Each gets at least one.
 const TURN: usize = 512;
 
 /// How many keep-alives may wait at a replica, and for one stream. Beyond this, a stream is read only for its next turn.

@@ -70,9 +70,9 @@ impl LeasePacing {
         }
         let paid_until = table.paid_until.entry(connection).or_insert(now);
         let due = now + paid_until.saturating_duration_since(now + BURST);
-        // Calls beyond the rate are free, so that a flood leaves no debt.
+        // Calls beyond the longest delay are free, so that a flood is soon paid for.
         if due <= latest {
-            *paid_until = now.max(*paid_until) + self.interval * calls as u32;
+            *paid_until = now.max(*paid_until) + (self.interval * calls as u32).min(self.max_delay);
         }
         (due.min(latest) > now).then(|| self.next_step(due).min(latest))
     }
@@ -119,6 +119,7 @@ mod tests {
     async fn a_flood_is_soon_forgotten() {
         let pacing = LeasePacing::of_changes(4_000);
         delays(&pacing, 1, 100_000, Instant::now());
+        pacing.admit(SocketAddr::from(([127, 0, 0, 1], 3)), 100_000, Instant::now());
         sleep(pacing.max_delay + BURST * 2).await;
         assert_eq!(delays(&pacing, 2, 1, Instant::now()), [0]);
         assert_eq!(pacing.table.lock().paid_until.len(), 1);

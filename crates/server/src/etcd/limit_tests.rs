@@ -64,7 +64,7 @@ async fn only_some_grants_are_under_way_and_the_others_wait() {
     assert_eq!(etcd.writer.under_way(), 128);
     drop(grants.remove(0));
     grants.iter_mut().for_each(begin);
-    assert_eq!(etcd.writer.under_way(), 129, "the next one takes the place");
+    assert_eq!(etcd.writer.under_way(), 129, "the next one takes the place of a cancelled one");
 }
 
 #[tokio::test]

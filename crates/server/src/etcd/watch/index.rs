@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bramah_machine::keyspace::KeyRange;
 use bytes::Bytes;
 
-/// Maximum number of different ranges that are neither a key nor a prefix, because each event tries them. One
-/// stream may add half of them.
+/// Maximum number of different ranges that are neither a key nor a prefix, because each event tries them. A stream
+/// with half as many watches of such ranges may add no further one.
 const MAX_OTHERS: usize = 4_096;
 
 /// A stream, and the id of a watch in it.
@@ -32,7 +32,7 @@ pub(super) fn is_other(range: &KeyRange) -> bool {
 }
 
 impl Index {
-    /// Whether there is room for a watch of this range, in a stream that watches this many other ranges.
+    /// Whether there is room for a watch of this range, in a stream with this many watches of other ranges.
     pub(super) fn admits(&self, range: &KeyRange, others_of_stream: usize) -> bool {
         (self.others.len() < MAX_OTHERS && others_of_stream < MAX_OTHERS / 2)
             || !is_other(range)

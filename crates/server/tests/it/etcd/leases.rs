@@ -85,7 +85,8 @@ async fn a_flood_of_keep_alives_is_answered_completely_while_writes_go_on() {
     assert_eq!(in_time(responses.next()).await.unwrap().unwrap().header.unwrap().revision, 2);
 }
 
-/// HTTP/2 accepts the streams one by one, and would read all their messages before any stream takes one.
+/// The connection has to pause while it accepts the streams. Otherwise their unread messages end it with
+/// `too_many_data_frames`.
 #[tokio::test]
 async fn many_streams_may_begin_with_a_flood_of_keep_alives() {
     let (_replica, etcd) = alone().await;

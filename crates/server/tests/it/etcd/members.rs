@@ -31,8 +31,7 @@ async fn members_are_listed_added_as_learners_and_removed() {
 #[tokio::test]
 async fn a_learner_that_has_joined_is_promoted() {
     let (_replica, etcd) = alone().await;
-    let members =
-        async || etcd.must(methods::MEMBER_LIST, pb::MemberListRequest { linearizable: true }).await.members;
+    let members = async || etcd.must(methods::MEMBER_LIST, pb::MemberListRequest::default()).await.members;
     let join = vec![members().await[0].peer_ur_ls[0].replace("http://", "")];
     let mut new = member();
     new.peer_address = new.peer_address.replace("127.0.0.1", "127.0.0.2");
@@ -45,7 +44,7 @@ async fn a_learner_that_has_joined_is_promoted() {
     until(async || {
         // It is refused until the learner has caught up.
         let _ = etcd.call(methods::MEMBER_PROMOTE, pb::MemberId { id: 2 }).await;
-        !members().await[1].is_learner
+        members().await.get(1).is_some_and(|member| !member.is_learner)
     })
     .await;
     until(async || etcd.call(methods::PUT, put("a", "")).await.is_ok()).await;
