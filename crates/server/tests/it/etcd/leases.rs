@@ -1,6 +1,8 @@
 //! Leases of the keyspace (guarantee V-4).
 
 use futures_util::{StreamExt, stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 use super::*;
@@ -85,22 +87,45 @@ async fn a_flood_of_keep_alives_is_answered_completely_while_writes_go_on() {
     assert_eq!(in_time(responses.next()).await.unwrap().unwrap().header.unwrap().revision, 2);
 }
 
+/// A frame of HTTP/2.
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// Sends frames at once, and waits until the server has read them all.
+async fn exchange(connection: &mut TcpStream, frames: &[u8]) {
+    const PING: u8 = 6;
+    const GO_AWAY: u8 = 7;
+    connection.write_all(&[frames, &frame(PING, 0, 0, b"the last")].concat()).await.expect("it is open");
+    loop {
+        let mut head = [0; 9];
+        connection.read_exact(&mut head).await.expect("it is open");
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        connection.read_exact(&mut payload).await.expect("it is open");
+        assert_ne!(head[3], GO_AWAY, "{}", payload.escape_ascii());
+        if head[3] == PING && payload == b"the last" {
+            return;
+        }
+    }
+}
+
 /// The connection has to pause while it accepts the streams. Otherwise their unread messages end it with
-/// `too_many_data_frames`.
+/// `too_many_data_frames`. The frames are written by hand, because they must arrive together.
 #[tokio::test]
 async fn many_streams_may_begin_with_a_flood_of_keep_alives() {
-    let (_replica, etcd) = alone().await;
-    let id = etcd.grant(600).await;
-    let mut streams = Vec::new();
-    for _ in 0..100 {
-        let (mut requests, responses) = etcd.0.open(methods::LEASE_KEEP_ALIVE).await.unwrap();
-        (0..300).for_each(|_| requests.send(&pb::LeaseId { id }).unwrap());
-        streams.push((requests, responses));
-    }
-    let answered = streams.iter_mut().map(async |(_, responses)| {
-        for _ in 0..300 {
-            assert_eq!(in_time(responses.next()).await.unwrap().unwrap().ttl, 600);
-        }
-    });
-    futures_util::future::join_all(answered).await;
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    const SETTINGS: u8 = 4;
+    let (replica, _etcd) = alone().await;
+    let mut connection = TcpStream::connect(replica.server.client_address()).await.unwrap();
+    let preface = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, 0, 0, &[])].concat();
+    in_time(exchange(&mut connection, &preface)).await;
+    // POST, http, the path and the content type in HPACK.
+    let headers = b"\x83\x86\x04\x22/etcdserverpb.Lease/LeaseKeepAlive\x0f\x10\x10application/grpc";
+    let keep_alive = bramah_etcd::framing::frame(&pb::LeaseId { id: 1 });
+    let streams = (1..200).step_by(2);
+    let opening = streams.clone().flat_map(|stream| frame(HEADERS, END_HEADERS, stream, headers));
+    let flood = streams.cycle().take(30_000).flat_map(|stream| frame(DATA, 0, stream, &keep_alive));
+    in_time(exchange(&mut connection, &Vec::from_iter(opening.chain(flood)))).await;
 }
