@@ -141,3 +141,13 @@ fn an_import_that_fails_leaves_the_keyspace_unused() {
     );
     assert_eq!(cell.json(&["etcd", "import", "--file", OF_ETCD])["revision"], 6);
 }
+
+#[test]
+fn serializable_reads_are_measured_only_in_the_protocol_of_etcd() {
+    let cell = used_cell();
+    let bench =
+        ["bench", "--workload", "serializable-read", "--keys", "10", "--clients", "2", "--seconds", "1"];
+    let report = cell.json(&[&bench[..], &["--warmup", "0", "--protocol", "etcd"]].concat());
+    assert!(report["workload"] == "serializable-read" && report["errors"] == 0, "{report}");
+    assert_eq!(cell.run(&bench).status.code(), Some(2));
+}

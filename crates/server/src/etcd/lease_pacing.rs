@@ -18,7 +18,7 @@ const BURST: Duration = Duration::from_millis(100);
 /// Delayed calls go on at multiples of this.
 const STEP_MS: u64 = 10;
 
-/// Keep-alives cost less than grants, and share their calls.
+/// A keep-alive costs less than a grant, because it needs no call of its own.
 const RENEWALS_PER_CHANGE: u32 = 6;
 
 /// How often connections without a delay are forgotten.

@@ -129,3 +129,22 @@ async fn many_streams_may_begin_with_a_flood_of_keep_alives() {
     let flood = streams.cycle().take(30_000).flat_map(|stream| frame(DATA, 0, stream, &keep_alive));
     in_time(exchange(&mut connection, &Vec::from_iter(opening.chain(flood)))).await;
 }
+
+#[tokio::test]
+async fn grants_keep_to_their_rate_while_a_client_of_either_protocol_uses_the_replica() {
+    for is_http in [false, true] {
+        let (replica, etcd) = alone_with(|options| options.lease_rate = 1).await;
+        let (address, began) = (replica.server.client_address().to_string(), Instant::now());
+        if is_http {
+            let mut other = TcpStream::connect(&address).await.unwrap();
+            other.write_all(b"GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+            in_time(other.read_u8()).await.unwrap();
+        } else {
+            Etcd::at(&address).await.count("a").await;
+        }
+        for _ in 0..2 {
+            etcd.grant(600).await;
+        }
+        assert!(began.elapsed() >= Duration::from_millis(900), "with HTTP: {is_http}");
+    }
+}
