@@ -34,11 +34,15 @@ impl Damage {
         paths.sort();
         let corpus: Vec<_> = paths.iter().map(|path| fs::read(path).expect("a readable file")).collect();
         assert!(!corpus.is_empty(), "{} is empty; put valid encodings there", folder.display());
+        Damage::to(corpus)
+    }
+
+    pub(crate) fn to(corpus: Vec<Vec<u8>>) -> Damage {
         Damage { corpus }
     }
 
-    pub(crate) fn corpus_files(&self) -> usize {
-        self.corpus.len()
+    pub(crate) fn corpus(&self) -> &[Vec<u8>] {
+        &self.corpus
     }
 
     fn file<D: Driver>(&self, driver: &mut D) -> Option<&[u8]> {

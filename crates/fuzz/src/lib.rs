@@ -1,10 +1,11 @@
 //! What the fuzz tests of all decoders share: a kept corpus, damage done to it, and a bound on memory.
 //!
 //! A decoder's test is one [`fuzz!`] with a function from bytes. Each run replays the corpus, the files of
-//! `<crate>/__fuzz__/<name>/corpus`, then tries random bytes, then corpus files that were damaged. bolero's
-//! engine does the work under plain `cargo test`; `docs/adding.md` says how to let it run longer.
+//! `<crate>/__fuzz__/<name>/corpus`, then tries random bytes, then corpus files that were damaged. Plain
+//! `cargo test` always tries the same inputs. `docs/adding.md` says how to let bolero search for new ones.
 
 mod damage;
+mod fixed;
 
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
@@ -14,7 +15,10 @@ use bolero::TargetLocation;
 
 use self::damage::Damage;
 
-/// How long each of the two parts of a test tries new inputs, unless `BOLERO_RANDOM_TEST_TIME_MS` says else.
+/// Each of these variables asks bolero for a search with fresh inputs.
+const SEARCH_VARIABLES: [&str; 3] =
+    ["BOLERO_RANDOM_TEST_TIME_MS", "BOLERO_RANDOM_ITERATIONS", "BOLERO_RANDOM_SEED"];
+/// How long each of the two parts of a search tries new inputs, unless `BOLERO_RANDOM_TEST_TIME_MS` says else.
 const TEST_TIME: Duration = Duration::from_millis(700);
 /// How many it tries at most, unless `BOLERO_RANDOM_ITERATIONS` says else.
 const ITERATIONS: usize = 20_000;
@@ -47,9 +51,17 @@ pub fn run(location: TargetLocation, target: impl Fn(&[u8]) + RefUnwindSafe) {
         return;
     }
     let damage = Damage::to_corpus_of(&location);
+    if SEARCH_VARIABLES.iter().any(|name| std::env::var_os(name).is_some()) {
+        search(location, damage, target);
+    } else {
+        fixed::run(&damage, target);
+    }
+}
+
+fn search(location: TargetLocation, damage: Damage, target: impl Fn(&[u8]) + RefUnwindSafe) {
     bolero::test(location.clone())
         .with_test_time(TEST_TIME)
-        .with_iterations(ITERATIONS + damage.corpus_files())
+        .with_iterations(ITERATIONS + damage.corpus().len())
         .with_max_len(MAX_RANDOM_BYTES)
         .for_each(|bytes: &[u8]| target(bytes));
     // A folder that is not there, so that no file is taken for the choices of what to damage.

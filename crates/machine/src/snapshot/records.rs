@@ -118,8 +118,15 @@ impl<'a, R: Read> RecordReader<'a, R> {
         if length > self.longest {
             return Err(bad(format!("claims to have {length} bytes, but the maximum is {}", self.longest)));
         }
-        self.scratch.resize(length, 0);
-        self.input.read_exact(&mut self.scratch)?;
+        // The buffer grows with the bytes that arrive, because a damaged length can claim megabytes.
+        self.scratch.clear();
+        if self.input.by_ref().take(length as u64).read_to_end(&mut self.scratch)? < length {
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                format!("it ends within {what} {index}"),
+            )
+            .into());
+        }
         self.hasher.write(&self.scratch);
         Ok(())
     }

@@ -19,9 +19,10 @@ fn in_proportion(bytes: &[u8]) -> usize {
     16 * KIB + 64 * bytes.len()
 }
 
-/// serde reserves up to 1 MiB for the items that a list claims, before it reads them.
+/// serde reserves room for the items that a list claims, up to one for each byte that is left. A state also
+/// has the first nodes of its trees.
 fn in_proportion_with_lists(bytes: &[u8]) -> usize {
-    1024 * KIB + in_proportion(bytes)
+    128 * KIB + 256 * bytes.len()
 }
 
 /// Numbers may have been longer than need be, so equal values are shown by equal bytes from here on.

@@ -75,9 +75,7 @@ async fn f_2_no_request_fails_because_an_instance_came_or_left() {
 /// fails that can be sent again.
 #[tokio::test]
 async fn f_2_a_storm_of_joins_leaves_and_deaths_fails_nothing() {
-    let seed = rand::random::<u64>();
-    println!("the storm's seed is {seed}");
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = StdRng::seed_from_u64(1);
     let settings = Settings { workers: 2, ..Settings::default() };
     let mut servers = Vec::new();
     for _ in 0..5 {

@@ -205,8 +205,10 @@ struct Due {
 
 impl Due {
     fn new() -> Self {
-        let now = Instant::now();
-        Self { random: SmallRng::seed_from_u64(rand::random()), last: now, line_free: now }
+        // With one seed for all, every connection would break at the same piece.
+        static NEXT_SEED: AtomicU64 = AtomicU64::new(1);
+        let (now, seed) = (Instant::now(), NEXT_SEED.fetch_add(1, Ordering::Relaxed));
+        Self { random: SmallRng::seed_from_u64(seed), last: now, line_free: now }
     }
 
     /// When it arrives, whether it would have earlier without the weather, and whether the connection breaks.

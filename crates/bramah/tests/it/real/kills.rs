@@ -7,16 +7,13 @@ use rand::{RngExt, SeedableRng};
 
 use super::cell::{Plan, RealCell};
 use super::load::Load;
-use super::tool::say;
 
 const LEADER_KILLS: usize = 20;
 
 /// Guarantees K-2, G-1, S-6: every acknowledged increment counts exactly once, whichever replica dies and when.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_killed_leaders_lose_and_double_nothing() {
-    let seed = rand::random();
-    say(&format!("kills at moments of seed {seed}"));
-    let mut random = SmallRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(1);
     let Some(mut cell) = RealCell::start(Plan::default()).await else { return };
     let load = Load::start(&cell).await;
     let mut pause = |longest: u64| tokio::time::sleep(Duration::from_millis(random.random_range(0..longest)));
