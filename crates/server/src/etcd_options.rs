@@ -20,6 +20,10 @@ pub struct EtcdOptions {
     /// How many leases a connection may grant or revoke each second while others use the replica, too. It may renew six
     /// times as many. 0: any number.
     pub lease_rate: u32,
+    /// Puts of keys with this prefix wait for each other, so that they share log entries.
+    pub batch_prefix: Option<String>,
+    /// How long such a put waits at most.
+    pub batch_delay: Duration,
 }
 
 impl Default for EtcdOptions {
@@ -31,6 +35,8 @@ impl Default for EtcdOptions {
             history_bytes: 512 << 20,
             token_lifetime: Duration::from_secs(24 * 60 * 60),
             lease_rate: 4_000,
+            batch_prefix: None,
+            batch_delay: Duration::from_millis(100),
         }
     }
 }

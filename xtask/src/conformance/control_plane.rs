@@ -22,6 +22,14 @@ const STAGES: [&str; 4] = [
     "pod/fast/pod-delete",
 ];
 
+/// Real nodes renew their leases independently of each other. By default kwok renews only four at a time.
+const KWOK_SETTINGS: &str = "\
+apiVersion: config.kwok.x-k8s.io/v1alpha1
+kind: KwokConfiguration
+options:
+  nodeLeaseParallelism: 64
+";
+
 const API_SERVER: &str = "kube-apiserver";
 
 /// How many nodes are created at the same time.
@@ -80,8 +88,9 @@ impl ControlPlane {
         self.launch("kube-controller-manager", &manager)?;
         self.launch("kube-scheduler", common)?;
         let mut kwok = "--kubeconfig kubeconfig --manage-all-nodes --node-lease-duration-seconds 40 \
-                        --cidr 10.244.0.0/16"
+                        --cidr 10.244.0.0/16 --config kwok.yaml"
             .to_owned();
+        fs::write(self.folder.join("kwok.yaml"), KWOK_SETTINGS)?;
         for (number, stage) in STAGES.iter().enumerate() {
             let copy = format!("stage-{number}.yaml");
             fs::write(self.folder.join(&copy), fs::read(self.kwok_stages.join(format!("{stage}.yaml")))?)?;

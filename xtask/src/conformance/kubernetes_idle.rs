@@ -1,5 +1,6 @@
-//! Measures the processor time of three replicas, of one, and of three members of etcd, under a Kubernetes at rest.
+//! Measures the processor time of three replicas, and of three members of etcd, under a Kubernetes at rest.
 
+use std::array::from_fn;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,11 +12,15 @@ use rustix::param::clock_ticks_per_second;
 
 use super::control_plane::ControlPlane;
 use super::setting::Setting;
-use super::stores::{Cluster, Store};
+use super::stores::Cluster;
 use super::tally::Tally;
+use crate::http;
 
 /// Each renews its lease every 10 s.
 const NODES: usize = 1_000;
+
+/// What docs/etcd-kubernetes.md suggests for a large cluster.
+const BATCHED_HEARTBEATS: &str = "--etcd-batch-prefix /registry/leases/kube-node-lease/";
 
 const SETTLE: Duration = Duration::from_secs(20);
 const MEASURE: Duration = Duration::from_secs(60);
@@ -43,57 +48,81 @@ impl Used {
 
 type ByThread = BTreeMap<String, Used>;
 
+/// What a store does in a second.
+struct Measured {
+    cores: ByThread,
+    writes: f64,
+    entries: f64,
+    /// The mean time of an update of a lease, as the API server sees it.
+    heartbeat_ms: f64,
+}
+
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
-    let mut cores_of = |name: &str, store: Store, size| -> Result<Used> {
-        let setting =
-            Setting { store, folder: setting.folder.join(format!("{name}-{size}")), ..setting.clone() };
-        fs::create_dir(&setting.folder)?;
-        let name = format!("{size} × {name}");
-        let (by_thread, writes) =
-            tally.step(&format!("{NODES} nodes rest on {name}"), || measure(&setting, size))?;
-        let mut all = Used::default();
-        by_thread.values().for_each(|used| all.add(*used, 1.0));
-        let (total, kernel) = (all.total(), all.kernel);
-        tally.notes.push(format!(
-            "{name}: {total:.3} cores, {kernel:.3} of them in the kernel, for {writes:.0} writes a second"
-        ));
-        if by_thread.len() > 1 {
-            let parts: Vec<_> =
-                by_thread.iter().map(|(thread, used)| format!("{thread} {:.3}", used.total())).collect();
-            tally.notes.push(format!("{name} by threads: {}", parts.join(", ")));
-        }
-        Ok(all)
-    };
-    let three = cores_of("Bramah", setting.store.clone(), 3)?;
-    let etcd = cores_of("etcd", setting.etcd()?, 3)?.total();
-    let one = cores_of("Bramah", setting.store.clone(), 1)?;
-    tally.notes.push(format!("Bramah needs {:.2} of what etcd needs", three.total() / etcd));
-    // An estimate: one replica serves the same clients, and replication makes the system calls that it makes now.
-    let floor = (one.user + three.kernel) / etcd;
-    tally.notes.push(format!("it would need {floor:.2} if replication cost only its system calls"));
+    let etcd = cores_of("etcd", &Setting { store: setting.etcd()?, ..setting.clone() }, "", tally)?;
+    for (name, options) in [("Bramah", ""), ("Bramah with batched heartbeats", BATCHED_HEARTBEATS)] {
+        let share = cores_of(name, setting, options, tally)? / etcd;
+        tally.notes.push(format!("{name} needs {share:.2} of what etcd needs"));
+    }
     Ok(())
 }
 
-/// Returns cores, and writes a second.
-fn measure(setting: &Setting, size: usize) -> Result<(ByThread, f64)> {
+/// Measures a store, and notes the figures.
+fn cores_of(name: &str, setting: &Setting, options: &str, tally: &mut Tally) -> Result<f64> {
+    let setting = Setting { folder: setting.folder.join(name.replace(' ', "-")), ..setting.clone() };
+    fs::create_dir(&setting.folder)?;
+    let Measured { cores, writes, entries, heartbeat_ms } =
+        tally.step(&format!("{NODES} nodes rest on {name}"), || measure(&setting, options))?;
+    let mut all = Used::default();
+    cores.values().for_each(|used| all.add(*used, 1.0));
+    let (total, kernel) = (all.total(), all.kernel);
+    tally.notes.push(format!(
+        "{name}: {total:.3} cores, {kernel:.3} of them in the kernel, for {writes:.0} writes in {entries:.0} \
+         entries a second; a heartbeat takes {heartbeat_ms:.1} ms"
+    ));
+    if cores.len() > 1 {
+        let parts: Vec<_> =
+            cores.iter().map(|(thread, used)| format!("{thread} {:.3}", used.total())).collect();
+        tally.notes.push(format!("{name} by threads: {}", parts.join(", ")));
+    }
+    Ok(total)
+}
+
+fn measure(setting: &Setting, options: &str) -> Result<Measured> {
     let mut plane = ControlPlane::prepare(setting)?;
-    let cluster = setting.cluster(size)?;
+    let cluster = Cluster::new(&setting.store, &setting.folder.join("store"), 3, options)?.started()?;
     plane.start(&cluster.urls(), "")?;
     plane.add_nodes(NODES)?;
     thread::sleep(SETTLE);
-    let (revision, before, began) = (cluster.revision(0)?, processor_seconds(&cluster)?, Instant::now());
+    let (earlier, before, began) = (counts(&cluster, &plane)?, processor_seconds(&cluster)?, Instant::now());
     thread::sleep(MEASURE);
     let (after, seconds) = (processor_seconds(&cluster)?, began.elapsed().as_secs_f64());
+    let later = counts(&cluster, &plane)?;
     let mut cores = ByThread::new();
     for (sample, sign) in [(after, 1.0), (before, -1.0)] {
         sample
             .into_iter()
             .for_each(|(thread, used)| cores.entry(thread).or_default().add(used, sign / seconds));
     }
-    let writes = cluster.revision(0)? - revision;
     plane.all_alive()?;
     plane.nodes_are_ready(NODES)?;
-    Ok((cores, writes as f64 / seconds))
+    let [writes, entries, updates, update_seconds] = from_fn(|index| later[index] - earlier[index]);
+    let heartbeat_ms = 1e3 * update_seconds / updates;
+    Ok(Measured { cores, writes: writes / seconds, entries: entries / seconds, heartbeat_ms })
+}
+
+/// The writes and log entries so far, and the updates of leases with the seconds that they took.
+fn counts(cluster: &Cluster, plane: &ControlPlane) -> Result<[f64; 4]> {
+    let index = cluster.status(0)?["raftIndex"].as_str().context("the status has no index")?.parse()?;
+    let metrics = http::get_text(&plane.api, "/metrics")?;
+    let of_updates = |figure: &str| -> Result<f64> {
+        let name = format!("etcd_request_duration_seconds_{figure}{{");
+        let is_wanted = |line: &&str| {
+            line.starts_with(&name) && line.contains(r#"operation="update""#) && line.contains(r#""leases""#)
+        };
+        let line = metrics.lines().find(is_wanted).context("the API server counts no updates of leases")?;
+        Ok(line.rsplit(' ').next().unwrap_or_default().parse()?)
+    };
+    Ok([cluster.revision(0)? as f64, index, of_updates("count")?, of_updates("sum")?])
 }
 
 /// The processor time of all replicas by the names of their threads.

@@ -11,6 +11,8 @@ use super::value;
 pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     let duration = |key| values.parse(key, |text| at_least(text, Duration::from_secs(1)));
     let mut options = EtcdOptions::default();
+    options.batch_prefix = values.get("etcd.batch_prefix").map(|given| given.value);
+    options.batch_delay = values.parse("etcd.batch_delay", batch_delay)?;
     options.history_age = duration("etcd.history_age")?;
     options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?;
     options.lease_rate = values.parse("etcd.lease_rate", value::number)?.try_into().unwrap_or(u32::MAX);
@@ -34,6 +36,16 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
 /// Parses how often idle watches hear of progress.
 pub fn progress_interval(text: &str) -> Result<Duration, String> {
     at_least(text, Duration::from_millis(100))
+}
+
+/// Clients of etcd give a call a few seconds, most of which an election may need.
+fn batch_delay(text: &str) -> Result<Duration, String> {
+    match at_least(text, Duration::from_millis(1))? {
+        delay if delay > Duration::from_secs(1) => {
+            Err(format!("{text:?} is too long; it must be at most 1s"))
+        }
+        delay => Ok(delay),
+    }
 }
 
 fn at_least(text: &str, least: Duration) -> Result<Duration, String> {
@@ -65,7 +77,10 @@ mod tests {
     fn values_that_would_do_harm_are_refused() {
         assert_eq!(of("[etcd]\nlisten = '0.0.0.0:2379'").unwrap().listen.unwrap(), "0.0.0.0:2379");
         assert_eq!(of("[etcd]\nlease_rate = 9").unwrap().lease_rate, 9);
+        let batching = of("[etcd]\nbatch_prefix = '/Ä b/'\nbatch_delay = '1s'").unwrap();
+        assert_eq!((batching.batch_prefix.unwrap(), batching.batch_delay.as_secs()), ("/Ä b/".to_owned(), 1));
         for (line, why) in [
+            ("batch_delay = '2s'", "at most 1s"),
             ("history_age = '0s'", "at least 1s"),
             ("history_bytes = '1KiB'", "at least 1MiB"),
             ("progress_interval = '1ms'", "at least 100ms"),

@@ -227,6 +227,18 @@ pub const SETTINGS: &[Setting] = &[
         help: "Further address to listen on for clients of etcd, such as 0.0.0.0:2379. It serves the same as the port for clients, with the same TLS",
     },
     Setting {
+        key: "etcd.batch_prefix",
+        kind: Kind::Text,
+        default: Default::Derived("no put waits"),
+        help: "Puts of keys with this prefix wait for each other, which saves processor time and syncs. For Kubernetes: /registry/leases/kube-node-lease/",
+    },
+    Setting {
+        key: "etcd.batch_delay",
+        kind: Kind::Duration,
+        default: Default::Value("100ms"),
+        help: "How long a put of a key with etcd.batch_prefix waits for others, from 1ms to 1s",
+    },
+    Setting {
         key: "etcd.history_age",
         kind: Kind::Duration,
         default: Default::Value("1h"),

@@ -283,3 +283,27 @@ impl User {
         self.roles.iter().any(|own| own == role)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_and_roles_have_limits() {
+        let mut auth = Auth::default();
+        let (longest, too_long) = ("n".repeat(1_024), "n".repeat(1_025));
+        let with_roles = |count| User { roles: vec!["role".to_owned(); count], ..User::default() };
+        let grant = Grant { range: KeyRange::prefix(vec![1; 1 << 20].into()), read: true, write: true };
+        assert_eq!(auth.add_user(too_long.clone(), User::default()), Err(Error::TooLarge));
+        assert_eq!(auth.add_user(longest.clone(), with_roles(1_001)), Err(Error::TooLarge));
+        assert_eq!(auth.add_role(too_long, Role::default()), Err(Error::TooLarge));
+        assert_eq!(auth.add_role(longest.clone(), Role { grants: vec![grant] }), Err(Error::TooLarge));
+        assert_eq!(auth.add_user(longest.clone(), with_roles(1_000)), Ok(()));
+        assert_eq!(auth.add_role(longest, Role::default()), Ok(()));
+        for number in 2..=100_001 {
+            let expected = if number <= 100_000 { Ok(()) } else { Err(Error::NoSpace) };
+            assert_eq!(auth.add_user(number.to_string(), User::default()), expected);
+            assert_eq!(auth.add_role(number.to_string(), Role::default()), expected);
+        }
+    }
+}

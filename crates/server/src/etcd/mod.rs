@@ -13,6 +13,7 @@ mod exchange;
 mod watch;
 mod keep_alives;
 mod lease_pacing;
+mod write_delay;
 mod service;
 mod upkeep;
 mod translate;

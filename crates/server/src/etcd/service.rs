@@ -13,7 +13,7 @@ use bramah_machine::keyspace::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::caller::Caller;
 use super::exchange::Answer;
@@ -21,6 +21,7 @@ use super::failures;
 use super::keep_alives::KeepAlives;
 use super::lease_pacing::LeasePacing;
 use super::watch::Hub;
+use super::write_delay::WriteDelay;
 use super::writer::{CALL_LIMIT, Writer};
 use crate::etcd_options::EtcdOptions;
 use crate::front::calls::Front;
@@ -64,6 +65,7 @@ pub(crate) struct Etcd {
     pub(super) lease_changes: Semaphore,
     pub(super) change_pacing: LeasePacing,
     pub(super) renewal_pacing: LeasePacing,
+    write_delay: WriteDelay,
     long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
 }
@@ -81,6 +83,7 @@ impl Etcd {
             lease_changes: Semaphore::new(LEASE_CHANGES),
             change_pacing: LeasePacing::of_changes(options.lease_rate),
             renewal_pacing: LeasePacing::of_renewals(options.lease_rate),
+            write_delay: WriteDelay::new(&options),
             long_reads: Arc::new(Semaphore::new(LONG_READS)),
             has_keyspace: AtomicBool::new(false),
             front,
@@ -126,6 +129,9 @@ impl Etcd {
             matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
         if !is_public && self.hub.is_restricted() {
             Box::pin(self.permit(caller, |_| Ok(()))).await?;
+        }
+        if let Some(until) = self.write_delay.admit(&operation) {
+            Box::pin(sleep_until(until)).await;
         }
         self.writer.send(caller, operation)?.await.unwrap_or(Err(Status::TIMED_OUT))
     }

@@ -41,7 +41,9 @@ async fn calls_and_streams_work_in_json() {
     assert_eq!((status, &put["header"]["revision"]), (200, &json!("2")));
     let kv = json!({ "key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "Yg==" });
     assert_eq!(watch.next().await["result"]["events"], json!([{ "kv": kv }]));
-    assert_eq!(ask(address, "POST /v3beta/kv/range", r#"{"key":"YQ=="}"#).await.1["kvs"], json!([kv]));
+    for older in ["POST /v3beta/kv/range", "POST /v3alpha/kv/range"] {
+        assert_eq!(ask(address, older, r#"{"key":"YQ=="}"#).await.1["kvs"], json!([kv]));
+    }
     let message = "etcdserver: requested lease not found";
     let refused = json!({ "error": message, "code": 5, "message": message });
     assert_eq!(ask(address, "POST /v3/lease/revoke", r#"{"ID":5}"#).await, (404, refused));
