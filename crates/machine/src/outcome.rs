@@ -1,5 +1,7 @@
 //! Outcomes: the answer to a command, or why it was refused.
 
+mod nesting;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -81,6 +83,7 @@ pub enum Answer {
         /// Whether all guards held, so that the operations of `then` were done.
         held: bool,
         /// The answer to each operation that was done.
+        #[serde(deserialize_with = "nesting::parts_of_txn")]
         answers: Vec<Answer>,
     },
     /// The ACL names were set.
@@ -360,6 +363,7 @@ pub enum Refusal {
         /// The index of the operation in its list, from 0.
         part: u32,
         /// Why it was refused.
+        #[serde(deserialize_with = "nesting::parts_of_txn")]
         why: Box<Refusal>,
     },
     /// A quota does not allow the change (guarantee N-10).

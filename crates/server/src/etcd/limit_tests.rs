@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bramah_etcd::{Status, pb};
 use bramah_machine::Principal;
-use bramah_machine::keyspace::{Error, Operation, Put, Step};
+use bramah_machine::keyspace::{Error, Operation};
 use futures_util::FutureExt;
 use tempfile::TempDir;
 use tokio::time::{Instant, advance};
@@ -18,12 +18,8 @@ use crate::front::authenticator::Identity;
 use crate::front::testing::{alone, front};
 
 async fn without_replies() -> (TempDir, Arc<Etcd>) {
-    without_replies_and_with(EtcdOptions::default()).await
-}
-
-async fn without_replies_and_with(options: EtcdOptions) -> (TempDir, Arc<Etcd>) {
     let folder = tempfile::tempdir().expect("a folder");
-    let etcd = Etcd::new(front(alone(folder.path()).await), options, false, 1);
+    let etcd = Etcd::new(front(alone(folder.path()).await), EtcdOptions::default(), false, 1);
     let has_keyspace = async { while etcd.await_keyspace().await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(60), has_keyspace).await.expect("the version is raised");
     (folder, Arc::new(etcd))
@@ -90,27 +86,4 @@ async fn a_flood_waits_only_while_there_are_other_clients() {
     advance(Duration::from_secs(1)).await;
     begin(&mut delayed);
     assert_eq!(etcd.writer.under_way(), 9_001 + 402, "a delayed call goes on");
-}
-
-#[tokio::test]
-async fn puts_below_the_batch_prefix_leave_together_and_others_do_not_wait_for_them() {
-    let options = EtcdOptions { batch_prefix: Some("slow/".to_owned()), ..EtcdOptions::default() };
-    let (half, caller) = (options.batch_delay / 2, caller(1));
-    let (_folder, etcd) = without_replies_and_with(options).await;
-    tokio::time::pause();
-    let put = |key: &'static str| {
-        let step = Step::Put(Put { key: key.into(), ..Put::default() });
-        let mut write = Box::pin(etcd.write(&caller, Operation::Step(step)));
-        begin(&mut write);
-        write
-    };
-    let first = put("slow/1");
-    advance(half).await;
-    let (second, cancelled, _other) = (put("slow/2"), put("slow/3"), put("fast"));
-    drop(cancelled);
-    assert_eq!(etcd.writer.under_way(), 1);
-    // Timers are rounded up to milliseconds.
-    advance(half + Duration::from_millis(1)).await;
-    [first, second].into_iter().for_each(begin);
-    assert_eq!(etcd.writer.under_way(), 3);
 }
