@@ -4,6 +4,7 @@ use std::net::TcpListener;
 
 use bramah_cell::{Member, ReplicaId, StartError, Tuning};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 use crate::server::{Server, ServerConfig};
 
@@ -33,6 +34,8 @@ struct Replica {
     config: ServerConfig,
     /// `None` after `kill`.
     server: Option<Server>,
+    /// Bound to its ports while it is down, so that the system gives these to nobody else.
+    reserved: Vec<TcpSocket>,
 }
 
 impl Drop for Replica {
@@ -82,7 +85,7 @@ impl TestCell {
                 tuning: Tuning::default(),
             };
             let server = Some(Server::start(config.clone()).await?);
-            replicas.push(Replica { config, server });
+            replicas.push(Replica { config, server, reserved: Vec::new() });
         }
         Ok(Self { replicas, _folder: folder })
     }
@@ -95,8 +98,12 @@ impl TestCell {
 
     /// Stops a replica as if its process had been killed. Does nothing if this replica is not running.
     pub async fn kill(&mut self, replica: ReplicaId) {
-        if let Some(server) = self.find(replica).and_then(|replica| replica.server.take()) {
+        if let Some(replica) = self.find(replica)
+            && let Some(server) = replica.server.take()
+        {
             server.kill().await;
+            let addresses = [&replica.config.clients_listen, &replica.config.peers_listen];
+            replica.reserved = addresses.into_iter().filter_map(|address| reserve(address)).collect();
         }
     }
 
@@ -109,6 +116,7 @@ impl TestCell {
             return Err(StartError::Config(format!("the test cell has no replica {replica}")));
         };
         if replica.server.is_none() {
+            replica.reserved.clear();
             replica.server = Some(Server::start(replica.config.clone()).await?);
         }
         Ok(())
@@ -140,6 +148,15 @@ fn members(count: u64) -> Result<Vec<(ReplicaId, Member)>, StartError> {
     let addresses = addresses.map_err(|error| unusable("free ports", &error))?;
     let member = |pair: &[String]| Member { peer_address: pair[0].clone(), client_address: pair[1].clone() };
     Ok((1..=count).zip(addresses.chunks_exact(2).map(member)).collect())
+}
+
+/// The socket does not listen, so connections are refused.
+fn reserve(address: &str) -> Option<TcpSocket> {
+    let socket = TcpSocket::new_v4().ok()?;
+    // Closed connections of the replica may still have the port.
+    socket.set_reuseaddr(true).ok()?;
+    socket.bind(address.parse().ok()?).ok()?;
+    Some(socket)
 }
 
 fn unusable(what: &str, error: &std::io::Error) -> StartError {

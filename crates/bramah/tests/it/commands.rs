@@ -260,19 +260,8 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
 fn every_bench_measures_something() {
     let cell = TestCell::start(3);
     for workload in ["write", "read", "increment"] {
-        let report = cell.json(&[
-            "bench",
-            "--workload",
-            workload,
-            "--clients",
-            "8",
-            "--seconds",
-            "0.5",
-            "--warmup",
-            "0.1",
-            "--keys",
-            "50",
-        ]);
+        let report =
+            cell.bench(&["--workload", workload, "--clients", "8", "--warmup", "0.1", "--keys", "50"]);
         assert!(report["operations"].as_u64().expect("a number") > 0, "{report}");
         assert_eq!(report["errors"], 0, "{report}");
         assert!(
@@ -280,9 +269,9 @@ fn every_bench_measures_something() {
             "{report}"
         );
     }
-    let briefly = ["--clients", "4", "--seconds", "0.2", "--warmup", "0", "--keys", "50"];
+    let briefly = ["--clients", "4", "--warmup", "0", "--keys", "50"];
     let [reads, writes] = ["cached-read", "cached-write"]
-        .map(|workload| cell.json(&[&["bench", "--workload", workload][..], &briefly].concat()));
+        .map(|workload| cell.bench(&[&["--workload", workload][..], &briefly].concat()));
     assert!(reads["latency_ns"]["p50"].as_u64() > Some(0), "{reads}");
     assert!(writes["checked_reads"].as_u64() >= Some(4) && writes["stale_reads"] == 0, "{writes}");
     let output = cell.run(&["bench", "--workload", "probe", "--seconds", "0.3", "--route", "leader"]);

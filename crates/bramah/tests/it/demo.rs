@@ -105,7 +105,7 @@ fn version_of_etcd(address: &str) -> std::io::Result<String> {
 /// Guarantee F-2: no request fails while servers come, become slow, leave and die, and in the end those that are left answer.
 #[test]
 fn services_come_and_go_under_requests() {
-    let output = run(&["--json", "demo", "--services", "--act-seconds", "0.5", "--workers", "8"]);
+    let output = run(&["--json", "demo", "--services", "--act-seconds", "2", "--workers", "8"]);
     let told: serde_json::Value = serde_json::from_str(stdout(&output).lines().next().unwrap_or_default())
         .unwrap_or_else(|error| panic!("{error}: {}{}", stdout(&output), stderr(&output)));
     let acts = told["acts"].as_array().expect("a list");

@@ -145,9 +145,8 @@ fn an_import_that_fails_leaves_the_keyspace_unused() {
 #[test]
 fn serializable_reads_are_measured_only_in_the_protocol_of_etcd() {
     let cell = used_cell();
-    let bench =
-        ["bench", "--workload", "serializable-read", "--keys", "10", "--clients", "2", "--seconds", "1"];
-    let report = cell.json(&[&bench[..], &["--warmup", "0", "--protocol", "etcd"]].concat());
+    let bench = ["bench", "--workload", "serializable-read", "--keys", "10", "--clients", "2"];
+    let report = cell.bench(&[&bench[1..], &["--warmup", "0", "--protocol", "etcd"]].concat());
     assert!(report["workload"] == "serializable-read" && report["errors"] == 0, "{report}");
     assert_eq!(cell.run(&bench).status.code(), Some(2));
 }

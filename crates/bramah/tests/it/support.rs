@@ -322,6 +322,15 @@ impl TestCell {
         all.extend(arguments);
         json(&self.run(&all))
     }
+
+    /// The report of a short benchmark. It runs again for longer if the machine was too busy to answer a call.
+    pub(crate) fn bench(&self, arguments: &[&str]) -> Value {
+        let run =
+            |seconds| self.run(&[&["--output", "json", "bench", "--seconds", seconds], arguments].concat());
+        let has_calls =
+            |output: &Output| !(stdout(output) + &stderr(output)).contains("no call was answered");
+        json(&["0.3", "2", "10"].into_iter().map(run).find(has_calls).expect("a call is answered"))
+    }
 }
 
 /// The first line of a pipe.

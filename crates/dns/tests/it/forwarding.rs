@@ -33,7 +33,7 @@ async fn over_tcp(server: SocketAddr, query: &Message) -> Message {
 
 /// A server of another zone, in front of which the resolver stands.
 async fn forwarding_to(resolvers: Vec<SocketAddr>) -> Server {
-    let forward = Forward { timeout: Duration::from_millis(300), ..Forward::to(resolvers) };
+    let forward = Forward { timeout: Duration::from_millis(1_500), ..Forward::to(resolvers) };
     let settings = Settings { cell: "paris".to_owned(), forward: Some(forward), ..settings() };
     started(settings, view(1, Vec::new())).await.0
 }

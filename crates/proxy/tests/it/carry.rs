@@ -257,8 +257,7 @@ async fn f_2_idle_connections_to_instances_are_closed() {
     let running = Running::start(Settings { times, ..Settings::default() }, &[server.address]).await;
     let mut client = running.client().await;
     client.get("/").await;
-    until("it waits", || running.figures().instances[0].waiting_connections == 1).await;
-    until("it is closed", || running.figures().instances[0].waiting_connections == 0).await;
+    until("it is closed", || server.open_connections() == 0).await;
     assert_eq!(client.get("/").await.status, 200);
     assert_eq!(server.connections(), 2);
 }

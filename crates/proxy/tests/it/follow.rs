@@ -8,6 +8,7 @@ use bramah_proxy::{PolicyKind, Settings, Stopped, Upstreams};
 use http::Request;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tokio::sync::Semaphore;
 
 use crate::support::*;
 
@@ -161,8 +162,9 @@ async fn f_2_without_news_it_goes_on() {
 /// Guarantee F-2: told to stop, it finishes what is under way, says so to clients of either version, and takes nothing more.
 #[tokio::test]
 async fn f_2_stopping_finishes_what_is_under_way() {
+    static ANSWERS: Semaphore = Semaphore::const_new(1);
     let server = Server::start(false, |_| async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        ANSWERS.acquire().await.expect("it is open").forget();
         text("a")
     })
     .await;
@@ -177,6 +179,7 @@ async fn f_2_stopping_finishes_what_is_under_way() {
     let address = running.address();
     let stopping = tokio::spawn(running.proxy.stop(Duration::from_secs(30)));
     assert_eq!(idle.rest().await.0, "", "an idle connection is closed");
+    ANSWERS.add_permits(2);
     let last = busy.answer().await;
     assert_eq!((last.status, header(&last.head, "connection")), (200, Some("close")));
     assert!(busy.rest().await.1);

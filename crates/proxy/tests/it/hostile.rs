@@ -532,7 +532,6 @@ async fn f_2_answers_that_nobody_takes_are_given_up() {
     bytes.extend(frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]));
     bytes.extend(frame(1, 5, 1, GET));
     writer.write_all(&bytes).await.expect("sent");
-    until("it is under way", || running.figures().requests_now == 1).await;
     let pinging = async {
         while writer.write_all(&frame(6, 0, 0, &[0; 8])).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;

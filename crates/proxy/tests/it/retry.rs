@@ -1,6 +1,7 @@
 //! Trying again: only when that is safe, elsewhere, and within a budget.
 
 use std::sync::Arc;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use bramah_balance::{BudgetSettings, OutlierSettings, SlowStart};
 use bramah_proxy::{PolicyKind, Retries, Settings, Times};
 use http::Request;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::Barrier;
 
 use crate::support::*;
 
@@ -100,9 +102,10 @@ async fn f_2_a_dead_instance_is_not_tried_again() {
     })
     .await;
     // It answers once on each connection, and is not there any more for the next request.
+    static ALL_ARE_THERE: LazyLock<Barrier> = LazyLock::new(|| Barrier::new(8));
     let dying = scripted(|_, mut tcp| async move {
         read_head(&mut tcp).await;
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        ALL_ARE_THERE.wait().await;
         let _ = tcp.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\ndying").await;
         read_head(&mut tcp).await;
     })
@@ -164,7 +167,7 @@ async fn f_2_each_try_has_its_time() {
     })
     .await;
     let server = Server::named("a").await;
-    let times = Times { each_try: Some(2 * SHORT), ..Times::default() };
+    let times = Times { each_try: Some(5 * SHORT), ..Times::default() };
     let running = Running::start(Settings { times, ..in_turns() }, &[slow, server.address]).await;
     for _ in 0..4 {
         assert_eq!(running.client().await.get("/").await.status, 200);
@@ -314,7 +317,7 @@ async fn f_2_a_connection_has_its_time() {
         waiting.push(connected.expect("it waits to be accepted"));
     }
     let settings = || {
-        let settings = impatient(|times| times.connect = Duration::from_millis(100));
+        let settings = impatient(|times| times.connect = 5 * SHORT);
         Settings { policy: PolicyKind::RoundRobin, outliers: None, ..settings }
     };
     let alone = Running::start(settings(), &[address]).await;

@@ -15,7 +15,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 
 pub(crate) type Body = BoxBody<Bytes, Infallible>;
@@ -88,9 +88,11 @@ pub(crate) fn upstream(id: &str, address: SocketAddr) -> Upstream {
     Upstream { instance: Instance::new(id), address }
 }
 
-/// A port at which nobody listens.
+/// A port at which nobody listens. It stays bound, so that no other test gets it.
 pub(crate) async fn nobody() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("an address")
+    let socket = Box::leak(Box::new(TcpSocket::new_v4().expect("a socket")));
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    socket.local_addr().expect("an address")
 }
 
 /// An instance of HTTP, of either version.
@@ -174,9 +176,13 @@ impl Server {
         self.connections.load(SeqCst)
     }
 
+    pub(crate) fn open_connections(&self) -> usize {
+        self.open.load(SeqCst)
+    }
+
     /// Ends in order: it has left the registry, and waits until the proxy has closed its connections.
     pub(crate) async fn leave(self) {
-        until("its connections are closed", || self.open.load(SeqCst) == 0).await;
+        until("its connections are closed", || self.open_connections() == 0).await;
         self.kill().await;
     }
 

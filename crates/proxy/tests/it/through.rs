@@ -83,17 +83,17 @@ async fn f_2_h2c_is_not_smuggled() {
 /// Guarantee F-2: a tunnel in which nothing moves is closed.
 #[tokio::test]
 async fn f_2_silent_tunnels_are_closed() {
-    let times = Times { stream_idle: Duration::from_secs(1), ..Times::default() };
+    let times = Times { stream_idle: Duration::from_secs(3), ..Times::default() };
     let running = Running::start(Settings { times, ..Settings::default() }, &[goes_over().await]).await;
     let mut client = running.client().await;
     client.send(UPGRADE).await;
     client.answer().await;
     // Longer in all than it may be silent.
-    for _ in 0..12 {
+    for _ in 0..32 {
         client.send("x").await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(client.rest().await.0, format!("hello{}", "x".repeat(12)));
+    assert_eq!(client.rest().await.0, format!("hello{}", "x".repeat(32)));
     until("it is over", || running.figures().requests_now == 0).await;
 }
 

@@ -60,7 +60,7 @@ impl Etcd {
                 }
                 changed => changed.map_err(|error| failures::of_change(&error))?,
             }
-            let pb::MembersResponse { header, members } = self.members_after_change().await?;
+            let pb::MembersResponse { header, members } = self.members_after_change(id).await?;
             return Ok(pb::MemberAddResponse {
                 header,
                 member: members.iter().find(|new| new.id == id).cloned(),
@@ -119,7 +119,7 @@ impl Etcd {
         let (_, member, votes) = found.ok_or(Status::MEMBER_NOT_FOUND)?;
         let changed = self.change_members(caller, operation, id, change(member, votes)?).await;
         changed.map_err(|error| failures::of_change(&error))?;
-        self.members_after_change().await
+        self.members_after_change(id).await
     }
 
     async fn change_members(
@@ -136,9 +136,10 @@ impl Etcd {
         Ok(())
     }
 
-    async fn members_after_change(&self) -> Result<pb::MembersResponse, Status> {
+    async fn members_after_change(&self, changed: ReplicaId) -> Result<pb::MembersResponse, Status> {
         // A replica that was itself removed never sees the change.
-        let _ = self.front.read_barrier(Instant::now() + CALL_LIMIT / 10).await;
+        let limit = if changed == self.front.cell.replica() { CALL_LIMIT / 10 } else { CALL_LIMIT / 2 };
+        let _ = self.front.read_barrier(Instant::now() + limit).await;
         self.members(pb::MemberListRequest::default()).await
     }
 

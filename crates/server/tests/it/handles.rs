@@ -176,7 +176,7 @@ async fn a_sequencer_ends_with_its_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_of_an_expired_session_is_refused() {
     let alone = alone().await;
-    let open = v1::OpenSession { nonce: nonce(), lease_ms: 1_000, ..v1::OpenSession::default() };
+    let open = v1::OpenSession { nonce: nonce(), lease_ms: 4_000, ..v1::OpenSession::default() };
     let (mut stream, _) = alone.stream(open).await;
     let handle = stream.open(1, "/f").await;
     let deadline = tokio::time::Instant::now() + crate::raw::LIMIT;

@@ -27,6 +27,15 @@ async fn a_test_has_a_cell_in_one_line() {
     .await;
 }
 
+#[tokio::test]
+async fn a_killed_replica_keeps_its_port() {
+    let mut cell = in_time(TestCell::start(1)).await.unwrap();
+    cell.kill(1).await;
+    let other = tokio::net::TcpSocket::new_v4().unwrap();
+    assert!(other.bind(cell.addresses()[0].parse().unwrap()).is_err());
+    in_time(cell.restart(1)).await.unwrap();
+}
+
 /// A test that just ends leaves nothing behind, neither ports nor threads that still write.
 #[tokio::test]
 async fn a_dropped_cell_has_ended() {

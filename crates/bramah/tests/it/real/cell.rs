@@ -149,7 +149,7 @@ impl RealCell {
         // A replica whose state differs ends, and the scenario fails.
         command.args(["--digest-interval", "1s"]).args(options);
         if self.patient {
-            command.args(["--election-min", "600ms", "--election-max", "1s"]);
+            command.args(["--election-min", "600ms", "--election-max", "1s", "--slow-disk", "0s"]);
         }
         if let Some(library) = &self.faults {
             command.env("LD_PRELOAD", library);
