@@ -1,9 +1,9 @@
-//! The control plane of Kubernetes on loopback, with nodes that kwok simulates. docs/etcd-kubernetes.md does the same.
+//! The control plane of Kubernetes on loopback, with nodes that kwok simulates. docs/etcd-kubernetes.md has a smaller version.
 
 use std::fs;
 use std::path::PathBuf;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -34,6 +34,9 @@ const API_SERVER: &str = "kube-apiserver";
 
 /// How many nodes are created at the same time.
 const CREATORS: usize = 8;
+
+/// A node renews its lease every 10 s from its creation on, so this spreads the renewals of 1,000 nodes evenly.
+const CREATION_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct ControlPlane {
     programs: PathBuf,
@@ -160,7 +163,9 @@ impl ControlPlane {
 
     /// Creates nodes, and waits until all have a lease and take pods.
     pub(super) fn add_nodes(&self, count: usize) -> Result<()> {
+        let began = Instant::now();
         let create = |number: usize| {
+            thread::sleep((CREATION_INTERVAL * number as u32).saturating_sub(began.elapsed()));
             let room = json!({ "cpu": "32", "memory": "256Gi", "pods": "110" });
             let node = json!({
                 "metadata": { "name": format!("node-{number}") },

@@ -12,7 +12,7 @@ use rustix::param::clock_ticks_per_second;
 
 use super::control_plane::ControlPlane;
 use super::setting::Setting;
-use super::stores::Cluster;
+use super::stores::{Cluster, Store};
 use super::tally::Tally;
 use crate::http;
 
@@ -59,6 +59,9 @@ struct Measured {
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let etcd = cores_of("etcd", &Setting { store: setting.etcd()?, ..setting.clone() }, "", tally)?;
+    if let Store::Etcd(_) = setting.store {
+        return Ok(());
+    }
     for (name, options) in [("Bramah", ""), ("Bramah with batched heartbeats", BATCHED_HEARTBEATS)] {
         let share = cores_of(name, setting, options, tally)? / etcd;
         tally.notes.push(format!("{name} needs {share:.2} of what etcd needs"));

@@ -230,13 +230,13 @@ pub const SETTINGS: &[Setting] = &[
         key: "etcd.batch_prefix",
         kind: Kind::Text,
         default: Default::Derived("no put waits"),
-        help: "Puts of keys with this prefix wait for each other, which saves processor time and syncs. For Kubernetes: /registry/leases/kube-node-lease/",
+        help: "Puts of keys with this prefix, also in transactions, wait at this replica to share a log entry. This saves processor time and syncs, but makes each of them slower",
     },
     Setting {
         key: "etcd.batch_delay",
         kind: Kind::Duration,
         default: Default::Value("100ms"),
-        help: "How long a put of a key with etcd.batch_prefix waits for others, from 1ms to 1s",
+        help: "How long a put of a key with etcd.batch_prefix waits for others, from 1ms to 1s. A lone one waits all this time",
     },
     Setting {
         key: "etcd.history_age",

@@ -91,7 +91,12 @@ impl Etcd {
 
     /// A put or a deletion.
     pub(super) async fn step(&self, caller: &Caller, step: Step) -> Result<Answer, Status> {
-        self.answer(self.write(caller, Operation::Step(step)).await?).await
+        self.change_keys(caller, Operation::Step(step)).await
+    }
+
+    async fn change_keys(&self, caller: &Caller, operation: Operation) -> Result<Answer, Status> {
+        self.write_delay.wait(&operation).await;
+        self.answer(self.write(caller, operation).await?).await
     }
 
     pub(super) async fn txn(&self, caller: &Caller, request: pb::TxnRequest) -> Result<Answer, Status> {
@@ -105,7 +110,7 @@ impl Etcd {
         let serializable = serializable && !(request.success.is_empty() && request.failure.is_empty());
         let txn = translate::txn(request)?;
         if !txn.steps().all(|step| matches!(step, Step::Read(_))) {
-            return self.answer(self.write(caller, Operation::Txn(txn)).await?).await;
+            return self.change_keys(caller, Operation::Txn(txn)).await;
         }
         if !serializable {
             self.barrier().await?;

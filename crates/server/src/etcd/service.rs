@@ -13,7 +13,7 @@ use bramah_machine::keyspace::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::caller::Caller;
 use super::exchange::Answer;
@@ -65,7 +65,7 @@ pub(crate) struct Etcd {
     pub(super) lease_changes: Semaphore,
     pub(super) change_pacing: LeasePacing,
     pub(super) renewal_pacing: LeasePacing,
-    write_delay: WriteDelay,
+    pub(super) write_delay: WriteDelay,
     long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
 }
@@ -129,9 +129,6 @@ impl Etcd {
             matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
         if !is_public && self.hub.is_restricted() {
             Box::pin(self.permit(caller, |_| Ok(()))).await?;
-        }
-        if let Some(until) = self.write_delay.admit(&operation) {
-            Box::pin(sleep_until(until)).await;
         }
         self.writer.send(caller, operation)?.await.unwrap_or(Err(Status::TIMED_OUT))
     }

@@ -6,42 +6,52 @@ use std::time::Duration;
 
 use bramah_machine::keyspace::{Operation, Step};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use crate::etcd_options::EtcdOptions;
 
-/// How many writes wait together. Further ones go at once, because so many share entries anyway.
+/// A group with this many writes leaves at once. More would save little, and take memory.
 const GROUP_WRITES: usize = 256;
 
 pub(super) struct WriteDelay {
     prefix: Option<String>,
     delay: Duration,
-    group: Mutex<Group>,
+    group: Mutex<Option<Group>>,
 }
 
-/// The writes that wait now, or that waited last.
+/// The writes that wait now, or that waited last. Dropping it releases them.
 struct Group {
     until: Instant,
     writes: usize,
+    release: watch::Sender<()>,
 }
 
 impl WriteDelay {
     pub(super) fn new(options: &EtcdOptions) -> WriteDelay {
-        let group = Mutex::new(Group { until: Instant::now(), writes: 0 });
-        WriteDelay { prefix: options.batch_prefix.clone(), delay: options.batch_delay, group }
+        WriteDelay {
+            prefix: options.batch_prefix.clone(),
+            delay: options.batch_delay,
+            group: Mutex::new(None),
+        }
     }
 
-    /// Until when an operation has to wait before it is sent to the cell.
-    pub(super) fn admit(&self, operation: &Operation) -> Option<Instant> {
-        if !only_puts_below(operation, self.prefix.as_ref()?.as_bytes()) {
-            return None;
+    /// Returns when the operation is to be sent to the cell.
+    pub(super) async fn wait(&self, operation: &Operation) {
+        if self.prefix.as_ref().is_some_and(|prefix| only_puts_below(operation, prefix.as_bytes())) {
+            let (until, mut release) = self.join_group();
+            let _ = Box::pin(timeout_at(until, release.changed())).await;
         }
-        let (now, mut group) = (Instant::now(), self.group.lock());
-        if group.until <= now {
-            *group = Group { until: now + self.delay, writes: 0 };
-        }
+    }
+
+    fn join_group(&self) -> (Instant, watch::Receiver<()>) {
+        let (now, mut waiting) = (Instant::now(), self.group.lock());
+        let new = || Group { until: now + self.delay, writes: 0, release: watch::Sender::new(()) };
+        let mut group = waiting.take().filter(|group| now < group.until).unwrap_or_else(new);
         group.writes += 1;
-        (group.writes <= GROUP_WRITES).then_some(group.until)
+        let joined = (group.until, group.release.subscribe());
+        *waiting = (group.writes < GROUP_WRITES).then_some(group);
+        joined
     }
 }
 
@@ -62,7 +72,8 @@ fn only_puts_below(operation: &Operation, prefix: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use bramah_machine::keyspace::{Branches, Delete, KeyRange, Put, Query, Txn};
-    use tokio::time::advance;
+    use futures_util::future::join_all;
+    use tokio::time::sleep;
 
     use super::*;
 
@@ -71,6 +82,12 @@ mod tests {
     fn delay_of(prefix: Option<&str>) -> WriteDelay {
         let batch_prefix = prefix.map(str::to_owned);
         WriteDelay::new(&EtcdOptions { batch_prefix, batch_delay: DELAY, ..EtcdOptions::default() })
+    }
+
+    async fn waited(delay: &WriteDelay, operation: &Operation) -> Duration {
+        let began = Instant::now();
+        delay.wait(operation).await;
+        began.elapsed()
     }
 
     fn put(key: &'static str) -> Step {
@@ -101,19 +118,20 @@ mod tests {
             (txn(vec![read()], Vec::new()), false),
             (Operation::Renew(1), false),
         ] {
-            assert_eq!(delay.admit(&operation).is_some(), waits, "{operation:?}");
-            assert_eq!(delay_of(None).admit(&operation), None);
+            assert_eq!(waited(&delay, &operation).await, DELAY * u32::from(waits), "{operation:?}");
+            assert_eq!(waited(&delay_of(None), &operation).await, Duration::ZERO);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_group_leaves_when_its_first_write_has_waited_and_has_a_limit() {
-        let (delay, write, began) = (delay_of(Some("a")), Operation::Step(put("a")), Instant::now());
-        assert_eq!(delay.admit(&write), Some(began + DELAY));
-        advance(DELAY / 2).await;
-        (1..GROUP_WRITES).for_each(|_| assert_eq!(delay.admit(&write), Some(began + DELAY)));
-        assert_eq!(delay.admit(&write), None);
-        advance(DELAY / 2).await;
-        assert_eq!(delay.admit(&write), Some(began + 2 * DELAY));
+    async fn a_group_leaves_when_its_first_write_has_waited_or_when_it_is_full() {
+        let (delay, write) = (delay_of(Some("a")), Operation::Step(put("a")));
+        let later = async {
+            sleep(DELAY / 4).await;
+            waited(&delay, &write).await
+        };
+        assert_eq!(tokio::join!(waited(&delay, &write), later), (DELAY, DELAY * 3 / 4));
+        let crowd = join_all((0..GROUP_WRITES + 2).map(|_| waited(&delay, &write))).await;
+        assert_eq!(crowd, [&[Duration::ZERO; GROUP_WRITES][..], &[DELAY; 2]].concat());
     }
 }

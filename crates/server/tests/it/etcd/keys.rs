@@ -185,3 +185,26 @@ async fn a_cell_that_is_held_at_an_older_version_says_why_it_takes_no_keys() {
     let etcd = Etcd::at(&replica.server.client_address().to_string()).await;
     assert!(etcd.refusal(methods::PUT, put("a", "")).await.contains("upgrade all replicas"));
 }
+
+#[tokio::test]
+async fn puts_below_the_batch_prefix_wait_for_each_other_and_others_do_not() {
+    let (_replica, etcd) = alone_with(|options| {
+        (options.batch_prefix, options.batch_delay) = (Some("slow/".to_owned()), Duration::from_secs(3_600));
+    })
+    .await;
+    let entries = async || etcd.must(methods::STATUS, pb::Empty {}).await.raft_index;
+    let (before, keys) = (entries().await, Vec::from_iter((0..254).map(|number| format!("slow/{number}"))));
+    let puts = join_all(keys.iter().map(|key| etcd.put(key, "")));
+    let in_txn = etcd.must(methods::TXN, txn([Request::RequestPut(put("slow/txn", ""))]));
+    let others = async {
+        etcd.put("fast", "").await;
+        etcd.must(methods::LOCK, pb::LockRequest { name: bytes("slow/lock"), lease: etcd.grant(600).await })
+            .await;
+        assert_eq!(etcd.count("slow/").await, 1, "only the key of the lock is there");
+        etcd.put("slow/fills the group", "").await;
+    };
+    tokio::join!(puts, in_txn, others);
+    assert_eq!(etcd.count("slow/").await, 257);
+    let entries = entries().await - before;
+    assert!(entries < 64, "{entries}");
+}
