@@ -22,12 +22,17 @@ const STAGES: [&str; 4] = [
     "pod/fast/pod-delete",
 ];
 
-/// Real nodes renew their leases independently of each other. By default kwok renews only four at a time.
+/// Real nodes renew their leases independently of each other. By default kwok renews only four at a time. The
+/// other values are its defaults, which it does not apply once it has such a file.
 const KWOK_SETTINGS: &str = "\
 apiVersion: config.kwok.x-k8s.io/v1alpha1
 kind: KwokConfiguration
 options:
   nodeLeaseParallelism: 64
+  nodePlayStageParallelism: 4
+  podPlayStageParallelism: 4
+  podsOnNodeSyncParallelism: 1
+  enablePodsOnNodeSyncListPager: true
 ";
 
 const API_SERVER: &str = "kube-apiserver";
@@ -178,7 +183,13 @@ impl ControlPlane {
             let creators: Vec<_> = (0..CREATORS).map(creator).collect();
             creators.into_iter().try_for_each(|creator| creator.join().ok().context("a thread failed")?)
         })?;
-        within(600, || self.nodes_are_ready(count).inspect_err(|_| thread::sleep(Duration::from_secs(2))))
+        // An error inside of `Ok` ends the wait at once.
+        within(600, || match self.all_alive() {
+            Ok(()) => {
+                self.nodes_are_ready(count).inspect_err(|_| thread::sleep(Duration::from_secs(2))).map(Ok)
+            }
+            ended => Ok(ended),
+        })?
     }
 
     pub(super) fn nodes_are_ready(&self, count: usize) -> Result<()> {

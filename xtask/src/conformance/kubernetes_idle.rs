@@ -84,7 +84,7 @@ fn cores_of(name: &str, setting: &Setting, options: &str, tally: &mut Tally) -> 
     ));
     if cores.len() > 1 {
         let parts: Vec<_> =
-            cores.iter().map(|(thread, used)| format!("{thread} {:.3}", used.total())).collect();
+            cores.iter().map(|(thread, used)| format!("{thread} {:.3}", used.total().max(0.0))).collect();
         tally.notes.push(format!("{name} by threads: {}", parts.join(", ")));
     }
     Ok(total)
