@@ -21,7 +21,7 @@ async fn the_status_shows_all_replicas_even_without_a_majority() {
         history["samples"].as_array().and_then(|all| all.last()).is_some_and(|last| last["up"] == json!([1]))
     })
     .await;
-    assert_eq!(api.ask("GET /v1/status").await.ok()["health"], "unavailable");
+    api.until("GET /v1/status", |status| status["health"] == "unavailable").await;
     let read = api.with("Bramah-Timeout: 100").ask("GET /v1/nodes/").await;
     assert!(matches!(read.status, 503 | 504) && read.json()["may_have_been_done"] == false, "{read:?}");
 }

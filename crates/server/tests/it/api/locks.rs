@@ -17,13 +17,18 @@ async fn until_waiters(api: &Api, count: u64) {
 async fn long_polls_get_the_lock_in_their_order() {
     let replica = alone().await;
     let api = Api::of(&replica).await;
-    let [first, second, third] = [api.session().await, api.session().await, api.session().await];
+    let (first, second) = (api.session().await, api.session().await);
+    let third = api.session_with("lease_ms=60000&client=third").await;
     let held = first.ask("POST /v1/locks/l").await.ok();
     assert_eq!(first.ask("POST /v1/locks/l").await.ok(), held);
     first.ask("POST /v1/locks/l?shared=true").await.fails(409, "lock_in_use");
     for gives_up in ["POST /v1/locks/l", "POST /v1/locks/l?wait_ms=50"] {
         third.ask(gives_up).await.fails(409, "lock_held");
-        assert_eq!(api.ask("GET /v1/sessions").await.ok()["sessions"][2]["handles"], 0);
+        // By name, because the leader opens a session of its own after a stall.
+        let page = api.ask("GET /v1/sessions").await.ok();
+        let listed =
+            page["sessions"].as_array().expect("sessions").iter().find(|one| one["client"] == "third");
+        assert_eq!(listed.expect("it is listed")["handles"], 0);
     }
     second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waits");
     let polling = tokio::spawn(third.ask("POST /v1/locks/l?wait_ms=60000"));

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status};
 use tower::{Service, ServiceExt};
 
 use super::health::grpc;
-use super::{closed_port, here, ids, put, until};
+use super::{closed_port, here, ids, patient, put, until};
 use crate::recipes::{Cell, cell, in_time};
 
 /// A server that counts its calls, and may refuse them.
@@ -69,14 +69,14 @@ async fn a_grpc_channel_follows_a_service() {
         let client = &cell.clients[0];
         let servers = [counted().await, counted().await, counted().await];
         register(client, &servers[..2]).await;
-        let channel = cell.clients[1].registry().grpc("web", CallSettings::default()).await.unwrap();
+        let channel = cell.clients[1].registry().grpc("web", patient()).await.unwrap();
         let mut health = HealthClient::new(channel.clone());
         let calls = || servers.iter().map(|server| server.calls.swap(0, SeqCst)).collect::<Vec<_>>();
-        for _ in 0..20 {
+        // The default policy picks among idle instances at random.
+        while servers[..2].iter().any(|server| server.calls.load(SeqCst) < 5) {
             health.check(question(false)).await.unwrap();
         }
-        let told = calls();
-        assert!(told[0] >= 5 && told[1] >= 5 && told[2] == 0, "{told:?}");
+        assert_eq!(calls()[2], 0);
 
         put(client, "i-2", &here(servers[2].port)).await;
         knows(channel.balanced(), 3).await;
@@ -96,9 +96,9 @@ async fn a_grpc_channel_follows_a_service() {
         let nobody = health.check(question(true)).await.unwrap_err();
         assert_eq!(nobody.code(), Code::Unavailable);
         assert!(nobody.message().contains("wait until one registers"), "{nobody}");
-        let mut patient = HealthClient::new(channel.wait_for_ready());
+        let mut waiting = HealthClient::new(channel.wait_for_ready());
         let instance = here(servers[2].port);
-        let (answered, _) = tokio::join!(patient.check(question(false)), put(client, "i-2", &instance));
+        let (answered, _) = tokio::join!(waiting.check(question(false)), put(client, "i-2", &instance));
         answered.unwrap();
     })
     .await;
@@ -114,7 +114,7 @@ async fn only_what_is_safe_is_tried_again() {
         register(client, &servers).await;
         let (closed, _socket) = closed_port();
         put(client, "closed", &here(closed)).await;
-        let channel = client.registry().grpc("web", CallSettings::default()).await.unwrap();
+        let channel = client.registry().grpc("web", patient()).await.unwrap();
         let mut health = HealthClient::new(channel.clone());
         for _ in 0..30 {
             health.check(question(false)).await.unwrap();
@@ -206,11 +206,12 @@ async fn a_tower_service_follows_a_service() {
         for id in ["a", "slow"] {
             put(client, id, &here(1)).await;
         }
-        let each = Duration::from_millis(50);
+        // A busy machine may not connect to "a" in one try. The tries suffice until "slow" is ejected.
+        let (each, tries) = (Duration::from_millis(50), 10);
         let settings = CallSettings {
-            tries: TrySettings { each, ..CallSettings::default().tries },
+            tries: TrySettings { each, tries, ..patient().tries },
             deadline: Duration::from_secs(3),
-            ..CallSettings::default()
+            ..patient()
         };
         let mut follower = client.registry().follow("web").await.unwrap();
         let mut balanced = Balanced::new("web", follower.clone(), Numbers, settings);
@@ -224,7 +225,10 @@ async fn a_tower_service_follows_a_service() {
         }
         client.registry().deregister("web", "a").await.unwrap();
         until(&mut follower, |known| ids(known, "web") == ["slow"]).await;
-        knows(&balanced, 1).await;
+        // The number of instances does not tell, because "slow" may be ejected.
+        while balanced.balancer().set().place("a").is_some() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         let late = balanced.send(1).await.unwrap_err();
         assert!(matches!(late, CallError::TimedOut { .. }) && late.may_have_been_done(), "{late:?}");
         put(client, "closed", &here(1)).await;

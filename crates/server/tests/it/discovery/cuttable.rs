@@ -36,8 +36,10 @@ impl Transport for Cuttable {
             let (ours, mut theirs) = tokio::io::duplex(64 << 10);
             tokio::spawn(async move {
                 tokio::select! {
-                    _ = tokio::io::copy_bidirectional(&mut there, &mut theirs) => {}
+                    // Nothing may pass after the cut, even if this task runs late.
+                    biased;
                     _ = state.wait_for(|cut| *cut) => {}
+                    _ = tokio::io::copy_bidirectional(&mut there, &mut theirs) => {}
                 }
             });
             Ok(Box::new(ours) as Box<dyn Stream>)

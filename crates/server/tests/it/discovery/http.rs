@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::SeqCst};
 
-use bramah_client::discovery::{CallError, CallSettings, HttpChannel};
+use bramah_client::discovery::{CallError, HttpChannel};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::calls::knows;
-use super::{closed_port, here, put};
+use super::{closed_port, here, patient, put};
 use crate::recipes::{cell, in_time};
 
 /// Answers each request with its own method, path, `Host` and body.
@@ -91,15 +91,16 @@ async fn requests_go_to_a_service_by_its_name() {
         for (index, server) in servers.iter().enumerate() {
             put(client, &format!("i-{index}"), &here(server.port)).await;
         }
-        let channel = cell.clients[1].registry().http("web", CallSettings::default()).await.unwrap();
-        for _ in 0..20 {
+        let channel = cell.clients[1].registry().http("web", patient()).await.unwrap();
+        // The default policy picks among idle instances at random.
+        while servers.iter().any(|server| server.requests.load(SeqCst) < 10) {
             let (status, said) = ask(&channel, "POST", "hello").await.unwrap();
             assert_eq!((status.as_u16(), &*said), (200, "POST /a?b web hello"));
         }
         for server in &servers {
             let (requests, connections) = (server.requests.load(SeqCst), server.connections.load(SeqCst));
             // One that is not free again soon enough is not waited for.
-            assert!(requests >= 5 && connections * 2 < requests, "{requests} over {connections}");
+            assert!(connections * 2 < requests, "{requests} over {connections}");
         }
         let secret = Request::get("https://web/a").body(Full::from("")).unwrap();
         assert!(matches!(channel.send(secret).await, Err(CallError::Unencrypted { .. })));
@@ -120,7 +121,7 @@ async fn only_idempotent_requests_are_sent_twice() {
         let (closed, _socket) = closed_port();
         put(client, "here", &here(server.port)).await;
         put(client, "closed", &here(closed)).await;
-        let channel = client.registry().http("web", CallSettings::default()).await.unwrap();
+        let channel = client.registry().http("web", patient()).await.unwrap();
         for count in 1..=20 {
             let (status, _) = ask(&channel, "POST", "").await.unwrap();
             assert_eq!((status.as_u16(), server.requests.load(SeqCst)), (200, count));
@@ -148,10 +149,10 @@ async fn requests_may_wait_for_an_instance() {
     let cell = cell().await;
     in_time(async {
         let (client, server) = (&cell.clients[0], echo(u64::MAX).await);
-        let channel = client.registry().http("web", CallSettings::default()).await.unwrap();
+        let channel = client.registry().http("web", patient()).await.unwrap();
         assert!(matches!(ask(&channel, "POST", "").await, Err(CallError::NoInstance { .. })));
-        let (patient, instance) = (channel.wait_for_ready(), here(server.port));
-        let (answer, _) = tokio::join!(ask(&patient, "POST", "hello"), put(client, "here", &instance));
+        let (waiting, instance) = (channel.wait_for_ready(), here(server.port));
+        let (answer, _) = tokio::join!(ask(&waiting, "POST", "hello"), put(client, "here", &instance));
         assert_eq!(answer.unwrap().1, "POST /a?b web hello");
     })
     .await;
@@ -164,7 +165,7 @@ async fn connections_that_were_closed_meanwhile_do_no_harm() {
     in_time(async {
         let (client, server) = (&cell.clients[0], echo(1).await);
         put(client, "here", &here(server.port)).await;
-        let channel = client.registry().http("web", CallSettings::default()).await.unwrap();
+        let channel = client.registry().http("web", patient()).await.unwrap();
         for count in 1..=5 {
             let (status, _) = ask(&channel, "GET", "").await.unwrap();
             assert_eq!((status.as_u16(), server.requests.load(SeqCst)), (200, count));

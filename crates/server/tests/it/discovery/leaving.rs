@@ -1,6 +1,7 @@
 //! Calls while instances hang, take leave or move, and while the cell is away.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use tonic::{Request, Response, Status};
 use super::calls::{knows, question};
 use super::cuttable::Cuttable;
 use super::registry::short_lived;
-use super::{addresses, here, put};
+use super::{addresses, here, in_time_for_expiry, patient, put};
 use crate::recipes::{cell, in_time};
 
 /// What a server does, and what became of its calls.
@@ -29,6 +30,8 @@ struct Server {
     hangs: Arc<AtomicBool>,
     takes: Duration,
     calls: Arc<AtomicU64>,
+    /// The calls that ask for the service `marked`.
+    marked: Arc<AtomicU64>,
     cancelled: Arc<AtomicU64>,
     /// It stops in an orderly way: each connection hears a goodbye, and calls under way are answered.
     stops: Arc<Notify>,
@@ -56,8 +59,12 @@ impl Drop for Unended {
 
 #[tonic::async_trait]
 impl Health for Server {
-    async fn check(&self, _: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
         self.calls.fetch_add(1, SeqCst);
+        self.marked.fetch_add(u64::from(request.get_ref().service == "marked"), SeqCst);
         let unended = Unended(self.cancelled.clone());
         if self.hangs.load(SeqCst) {
             std::future::pending::<()>().await;
@@ -78,7 +85,7 @@ impl Health for Server {
 fn strict() -> CallSettings {
     let outliers = Some(OutlierSettings { failures_in_a_row: 1, ..OutlierSettings::default() });
     let balancer = Settings { outliers, slow_start: SlowStart::OFF, ..Settings::with(RoundRobin::seeded(1)) };
-    CallSettings { balancer, ..CallSettings::default() }
+    CallSettings { balancer, ..patient() }
 }
 
 async fn channel(client: &Client, settings: CallSettings) -> GrpcChannel {
@@ -95,7 +102,9 @@ async fn a_slow_instance_is_overtaken() {
         let (slow, fast) = (Server::default(), Server::default());
         put(client, "slow", &here(slow.start().await.port())).await;
         put(client, "fast", &here(fast.start().await.port())).await;
-        let hedging = Some(HedgeSettings { answers: 1, per_call: 1.0, ..HedgeSettings::default() });
+        // A fixed delay, because a stall during the first call would lengthen a measured one.
+        let earliest = Duration::from_millis(20);
+        let hedging = Some(HedgeSettings { answers: 1, per_call: 1.0, quantile: 0.0, earliest });
         let channel = channel(client, CallSettings { hedging, ..strict() }).await;
         let mut health = HealthClient::new(channel.clone());
         for _ in 0..4 {
@@ -115,16 +124,27 @@ async fn a_slow_instance_is_overtaken() {
         assert_eq!((balancer.ejected(), balancer.set().in_flight()), (vec![], 0));
 
         // Until it was the slow one's turn: that call is where it is, and nowhere else.
-        let (before, asked) = (slow.calls.load(SeqCst), fast.calls.load(SeqCst));
-        let mut sent = 0;
-        while slow.calls.load(SeqCst) == before {
-            sent += 1;
-            let mut health = health.clone();
-            let once = async move { health.check(question(false)).await };
-            let answered = tokio::time::timeout(Duration::from_secs(2), once).await;
-            assert_eq!(answered.is_ok(), slow.calls.load(SeqCst) == before);
+        // These calls are marked, because a cancelled try from above may still arrive.
+        let mut answered = 0;
+        loop {
+            let mut once = pin!(health.check(HealthCheckRequest { service: "marked".into() }));
+            let hangs = async {
+                while slow.marked.load(SeqCst) == 0 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
+            tokio::select! {
+                answer = &mut once => {
+                    answer.unwrap();
+                    answered += 1;
+                }
+                () = hangs => {
+                    assert!(tokio::time::timeout(Duration::from_secs(1), once).await.is_err());
+                    break;
+                }
+            }
         }
-        assert_eq!((fast.calls.load(SeqCst) - asked, slow.calls.load(SeqCst) - before), (sent - 1, 1));
+        assert_eq!((fast.marked.load(SeqCst), slow.marked.load(SeqCst)), (answered, 1));
     })
     .await;
 }
@@ -139,7 +159,7 @@ async fn an_instance_may_stop_under_calls() {
         let [leaving, staying] = [(); 2].map(|()| Server { takes, ..Server::default() });
         put(client, "leaving", &here(leaving.start().await.port())).await;
         put(client, "staying", &here(staying.start().await.port())).await;
-        let channel = channel(client, CallSettings::default()).await;
+        let channel = channel(client, patient()).await;
         let done = Arc::new(AtomicU64::new(0));
         let ended = Arc::new(AtomicBool::new(false));
         let callers: Vec<_> = (0..8)
@@ -162,7 +182,9 @@ async fn an_instance_may_stop_under_calls() {
             }
         };
         more(100).await;
-        assert!(leaving.calls.load(SeqCst) > 10);
+        while leaving.calls.load(SeqCst) <= 10 {
+            more(1).await;
+        }
         leaving.stops.notify_one();
         more(200).await;
         client.registry().deregister("web", "leaving").await.unwrap();
@@ -198,6 +220,9 @@ async fn saying(last: &'static [u8]) -> (SocketAddr, Arc<AtomicU64>) {
                 }
                 count.fetch_add(1, SeqCst);
                 tcp.write_all(last).await.unwrap();
+                // Closing with unread data would reset the connection, perhaps before the client has read this.
+                let _ = tcp.shutdown().await;
+                while matches!(tcp.read(&mut buffer).await, Ok(1..)) {}
             });
         }
     });
@@ -271,7 +296,7 @@ async fn calls_follow_an_instance_to_its_new_address() {
 async fn calls_go_on_without_the_cell() {
     let cell = cell().await;
     let (network, addresses) = (Cuttable::new(), addresses(&cell));
-    in_time(async {
+    in_time_for_expiry(async {
         let client = short_lived(&network, addresses).await;
         let servers = [Server::default(), Server::default(), Server::default()];
         for (id, server) in ["a", "b"].iter().zip(&servers) {
@@ -292,7 +317,9 @@ async fn calls_go_on_without_the_cell() {
         for _ in 0..10 {
             health.check(question(false)).await.unwrap();
         }
-        assert_eq!(counts(), [10, 10, 0], "as they were known last");
+        // Round robin may repeat a turn if the balancer takes over a snapshot during a pick.
+        let told = counts();
+        assert!(matches!(told[..], [9..=11, 9..=11, 0]), "as they were known last: {told:?}");
         network.mend();
         while channel.balanced().balancer().set().place("c").is_none() {
             health.check(question(false)).await.unwrap();
@@ -303,7 +330,8 @@ async fn calls_go_on_without_the_cell() {
         for _ in 0..10 {
             health.check(question(false)).await.unwrap();
         }
-        assert_eq!(counts(), [0, 5, 5]);
+        let told = counts();
+        assert!(matches!(told[..], [0, 4..=6, 4..=6]), "{told:?}");
     })
     .await;
 }

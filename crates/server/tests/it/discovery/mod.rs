@@ -11,11 +11,31 @@ pub(crate) mod registry;
 use std::sync::Arc;
 
 use bramah_client::Client;
-use bramah_client::discovery::{Follower, Instance, Registered, Snapshot};
+use bramah_client::discovery::balance::TrySettings;
+use bramah_client::discovery::{CallSettings, Follower, Instance, Registered, Snapshot};
+use bramah_wire::limits::MAX_LEASE;
+
+use crate::raw::LIMIT;
 
 /// The addresses of a cell's replicas.
 pub(crate) fn addresses(cell: &crate::recipes::Cell) -> Vec<String> {
     cell.replicas.iter().map(|replica| replica.server.client_address().to_string()).collect()
+}
+
+/// The default settings, with time limits that a stall of the machine does not reach.
+fn patient() -> CallSettings {
+    let default = CallSettings::default();
+    CallSettings {
+        tries: TrySettings { each: LIMIT, ..default.tries },
+        deadline: LIMIT,
+        connect: LIMIT,
+        ..default
+    }
+}
+
+/// Bounds a test that waits for a session to expire. After a stall, the cell may extend any lease to the maximum.
+async fn in_time_for_expiry(test: impl Future<Output = ()>) {
+    tokio::time::timeout(MAX_LEASE + LIMIT, test).await.expect("in time");
 }
 
 fn here(port: u16) -> Instance {

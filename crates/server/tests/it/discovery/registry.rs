@@ -9,7 +9,7 @@ use bramah_client::{Client, Error, Route};
 use tokio::task::JoinSet;
 
 use super::cuttable::Cuttable;
-use super::{addresses, here, ids, one, put, until};
+use super::{addresses, here, ids, in_time_for_expiry, one, put, until};
 use crate::raw::LIMIT;
 use crate::recipes::{cell, in_time};
 
@@ -79,9 +79,16 @@ async fn a_watch_tells_the_list_and_then_changes_and_can_be_resumed() {
         clients[0].registry().put("other", "a", &here(1)).await.unwrap();
         put(&clients[0], "a", &here(2)).await;
         second.deregister().await;
-        let told = changes_of(&mut watch).await;
         let removed = |change: &Change| matches!(change, Change::Removed { id, .. } if &**id == "b");
-        assert!(told.iter().any(removed), "{told:?}");
+        // The removal may reach this replica later than the write before it.
+        let mut told = Vec::new();
+        while !told.iter().any(removed) {
+            told.extend(changes_of(&mut watch).await);
+        }
+        assert!(
+            !told.iter().any(|change| matches!(change, Change::Put(one) if &*one.service != "web")),
+            "{told:?}"
+        );
         assert!(clients[2].registry().deregister("web", "a").await.unwrap());
         assert!(!clients[2].registry().deregister("web", "a").await.unwrap());
         assert!(matches!(&*changes_of(&mut watch).await, [Change::Removed { id, .. }] if &**id == "a"));
@@ -190,7 +197,9 @@ async fn a_deregistered_instance_is_gone() {
             registry.lookup("web").await.unwrap().services.is_empty(),
             "once it is deregistered, not later"
         );
-        drop(registry.register("web", "b", here(3)).await.unwrap());
+        let dropped = registry.register("web", "b", here(3)).await.unwrap();
+        until(&mut follower, |known| ids(known, "web") == ["b"]).await;
+        drop(dropped);
         until(&mut follower, |known| known.services.is_empty()).await;
         let removed = registry.register("web", "c", here(3)).await.unwrap();
         assert!(clients[1].registry().deregister("web", "c").await.unwrap());
@@ -277,7 +286,7 @@ async fn a_removal_while_it_is_cut_off_is_heard_of() {
         let client = Client::builder()
             .addresses(addresses)
             .transport(Arc::new(network.clone()))
-            .deadline(Duration::from_secs(3))
+            .deadline(LIMIT)
             .connect()
             .await
             .unwrap();
@@ -296,14 +305,14 @@ async fn a_removal_while_it_is_cut_off_is_heard_of() {
 async fn an_instance_leaves_with_its_session() {
     let cell = cell().await;
     let addresses = addresses(&cell);
-    in_time(async {
+    in_time_for_expiry(async {
         let mut follower = cell.clients[1].registry().follow("web").await.unwrap();
         // A process of its own, as far as anyone can see: nothing of it says goodbye.
         let process =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let living = process.spawn(async move {
             let client =
-                Client::builder().addresses(addresses).route(Route::Fixed(0)).lease(Duration::from_secs(1));
+                Client::builder().addresses(addresses).route(Route::Fixed(0)).lease(Duration::from_secs(3));
             let client = client.connect().await.unwrap();
             let registration = client.registry().register("web", "mortal", here(1)).await.unwrap();
             put(&client, "fixed", &here(2)).await;
@@ -334,7 +343,7 @@ pub(crate) async fn short_lived(network: &Cuttable, addresses: Vec<String>) -> C
 async fn a_registration_does_not_come_back_over_its_successor() {
     let cell = cell().await;
     let (network, addresses) = (Cuttable::new(), addresses(&cell));
-    in_time(async {
+    in_time_for_expiry(async {
         let client = short_lived(&network, addresses).await;
         let mut elsewhere = cell.clients[1].registry().follow("web").await.unwrap();
         let registration = client.registry().register("web", "a", here(1)).await.unwrap();
@@ -360,7 +369,7 @@ async fn a_registration_does_not_come_back_over_its_successor() {
 async fn a_registration_comes_back_after_its_session_expired() {
     let cell = cell().await;
     let (network, addresses) = (Cuttable::new(), addresses(&cell));
-    in_time(async {
+    in_time_for_expiry(async {
         let client = short_lived(&network, addresses).await;
         let mut elsewhere = cell.clients[1].registry().follow("web").await.unwrap();
         let registration = client.registry().register("web", "a", here(1)).await.unwrap();
@@ -438,7 +447,8 @@ async fn thousands_change_and_nobody_reads_the_list_again() {
             until(follower, |known| known.services.is_empty()).await;
             assert_eq!(follower.reads(), before, "what is gone needn't be read");
         }
-        // The client has heard of all of it by now.
+        // The client has heard of all of it, and after one more answer it has told all its watches.
+        client.registry().services().await.unwrap();
         assert_eq!(changes_of(&mut watch).await.len(), usize::from(COUNT), "one update tells all");
     };
     tokio::time::timeout(long, changing).await.expect("in time");

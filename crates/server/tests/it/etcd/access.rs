@@ -70,6 +70,8 @@ async fn a_token_works_at_all_replicas_and_after_a_restart_until_the_password_ch
     cell.kill(follower as u64 + 1).await;
     cell.restart(follower as u64 + 1).await.unwrap();
     let anybody = Etcd::at(&cell.addresses()[follower]).await;
+    // A replica waits only a second for the key that signed a token, so let it catch up first.
+    anybody.must(methods::MEMBER_LIST, pb::MemberListRequest { linearizable: true }).await;
     root.put("a", "").await;
     root.must(methods::ROLE_ADD, pb::Name { name: "unrelated".into() }).await;
     assert_eq!(anybody.showing(&ann).count("a").await, 1);
@@ -113,7 +115,8 @@ async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller()
     let replica = guarded().await;
     let anybody = Etcd::at(&replica.server.client_address().to_string()).await;
     let (ann, ben) = (anybody.showing(&token("ann")), anybody.showing(&token("ben")));
-    assert_eq!(ann.refusal(methods::PUT, put("a", "")).await, DENIED);
+    // The refusal has another reason until the cell has a keyspace.
+    until(async || ann.refusal(methods::PUT, put("a", "")).await == DENIED).await;
     let acl = v1::SetContents { path: "/acl/etcd".into(), contents: bytes("ann"), ..Default::default() };
     replica.single("", v1::operation::Operation::SetContents(acl)).await;
     ann.put("a", "").await;

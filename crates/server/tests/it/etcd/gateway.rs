@@ -65,8 +65,16 @@ async fn without_a_leader_the_replica_says_so_to_those_who_ask_and_still_reads_l
     let (mut cell, replicas, _) = three().await;
     replicas[0].put("a", "").await;
     let (address, needs_leader) = (&cell.addresses()[0], "grpc-metadata-hasleader: true\r\n");
-    let (_, mut watch) =
-        send(address, "POST /v3/watch", needs_leader, r#"{"create_request":{"key":"YQ=="}}"#).await;
+    // It is refused during a long election.
+    let mut watch = in_time(async {
+        loop {
+            let create = r#"{"create_request":{"key":"YQ=="}}"#;
+            if let (200, watch) = send(address, "POST /v3/watch", needs_leader, create).await {
+                return watch;
+            }
+        }
+    })
+    .await;
     watch.next().await;
     for other in [2, 3] {
         cell.kill(other).await;

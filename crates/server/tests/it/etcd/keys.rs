@@ -167,7 +167,8 @@ async fn keys_are_served_on_a_port_of_their_own_and_audited_without_their_values
     let server = Server::start_with(config_in(folder.path()), options).await.expect("a cell");
     let etcd = Etcd::at(&address).await;
     let put = pb::PutRequest { key: Bytes::from_static(b"a\xff"), ..put("", "the value") };
-    etcd.must(methods::TXN, txn([Request::RequestPut(put)])).await;
+    // Not `await_keyspace`, because this must be the only write.
+    until(async || etcd.call(methods::TXN, txn([Request::RequestPut(put.clone())])).await.is_ok()).await;
     let mut watch = etcd.watch(watch_of("a", 0)).await;
     assert_eq!(tokio::join!(server.stop(), watch.1.next()).1, Err(Status::STOPPED));
     let record: serde_json::Value =
