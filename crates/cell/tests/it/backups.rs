@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bramah_cell::backup::Backup;
 use bramah_cell::recovery::{RecoveryError, Restored, restore};
-use bramah_cell::{FolderError, ReplicaId};
+use bramah_cell::{FolderError, ReplicaId, is_announcement};
 use tokio::time::Instant;
 
 use crate::trio::{LIMIT, Trio, add, hits, small};
@@ -63,7 +63,9 @@ async fn a_new_cell_begins_with_a_backup() {
         assert!((before..=after).contains(&value), "{value} is not from {before} to {after}");
         add(new.cell(1), "new", 1).await.expect("it takes writes");
         let status = new.cell(1).status();
-        assert!(status.revision > last.revision + 1_000_000_000 && status.sessions == 0, "{status:?}");
+        assert!(status.revision > last.revision + 1_000_000_000, "{status:?}");
+        // After a stall the leader opens a session of its own.
+        assert!(new.cell(1).read(|state| state.sessions().all(|(_, session)| is_announcement(session))));
         assert_eq!(status.members.len(), 1);
     }
 }

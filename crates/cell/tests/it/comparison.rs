@@ -9,6 +9,7 @@ use bramah_machine::{BatchBuilder, Identity};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::membership::until;
 use crate::repair::{keep_adding, repaired, replace, write_much};
 use crate::trio::{LIMIT, Trio, add, hits, increment, small};
 
@@ -115,7 +116,8 @@ async fn a_replica_that_differs_stops_in_a_cell_that_rests() {
     trio.digests().await;
     make_differ(trio.cell(wrong), 1);
     // What was compared already is not compared again: the next entry is what counts.
-    add(trio.cell(1), "after", 1).await.expect("it is added");
+    // Not through the wrong one, which may be found before it has the answer.
+    add(trio.cell(wrong % 3 + 1), "after", 1).await.expect("it is added");
     assert_convicted(&mut trio, wrong).await;
 }
 
@@ -131,9 +133,11 @@ async fn without_a_majority_nobody_is_stopped() {
         add(trio.cell(other), &format!("one to one {i}"), 1).await.expect("two are a majority");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    trio.start_replica(away).await.expect("its folder is whole");
     // Different from both before it could tell who is right.
+    trio.cable(away).pull();
+    trio.start_replica(away).await.expect("its folder is whole");
     make_differ(trio.cell(away), 2);
+    trio.cable(away).plug();
     for i in 0..20 {
         add(trio.cell(other), &format!("all differ {i}"), 1).await.expect("three are a majority");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -165,7 +169,7 @@ async fn equal_replicas_are_never_stopped() {
             assert_eq!(trio.cell(id).status().trouble, "", "replica {id} in round {round}");
         }
     }
-    assert!(trio.cell(1).status().snapshot_index > 0, "snapshots came and went");
+    until("snapshots came and went", || trio.cell(1).status().snapshot_index > 0).await;
     let wrong = trio.follower_id().await;
     make_differ(trio.cell(wrong), 1);
     let deadline = Instant::now() + LIMIT;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bramah_cell::{Cell, Follower, Tuning};
+use bramah_cell::{Cell, Follower, ProposeError, Tuning};
 use bramah_machine::{
     AclNames, Acquire, Answer, Change, Command, Creation, ExpireSession, HandleId, Identity, Mode, NodeKind,
     OpenNode, OpenSession, Outcome, Principal, RaiseVersion, Refusal, Request, SessionId, SetAcl,
@@ -19,8 +19,28 @@ struct Client {
     number: u64,
 }
 
+/// Asks again if the leader changes under a command without an identity: those of these tests may be done twice.
 async fn propose(cell: &Cell, identity: Identity, command: Command) -> Outcome {
-    cell.propose(&Request { identity, command }, Instant::now() + LIMIT).await.expect("a majority runs")
+    let (request, deadline) = (Request { identity, command }, Instant::now() + LIMIT);
+    loop {
+        match cell.propose(&request, deadline).await {
+            Err(ProposeError::LeaderLost) if Instant::now() < deadline => {}
+            ended => return ended.expect("a majority runs"),
+        }
+    }
+}
+
+/// Ends a session as the leader does when its lease is over. A short lease could end before the lock is taken.
+async fn expire(trio: &Trio, cell: &Cell, session: SessionId) {
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        let command = Command::ExpireSession(ExpireSession { session, term: trio.leader().await.term });
+        let outcome = propose(cell, Identity::Anonymous, command).await;
+        if !matches!(outcome, Err(Refusal::Deposed { .. })) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "the session does not end: {outcome:?}");
+    }
 }
 
 impl Client {
@@ -90,27 +110,23 @@ async fn lock_delays_end_by_themselves() {
     let mut trio = Trio::start(Tuning::default()).await;
     for (round, lock_delay_ms) in [1_u32, 700, 3_000].into_iter().enumerate() {
         let cell = trio.cell(trio.follower_id().await).clone();
-        let mut holder = Client::open(&cell, &format!("holder {round}"), 1_000).await;
+        let mut holder = Client::open(&cell, &format!("holder {round}"), 60_000).await;
         let mut waiter = Client::open(&cell, &format!("waiter {round}"), 60_000).await;
         let mut events = follow(&cell, waiter.session);
         let node = format!("/lock-{round}");
         let (held, waiting) =
             (holder.open_node(&cell, &node, lock_delay_ms).await, waiter.open_node(&cell, &node, 0).await);
-        let last_heard = Instant::now();
         assert!(matches!(holder.acquire(&cell, held).await, Ok(Answer::LockAcquired { .. })));
         assert!(matches!(waiter.acquire(&cell, waiting).await, Ok(Answer::LockWaiting { .. })));
-        let deadline = Instant::now() + LIMIT;
-        while cell.read(|state| state.session(holder.session).is_some()) {
-            assert!(Instant::now() < deadline, "the silent session does not end");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let alive = Instant::now();
+        expire(&trio, &cell, holder.session).await;
         if lock_delay_ms == 3_000 {
-            let leader = trio.leader_id().await;
+            let leader = trio.leader_other_than(cell.replica()).await;
             trio.kill(leader).await;
         }
-        let lasted = told(&mut events, acquired).await - last_heard;
-        // The lease, and then the lock-delay. The cell counts in whole milliseconds.
-        let least = Duration::from_millis(990 + u64::from(lock_delay_ms));
+        let lasted = told(&mut events, acquired).await - alive;
+        // The cell counts in whole milliseconds.
+        let least = Duration::from_millis(lock_delay_ms.saturating_sub(10).into());
         assert!(lasted >= least, "after {lasted:?} instead of {least:?}");
     }
 }
@@ -120,27 +136,23 @@ async fn lock_delays_end_by_themselves() {
 async fn a_lock_delay_goes_on_at_the_next_leader() {
     let mut trio = Trio::start(Tuning::default()).await;
     let cell = trio.cell(trio.follower_id().await).clone();
-    let mut holder = Client::open(&cell, "holder", 1_000).await;
+    let mut holder = Client::open(&cell, "holder", 60_000).await;
     let mut waiter = Client::open(&cell, "waiter", 60_000).await;
     let mut events = follow(&cell, waiter.session);
     let delay = Duration::from_secs(8);
     let held = holder.open_node(&cell, "/lock", delay.as_millis() as u32).await;
     let waiting = waiter.open_node(&cell, "/lock", 0).await;
-    let last_heard = Instant::now();
     assert!(matches!(holder.acquire(&cell, held).await, Ok(Answer::LockAcquired { .. })));
     assert!(matches!(waiter.acquire(&cell, waiting).await, Ok(Answer::LockWaiting { .. })));
-    let deadline = Instant::now() + LIMIT;
-    while cell.read(|state| state.session(holder.session).is_some()) {
-        assert!(Instant::now() < deadline, "the silent session does not end");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let alive = Instant::now();
+    expire(&trio, &cell, holder.session).await;
     let died = Instant::now();
     tokio::time::sleep(delay - Duration::from_secs(1)).await;
-    let leader = trio.leader_id().await;
+    let leader = trio.leader_other_than(cell.replica()).await;
     trio.kill(leader).await;
     let ended = told(&mut events, acquired).await;
-    // The lease comes first. The cell counts in whole milliseconds.
-    assert!(ended - last_heard >= delay + Duration::from_millis(990), "{:?}", ended - last_heard);
+    // The cell counts in whole milliseconds.
+    assert!(ended - alive >= delay - Duration::from_millis(10), "{:?}", ended - alive);
     // Begun anew it would last almost twice as long.
     let lasted = ended - died;
     assert!(lasted < delay + Duration::from_secs(6), "{lasted:?}");
@@ -184,7 +196,7 @@ async fn handles_are_closed_that_are_not_allowed_any_more() {
     write_acl(&cell, "lines", "ann\n").await;
     told(&mut events, closed(handles[1].1)).await;
 
-    let leader = trio.leader_id().await;
+    let leader = trio.leader_other_than(cell.replica()).await;
     set_acl(&cell, "/by-successor", "ann").await;
     trio.kill(leader).await;
     told(&mut events, closed(handles[2].1)).await;
@@ -207,8 +219,10 @@ async fn a_deposed_leader_ends_no_session() {
     Client::open(cell, "bob", 60_000).await;
     let expire = Command::ExpireSession(ExpireSession { session: client.session, term: before.term });
     let refused = propose(cell, Identity::Anonymous, expire).await;
-    let refusal = Refusal::Deposed { session: client.session, term: before.term, newer: after.term };
-    assert_eq!(refused, Err(refusal));
+    let Err(Refusal::Deposed { session, term, newer }) = refused else { panic!("{refused:?}") };
+    assert_eq!((session, term), (client.session, before.term));
+    // A busy machine may have caused further elections.
+    assert!((after.term..=trio.leader().await.term).contains(&newer), "{newer} after {after:?}");
     let renewal =
         cell.renew_leases(vec![client.session], Instant::now() + LIMIT).await.expect("a majority runs");
     assert_eq!(
@@ -231,10 +245,11 @@ async fn answers_of_quiet_clients_are_forgotten() {
         let done = cell.propose(&request, Instant::now() + LIMIT).await;
         assert!(matches!(done, Ok(Ok(_))), "{done:?}");
     }
-    cell.note_confirmed(session, 9);
     let deadline = Instant::now() + LIMIT;
     while trio.running().any(|id| trio.cell(id).read(|state| state.answers_up_to(session, u64::MAX)) != 1) {
         assert!(Instant::now() < deadline, "the answers are kept");
+        // With each KeepAlive: a replica that lags, or loses its leader, drops what it has noted.
+        cell.note_confirmed(session, 9);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

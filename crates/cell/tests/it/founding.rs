@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use bramah_cell::{Cell, CellConfig, Change, StartError, Tuning};
-use tokio::time::{Instant, sleep};
+use bramah_cell::{CellConfig, Change, StartError, Tuning};
+use tokio::time::sleep;
 
+use crate::membership::{change, knows_no_leader, until};
 use crate::repair::repaired;
-use crate::trio::{LIMIT, Trio, add, hits, small};
+use crate::trio::{Trio, add, hits, small};
 
 fn tuning() -> Tuning {
     Tuning { founding_wait: Duration::from_millis(300), ..small() }
@@ -19,11 +20,6 @@ fn with_another_list(config: &mut CellConfig) {
 
 fn wipe(trio: &Trio, id: u64) {
     std::fs::remove_dir_all(trio.data(id)).expect("it is lost");
-}
-
-fn leads_nobody(cell: &Cell) {
-    let leadership = cell.leadership().borrow().clone();
-    assert!(leadership.leader.is_none(), "{leadership:?}");
 }
 
 /// A founder asks all whom the cell is to begin with, whatever its settings say at a later start.
@@ -68,10 +64,9 @@ async fn a_member_that_knows_the_cell_stops_the_founding_of_another() {
     trio.start_replica_with(1, with_another_list).await.expect("nobody answers yet");
     trio.start_replica(2).await.expect("its folder is whole");
     sleep(Duration::from_secs(1)).await;
-    let trouble = trio.cell(1).status().trouble;
-    assert!(trouble.contains("replica 2 says"), "{trouble}");
-    leads_nobody(trio.cell(1));
-    leads_nobody(trio.cell(2));
+    until("it says who stops it", || trio.cell(1).status().trouble.contains("replica 2 says")).await;
+    knows_no_leader(trio.cell(1)).await;
+    knows_no_leader(trio.cell(2)).await;
 }
 
 /// A cell that grew from one member goes on without it when it lost its folder, and it does not begin again.
@@ -83,15 +78,17 @@ async fn a_cell_that_grew_from_one_is_not_founded_twice() {
     add(trio.cell(1), "alone", 1).await.expect("one is a majority");
     for id in [4, 5] {
         trio.start_replica(id).await.expect("it finds its cell");
-        for change in [Change::Add { id, member: trio.member(id) }, Change::Promote { ids: [id].into() }] {
-            trio.cell(1).change_members(change, Instant::now() + LIMIT).await.expect("it is a member");
+        for step in [Change::Add { id, member: trio.member(id) }, Change::Promote { ids: [id].into() }] {
+            change(trio.cell(1), step).await.expect("it is a member");
         }
     }
     trio.kill(1).await;
     wipe(&trio, 1);
     add(trio.cell(4), "without it", 1).await.expect("two of three are a majority");
+    // It listens for three times as long, which must outlast a stall of the leader.
+    trio.tuning.election_max = Duration::from_millis(800);
     trio.start_replica_with(1, alone).await.expect("it listens");
-    sleep(Duration::from_secs(2)).await;
+    until("it has listened", || !trio.cell(1).status().trouble.starts_with("new:")).await;
     let trouble = trio.cell(1).status().trouble;
     assert!(!trouble.is_empty(), "it takes part");
     assert_eq!(hits(trio.cell(5)).await, 2);

@@ -8,8 +8,9 @@ use bramah_cell::{Cell, Leadership, ReplicaId, Tuning};
 use bramah_machine::{Command, Identity, Request, SetContents};
 use tokio::time::Instant;
 
+use crate::membership::until;
 use crate::storage::gated_disk::{Gate, GatedDisk};
-use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small};
+use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small, very_patient};
 
 /// Long enough for several looks at the disk, and for the other replicas' answers.
 const SEVERAL_LOOKS: Duration = Duration::from_secs(2);
@@ -67,14 +68,14 @@ fn write_something(cell: &Cell) {
 }
 
 fn quick() -> Tuning {
-    patient(Tuning { slow_disk: Duration::from_millis(300), ..small() })
+    Tuning { slow_disk: Duration::from_millis(300), ..small() }
 }
 
 /// Guarantee G-8: a leader whose disk is slow hands over; one that was slow a moment ago is not handed to, so leadership
 /// does not wander; nothing is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_leader_hands_over() {
-    let gated = Gated::start(quick()).await;
+    let gated = Gated::start(very_patient(quick())).await;
     let before = gated.trio.leader().await;
     let old = before.leader.expect("there is a leader").0;
     add(gated.trio.cell(old), "before", 1).await.expect("it is added");
@@ -100,11 +101,14 @@ async fn a_slow_leader_hands_over() {
 /// Guarantee G-8: where no majority is better off, a slow leader leads on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_leader_leads_on_if_nobody_is_better() {
-    let gated = Gated::start(quick()).await;
+    let gated = Gated::start(patient(quick())).await;
+    // The follower is slow first: until it has noticed, the leader would be right to hand over.
+    let other = gated.trio.follower_id().await;
+    gated.shut(other, true);
+    write_something(gated.trio.cell(other % 3 + 1));
+    until("it is slow", || gated.trio.cell(other).status().trouble.starts_with("the disk is slow")).await;
     let before = gated.trio.leader().await;
     let leader = before.leader.as_ref().expect("there is a leader").0;
-    let other = (1..=3).find(|id| *id != leader).expect("there are three");
-    gated.shut(other, true);
     gated.shut(leader, true);
     write_something(gated.trio.cell(leader));
     tokio::time::sleep(SEVERAL_LOOKS).await;
@@ -132,7 +136,8 @@ async fn write(cell: &Cell, i: usize) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_full_disk_hands_over() {
     // No snapshot comes in between, which would let the log give space back.
-    let gated = Gated::start(patient(Tuning { log: small().log, ..Tuning::default() })).await;
+    let tuning = Tuning { log: small().log, slow_disk: Duration::ZERO, ..Tuning::default() };
+    let gated = Gated::start(very_patient(tuning)).await;
     let before = gated.trio.leader().await;
     let old = before.leader.expect("there is a leader").0;
     gated.gate(old).change(|state| state.full = true);

@@ -9,19 +9,22 @@ use bramah_cell::{
 use tokio::time::Instant;
 
 use crate::repair::{copy_folder, replace, write_much};
-use crate::trio::{LIMIT, Trio, add, free_ports, hits, patient, small};
+use crate::trio::{LIMIT, Trio, add, hits, patient, small};
 
 fn ids<const COUNT: usize>(ids: [ReplicaId; COUNT]) -> BTreeSet<ReplicaId> {
     ids.into()
 }
 
-/// Waits for a leader, too: an election may take long where many tests run.
+/// Waits for a leader, too, and for it to hear the others: both may take long where many tests run.
 pub(crate) async fn change(cell: &Cell, change: Change) -> Result<(), ChangeError> {
     let deadline = Instant::now() + LIMIT;
     loop {
         match cell.change_members(change.clone(), deadline).await {
             Err(error)
-                if matches!(error.cause(), ChangeError::NoLeader { .. }) && Instant::now() < deadline => {}
+                if matches!(
+                    error.cause(),
+                    ChangeError::NoLeader { .. } | ChangeError::NoLiveMajority { .. }
+                ) && Instant::now() < deadline => {}
             ended => return ended,
         }
     }
@@ -29,6 +32,23 @@ pub(crate) async fn change(cell: &Cell, change: Change) -> Result<(), ChangeErro
 
 async fn change_soon(cell: &Cell, change: Change) -> Result<(), ChangeError> {
     cell.change_members(change, Instant::now() + Duration::from_secs(2)).await
+}
+
+/// Why the leader refuses a change, and whether any try may have made a part of it. On a busy machine a try may end without
+/// the leader's answer.
+async fn refusal(cell: &Cell, wrong: Change) -> (ChangeError, bool) {
+    let (deadline, mut begun) = (Instant::now() + LIMIT, false);
+    loop {
+        let error = change_soon(cell, wrong.clone()).await.expect_err("it is refused");
+        begun |= error.may_have_been_done();
+        let is_unanswered = matches!(
+            error.cause(),
+            ChangeError::NoLeader { .. } | ChangeError::Deadline { .. } | ChangeError::UnderWay
+        );
+        if !is_unanswered || Instant::now() > deadline {
+            return (error, begun);
+        }
+    }
 }
 
 /// Starts a replica that joins, and adds it as a learner through a follower.
@@ -49,6 +69,12 @@ pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
         assert!(Instant::now() < deadline, "{what}: not within {LIMIT:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Waits, because a replica names its last leader for a while. One that was elected since would stay.
+pub(crate) async fn knows_no_leader(cell: &Cell) {
+    let what = format!("replica {} knows no leader", cell.replica());
+    until(&what, || cell.leadership().borrow().leader.is_none()).await;
 }
 
 async fn wait_for_voters(trio: &Trio, expected: BTreeSet<ReplicaId>) {
@@ -135,16 +161,7 @@ async fn mistakes_are_refused() {
     };
     let refused = |wrong: Change| {
         let at = at.clone();
-        async move {
-            let deadline = Instant::now() + LIMIT;
-            loop {
-                let error = change_soon(&at, wrong.clone()).await.expect_err("it is refused");
-                // On a busy machine the cell may be without a leader for a while.
-                if !matches!(error.cause(), ChangeError::NoLeader { .. }) || Instant::now() > deadline {
-                    return error;
-                }
-            }
-        }
+        async move { refusal(&at, wrong).await.0 }
     };
     assert_eq!(refused(Change::Promote { ids: ids([9]) }).await, ChangeError::Unknown { id: 9 });
     assert_eq!(refused(Change::Remove { ids: ids([9]) }).await, ChangeError::Unknown { id: 9 });
@@ -179,9 +196,10 @@ async fn mistakes_are_refused() {
     assert!(matches!(error, ChangeError::NotCaughtUp { id: 9, .. }), "{error}");
     // What was done before the refusal stays done, and is said to be.
     let replace = Change::Replace { old: other, new: 10, member: Some(nobody(10)) };
-    let error = refused(replace).await;
+    let (error, begun) = refusal(&at, replace).await;
     assert!(matches!(error.cause(), ChangeError::NotCaughtUp { id: 10, .. }), "{error}");
-    assert!(error.may_have_been_done() && at.members().iter().any(|(id, ..)| *id == 10), "{error}");
+    assert!(begun, "{error}");
+    until("it was added", || at.members().iter().any(|(id, ..)| *id == 10)).await;
     for id in 11..=14 {
         change(&at, Change::Add { id, member: nobody(id as u16) }).await.expect("there is room");
     }
@@ -190,11 +208,11 @@ async fn mistakes_are_refused() {
 
     trio.kill(other).await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    let error = refused(Change::Demote { ids: ids([follower]) }).await;
+    let error = refused(Change::Demote { ids: ids([trio.follower_id().await]) }).await;
     assert_eq!(error, ChangeError::NoLiveMajority { voters: 2, silent: ids([other]) });
     assert_eq!(voters(&at), ids([1, 2, 3]));
     trio.kill(leader).await;
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    knows_no_leader(&at).await;
     let error = change_soon(&at, Change::Remove { ids: ids([other]) }).await.expect_err("nobody leads");
     assert!(matches!(error, ChangeError::NoLeader { .. }), "{error}");
 }
@@ -279,7 +297,8 @@ async fn a_replica_takes_the_part_of_the_one_it_replaces() {
         let replacing = Change::Replace { old: 4, new: 5, member: member.clone() };
         change(trio.cell(at), replacing).await.expect("it learns");
         wait_for_voters(&trio, ids([1, 2, 3])).await;
-        assert_eq!(trio.cell(at).members().len(), 4);
+        let members = || trio.cell(at).members().into_iter().map(|(id, ..)| id).collect::<BTreeSet<_>>();
+        until("the old one is no member", || members() == ids([1, 2, 3, 5])).await;
     }
     assert_removed(&mut trio, 4).await;
     let leader = trio.leader_id().await;
@@ -413,7 +432,7 @@ async fn a_removed_replica_that_comes_back_is_harmless() {
 async fn addresses_change() {
     let mut trio = Trio::start(Tuning::default()).await;
     for id in 1..=3 {
-        let ports = free_ports(2);
+        let ports = trio.free_ports(2);
         let moved = Member {
             peer_address: format!("127.0.0.1:{}", ports[0]),
             client_address: format!("127.0.0.1:{}", ports[1]),
@@ -436,7 +455,8 @@ async fn addresses_change() {
     for id in 1..=3 {
         trio.kill(id).await;
     }
-    for (member, port) in trio.members.iter_mut().zip(free_ports(3)) {
+    let ports = trio.free_ports(3);
+    for (member, port) in trio.members.iter_mut().zip(ports) {
         member.1.peer_address = format!("127.0.0.1:{port}");
     }
     for id in 1..=3 {
@@ -513,9 +533,10 @@ async fn a_wrong_address_counts_for_nobody() {
     trio.cable(follower).plug();
     add(trio.cell(leader), "two of three", 1).await.expect("both are there");
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    let error = change_soon(trio.cell(leader), Change::Demote { ids: ids([follower]) }).await;
+    let demote = Change::Demote { ids: ids([trio.follower_id().await]) };
+    let (error, _) = refusal(trio.cell(leader), demote).await;
     let expected = ChangeError::NoLiveMajority { voters: 2, silent: ids([other]) };
-    assert_eq!(error.expect_err("the other one does not answer"), expected);
+    assert_eq!(error, expected, "the other one does not answer");
 }
 
 /// Guarantee G-4: a replica whose folder is emptied and that is started with `bootstrap` all the same asks the others, gives
@@ -524,6 +545,7 @@ async fn a_wrong_address_counts_for_nobody() {
 async fn an_emptied_folder_with_bootstrap_gives_no_votes() {
     let mut trio = Trio::start(Tuning::default()).await;
     add(trio.cell(1), "before", 1).await.expect("it is added");
+    assert_eq!(hits(trio.cell(2)).await, 1, "it knows that the cell exists");
     for id in 1..=3 {
         trio.kill(id).await;
     }
@@ -533,11 +555,9 @@ async fn an_emptied_folder_with_bootstrap_gives_no_votes() {
     trio.start_replica(2).await.expect("its folder is whole");
     tokio::time::sleep(Duration::from_secs(2)).await;
     for id in 1..=2 {
-        let leadership = trio.cell(id).leadership().borrow().clone();
-        assert!(leadership.leader.is_none(), "elected by one that forgot its votes: {leadership:?}");
+        knows_no_leader(trio.cell(id)).await;
     }
-    let trouble = trio.cell(1).status().trouble;
-    assert!(trouble.starts_with("being replaced"), "{trouble}");
+    until("it waits for its repair", || trio.cell(1).status().trouble.starts_with("being replaced")).await;
     // Started again it is no wiser.
     trio.kill(1).await;
     trio.start_replica(1).await.expect("it asks again");

@@ -2,9 +2,10 @@
 
 use std::path::Path as FilePath;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_cell::disk::RealDisk;
-use bramah_cell::{Cell, CellConfig, LogOptions, Member, Tuning, WallClock, World};
+use bramah_cell::{Cell, CellConfig, FolderError, LogOptions, Member, StartError, Tuning, WallClock, World};
 use bramah_machine::{
     Answer, Command, Identity, Increment, NEWEST_VERSION, OLDEST_VERSION, Request, SessionId, State,
 };
@@ -51,7 +52,15 @@ async fn start(data: &FilePath, newest_version: u32) -> Cell {
         },
     };
     let world = World { disk: Arc::new(RealDisk), transport: Arc::new(Tcp), clock: WallClock::system() };
-    Cell::start(config, world).await.expect("it was whole when it was written")
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        match Cell::start(config.clone(), world.clone()).await {
+            // The tasks of the replica that was stopped let go of the folder a moment later.
+            Err(StartError::Folder(FolderError::InUse { .. })) if Instant::now() < deadline => {}
+            started => return started.expect("it was whole when it was written"),
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 async fn add_again(cell: &Cell, identity: Identity) -> Answer {
@@ -67,6 +76,8 @@ fn session_of(state: &State, client: &str) -> SessionId {
 }
 
 async fn holds_everything(cell: &Cell) {
+    // A replica may lead before it has applied its log.
+    cell.read_barrier(Instant::now() + LIMIT).await.expect("it leads alone");
     // A copy of what was done is not done again, whether its answer is in the snapshot or only in the log.
     let holder = cell.read(|state| session_of(state, "holder"));
     let again = Identity::Session { session: holder, number: COMMANDS, confirmed: 0 };

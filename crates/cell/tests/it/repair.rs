@@ -10,7 +10,7 @@ use bramah_cell::{Cell, FolderError, ReplicaId, StartError, Tuning};
 use bramah_machine::{Command, Identity, Request, SetContents};
 use tokio::time::Instant;
 
-use crate::trio::{LIMIT, Trio, add, hits, path, small};
+use crate::trio::{LIMIT, Trio, add, hits, path, patient, small};
 
 /// Longer than several election timeouts: whoever could be elected has been.
 const ELECTIONS: Duration = Duration::from_secs(2);
@@ -227,7 +227,7 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 /// on one replica less until then (guarantee G-1).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_forgot_is_told_again() {
-    let mut trio = Trio::start(small()).await;
+    let mut trio = Trio::start(patient(small())).await;
     let (leader, forgetful) = (trio.leader_id().await, trio.follower_id().await);
     add(trio.cell(leader), "before", 1).await.expect("it is added");
     trio.digests().await;

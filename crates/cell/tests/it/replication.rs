@@ -7,7 +7,8 @@ use bramah_cell::{ProposeError, Requests, StartError, Tuning};
 use bramah_machine::{Answer, Change, Command, Identity, OpenSession, Request, SetContents};
 use tokio::time::Instant;
 
-use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small};
+use crate::membership::until;
+use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small, very_patient};
 
 /// Guarantee G-2: what was acknowledged anywhere is seen by a read that begins later anywhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,14 +93,13 @@ async fn a_replica_that_was_away_gets_a_snapshot() {
         assert!(Instant::now() < deadline, "the log is not purged: {:?}", trio.cell(leader).status());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let status = trio.cell(leader).status();
-    assert!(status.log_bytes <= 2 << 20, "1.5 MB were written, in segments of 128 KiB: {status:?}");
+    // 1.5 MB were written, in segments of 128 KiB.
+    until("the log's space is bounded", || trio.cell(leader).status().log_bytes <= 2 << 20).await;
     trio.start_replica(away).await.expect("it comes back");
     let digests = trio.digests().await;
     assert_eq!(digests.len(), 3);
     assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
-    let status = trio.cell(away).status();
-    assert!(status.snapshot_index >= 100, "it came by snapshot: {status:?}");
+    until("it came by snapshot", || trio.cell(away).status().snapshot_index >= 100).await;
     // And its snapshot is one that it can start from.
     trio.kill(away).await;
     trio.start_replica(away).await.expect("it starts from the snapshot that it got");
@@ -124,7 +124,7 @@ async fn write_file(trio: &Trio, at: u64, i: usize) {
 /// Guarantee G-6: a leader that stops in good order hands over; a replica that comes back deposes nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_and_not_taken() {
-    let mut trio = Trio::start(patient(Tuning::default())).await;
+    let mut trio = Trio::start(very_patient(Tuning::default())).await;
     let before = trio.leader().await;
     let old = before.leader.expect("there is a leader").0;
     trio.stop(old).await;
@@ -133,7 +133,7 @@ async fn leadership_is_handed_over_and_not_taken() {
     trio.start_replica(old).await.expect("it comes back");
     add(trio.cell(old), "from the one that came back", 1).await.expect("it is added");
     // Longer than any election timeout: it had every chance to campaign.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(trio.tuning.election_max + Duration::from_millis(200)).await;
     let later = trio.leader().await;
     assert_eq!((later.term, later.leader), (after.term, after.leader));
 }
@@ -210,7 +210,7 @@ async fn a_leader_that_is_cut_off_steps_down_first() {
 /// that it may have been done, stops calling itself the leader, and the retry counts once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_tells_the_truth() {
-    let mut trio = Trio::start(Tuning::default()).await;
+    let mut trio = Trio::start(patient(Tuning::default())).await;
     let leader = trio.leader_id().await;
     add(trio.cell(leader), "first", 1).await.expect("it is added");
     for id in (1..=3).filter(|id| *id != leader) {
@@ -239,12 +239,14 @@ async fn a_leader_without_a_majority_tells_the_truth() {
 /// and not before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_end_with_their_leases() {
-    let trio = Trio::start(Tuning::default()).await;
+    // A leader whose own lease runs out during a stall gives every session the longest lease afterwards.
+    let trio = Trio::start(very_patient(Tuning::default())).await;
+    trio.leader().await;
     let opened = Instant::now();
     let mut sessions = Vec::new();
     for name in ["heard", "silent"] {
         let command =
-            Command::OpenSession(OpenSession { lease_ms: 2_000, client: name.to_owned(), secret: [7; 16] });
+            Command::OpenSession(OpenSession { lease_ms: 3_000, client: name.to_owned(), secret: [7; 16] });
         let request = Request { identity: Identity::Key(name.into()), command };
         let answer = trio.cell(1).propose(&request, Instant::now() + LIMIT).await.expect("a majority runs");
         let Ok(Answer::SessionOpened { session, .. }) = answer else { panic!("{answer:?}") };
@@ -261,7 +263,7 @@ async fn sessions_end_with_their_leases() {
         assert!(opened.elapsed() < LIMIT, "the silent session does not end");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(opened.elapsed() >= Duration::from_secs(2), "ended {:?} after it was opened", opened.elapsed());
+    assert!(opened.elapsed() >= Duration::from_secs(3), "ended {:?} after it was opened", opened.elapsed());
     assert!(cell.read(|state| state.session(sessions[0]).is_some()));
     let renewal = cell.renew_leases(sessions.clone(), Instant::now() + LIMIT).await.expect("a majority runs");
     assert_eq!(renewal.lapsed, vec![sessions[1]]);
@@ -301,13 +303,16 @@ async fn concurrent_requests_share_entries() {
     add(trio.cell(leader), "warm", 1).await.expect("it is added");
     let before = trio.cell(leader).status().last_log_index;
     let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
-    for i in 0..2_000 {
-        let mut requests = Requests::default();
-        requests.push(&increment(Identity::Key(format!("k{i}").into_bytes()), 1)).expect("it is small");
-        let sender = sender.clone();
-        let done = Box::new(move |outcomes: Result<_, _>| drop(sender.send(outcomes)));
-        trio.cell(leader).submit(requests, Instant::now() + LIMIT, done);
-    }
+    // Nothing is applied during a read, so the requests wait together however slowly they are handed over.
+    trio.cell(leader).read(|_| {
+        for i in 0..2_000 {
+            let mut requests = Requests::default();
+            requests.push(&increment(Identity::Key(format!("k{i}").into_bytes()), 1)).expect("it is small");
+            let sender = sender.clone();
+            let done = Box::new(move |outcomes: Result<_, _>| drop(sender.send(outcomes)));
+            trio.cell(leader).submit(requests, Instant::now() + LIMIT, done);
+        }
+    });
     for _ in 0..2_000 {
         receiver.recv().await.expect("each is answered").expect("a majority runs");
     }

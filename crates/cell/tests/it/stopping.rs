@@ -24,7 +24,7 @@ struct Heard {
     refused: usize,
 }
 
-/// Calls one after the other until the replica has stopped or the time is over.
+/// Calls one after the other until the replica has stopped or the time is over; twice at least, however busy the machine is.
 async fn call(cell: Cell, name: String, until: Instant) -> Heard {
     let mut heard = Heard::default();
     for i in 0.. {
@@ -33,7 +33,9 @@ async fn call(cell: Cell, name: String, until: Instant) -> Heard {
         match cell.propose(&request, Instant::now() + LIMIT).await {
             Ok(outcome) => heard.done += outcome.map(|_| 1).expect("the counter has no bounds"),
             Err(error) => {
-                assert!(matches!(error, ProposeError::Stopping { .. }), "{error}");
+                // A call that was sent to the next leader again is uncertain, too.
+                let cause = if let ProposeError::Uncertain(last) = &error { &**last } else { &error };
+                assert!(matches!(cause, ProposeError::Stopping { .. }), "{error}");
                 match error.may_have_been_done() {
                     true => heard.unsure.push(key),
                     false => heard.refused += 1,
@@ -41,7 +43,7 @@ async fn call(cell: Cell, name: String, until: Instant) -> Heard {
                 return heard;
             }
         }
-        if Instant::now() >= until {
+        if i > 0 && Instant::now() >= until {
             break;
         }
     }

@@ -2,7 +2,7 @@
 //! can join them.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -47,27 +47,44 @@ pub(crate) struct Trio {
     replicas: Vec<Option<Replica>>,
     cables: [Cable; MOST as usize],
     disks: [Arc<dyn Disk>; MOST as usize],
+    claims: Vec<UdpSocket>,
 }
 
 /// Ports that nobody listens on now, and that no other test gets. They are below the range from which the kernel chooses
-/// ports for outgoing connections: one of those could take the port of a replica that is down.
-pub(crate) fn free_ports(count: usize) -> Vec<u16> {
+/// ports for outgoing connections: one of those could take the port of a replica that is down. Another run of these tests
+/// leaves a port alone while `claims` holds the UDP port of the same number.
+fn free_ports(count: usize, claims: &mut Vec<UdpSocket>) -> Vec<u16> {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut given = GIVEN.lock().expect("nothing panics here");
     let mut ports = Vec::new();
     while ports.len() < count {
         // Even ones: the next one is the address for clients.
         let port = 12_000 + rand::random::<u16>() % 10_000 * 2;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() && given.insert(port) {
+        // The probe comes last: it would keep a replica from listening on a port that is its own.
+        if given.insert(port)
+            && let Ok(claim) = UdpSocket::bind(("127.0.0.1", port))
+            && TcpListener::bind(("127.0.0.1", port)).is_ok()
+        {
+            claims.push(claim);
             ports.push(port);
         }
     }
     ports
 }
 
-/// For tests that count elections: followers wait longer for their leader, so that a busy machine causes none.
+/// For tests that count elections: a follower waits for its leader's lease and then for an election timeout, together
+/// 2.1 to 2.6 s, so that a busy machine causes none.
 pub(crate) fn patient(tuning: Tuning) -> Tuning {
-    Tuning { election_min: Duration::from_millis(600), election_max: Duration::from_secs(1), ..tuning }
+    Tuning { election_min: Duration::from_millis(800), election_max: Duration::from_millis(1_300), ..tuning }
+}
+
+/// For tests in which the election timeout or the leader's lease alone must outlast a stall, as during a hand-over.
+pub(crate) fn very_patient(tuning: Tuning) -> Tuning {
+    Tuning {
+        election_min: Duration::from_millis(1_800),
+        election_max: Duration::from_millis(2_200),
+        ..tuning
+    }
 }
 
 /// Small files, so that tests see segments and snapshots come and go.
@@ -89,8 +106,9 @@ impl Drop for Trio {
 }
 
 impl Trio {
+    /// On the real disk, which never counts as slow: a late sync would move leadership and show as trouble.
     pub(crate) async fn start(tuning: Tuning) -> Trio {
-        Self::of_none(tuning).founded().await
+        Self::of_none(Tuning { slow_disk: Duration::ZERO, ..tuning }).founded().await
     }
 
     /// With other disks than the real one, for the replicas 1, 2 and so on.
@@ -125,7 +143,8 @@ impl Trio {
             .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
             .with_test_writer()
             .try_init();
-        let mut members: Vec<_> = free_ports(MOST as usize)
+        let mut claims = Vec::new();
+        let mut members: Vec<_> = free_ports(MOST as usize, &mut claims)
             .into_iter()
             .zip(1..)
             .map(|(port, id)| {
@@ -137,7 +156,12 @@ impl Trio {
         let spares = members.split_off(3);
         let replicas = (0..MOST).map(|_| None).collect();
         let disks = std::array::from_fn(|_| Arc::new(RealDisk) as Arc<dyn Disk>);
-        Trio { folder, members, spares, tuning, replicas, cables: Default::default(), disks }
+        Trio { folder, members, spares, tuning, replicas, cables: Default::default(), disks, claims }
+    }
+
+    /// Further ports, for replicas that move.
+    pub(crate) fn free_ports(&mut self, count: usize) -> Vec<u16> {
+        free_ports(count, &mut self.claims)
     }
 
     /// Where a replica is.
@@ -242,6 +266,21 @@ impl Trio {
 
     pub(crate) async fn leader_id(&self) -> ReplicaId {
         self.leader().await.leader.expect("there is a leader").0
+    }
+
+    /// The leader, for a test that still needs `spared` after killing it. If that one was elected, it hands over.
+    pub(crate) async fn leader_other_than(&self, spared: ReplicaId) -> ReplicaId {
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            let leader = self.leader_id().await;
+            if leader != spared {
+                return leader;
+            }
+            assert!(Instant::now() < deadline, "{spared} does not hand over");
+            let other = self.running().find(|id| *id != spared).expect("more than one runs");
+            self.cell(spared).transfer_leadership(other).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     /// A running replica that does not lead.

@@ -71,7 +71,7 @@ async fn a_new_cell_works_at_the_newest_version() {
         wait_for_newest(&trio).await;
         crate::repair::write_much(trio.cell(1)).await;
     }
-    assert!(trio.cell(1).status().snapshot_index > 0, "snapshots came and went");
+    until("snapshots came and went", || trio.cell(1).status().snapshot_index > 0).await;
 }
 
 /// The first request of a new cell is executed by the newest rules, and not by those of the first release.
