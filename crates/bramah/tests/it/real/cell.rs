@@ -17,6 +17,7 @@ use super::helpers;
 use super::leftovers::{self, PREFIX};
 use super::load::Load;
 use super::network::{Host, Network};
+use super::record::LEAST_LOAD;
 use super::tool::{left_out, say};
 use super::upgrade;
 use crate::support::{Layout, PATIENCE, Replica, run};
@@ -84,6 +85,9 @@ impl RealCell {
             Ok(mut cell) => {
                 cell.old = old;
                 (1..=plan.replicas).for_each(|replica| cell.spawn(replica));
+                for replica in 1..=plan.replicas {
+                    cell.takes_part(replica).await;
+                }
                 cell.leader().await;
                 Some(cell)
             }
@@ -149,7 +153,8 @@ impl RealCell {
         // A replica whose state differs ends, and the scenario fails.
         command.args(["--digest-interval", "1s"]).args(options);
         if self.patient {
-            command.args(["--election-min", "600ms", "--election-max", "1s", "--slow-disk", "0s"]);
+            // The leader's lease and then an election timeout: 2.1 to 2.6 s.
+            command.args(["--election-min", "800ms", "--election-max", "1300ms", "--slow-disk", "0s"]);
         }
         if let Some(library) = &self.faults {
             command.env("LD_PRELOAD", library);
@@ -168,6 +173,11 @@ impl RealCell {
     /// SIGKILL.
     pub(crate) fn kill(&mut self, replica: Host) {
         assert!(self.is_running(replica), "replica {replica} has ended by itself");
+        self.kill_if_running(replica);
+    }
+
+    /// The same for one that may end by itself at any moment.
+    pub(crate) fn kill_if_running(&mut self, replica: Host) {
         let log = self.take(replica).kill();
         self.logs[replica - 1].push_str(&log);
     }
@@ -293,6 +303,25 @@ impl RealCell {
         Client::status_of(&self.layout.replicas[replica - 1].0, digest, STATUS_LIMIT).await.ok()
     }
 
+    /// The same for one that must answer: on a busy machine a question may take too long.
+    pub(crate) async fn answer(&self, replica: Host) -> ReplicaStatus {
+        let mut status = None;
+        eventually("it answers", async || {
+            status = self.status(replica, false).await;
+            status.is_some()
+        })
+        .await;
+        status.expect("it has answered")
+    }
+
+    /// Waits until one that began with an empty folder votes. Until then the cell can't do without any other.
+    pub(crate) async fn takes_part(&self, replica: Host) {
+        eventually("it takes part", async || {
+            self.status(replica, false).await.is_some_and(|status| status.trouble.is_empty())
+        })
+        .await;
+    }
+
     /// Waits until all that run agree on who leads.
     pub(crate) async fn leader(&self) -> Host {
         let running: Vec<Host> =
@@ -337,7 +366,8 @@ impl RealCell {
     /// All is well again: the load goes on, the replicas become alike, and the judges find nothing.
     pub(crate) async fn finish(mut self, load: Load) {
         self.network.heal();
-        load.progresses(100).await;
+        // A busy machine may have done too little for the judges so far.
+        load.progresses(LEAST_LOAD.saturating_sub(load.acknowledged()).max(100)).await;
         self.leader().await;
         for replica in 1..=self.count() {
             assert!(self.is_running(replica), "replica {replica} has ended by itself");

@@ -30,6 +30,7 @@ async fn a_replica_with_a_failing_disk_stops_and_is_repaired() {
         load.progresses(150).await;
         cell.replace_disk(replica);
         cell.spawn_with(replica, &["--replace"]);
+        cell.takes_part(replica).await;
         cell.leader().await;
         load.progresses(150).await;
     }

@@ -48,7 +48,7 @@ async fn a_cell_whose_disk_is_full_refuses_writes_until_there_is_space() {
 /// with a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_disk_is_full_disturbs_nobody() {
-    let Some(cell) = RealCell::start(PLAN).await else { return };
+    let Some(cell) = RealCell::start(Plan { patient: true, ..PLAN }).await else { return };
     let leader = cell.leader().await;
     let follower = cell.others(leader)[0];
     let load = Load::with_files_of(&cell, 6 * FILE_BYTES).await;
@@ -60,7 +60,7 @@ async fn a_follower_whose_disk_is_full_disturbs_nobody() {
     })
     .await;
     assert_eq!(load.no_space(), 0, "the others have space");
-    let status = cell.status(follower, false).await.expect("it answers");
+    let status = cell.answer(follower).await;
     assert_eq!(status.role, "follower", "it hears the leader all the while");
     assert!(status.trouble.contains("the disk is full"), "{}", status.trouble);
 
@@ -72,7 +72,7 @@ async fn a_follower_whose_disk_is_full_disturbs_nobody() {
 /// with a disk that is still full, it follows once there is space. Nothing acknowledged is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_is_full_hands_over_and_loses_nothing() {
-    let Some(mut cell) = RealCell::start(PLAN).await else { return };
+    let Some(mut cell) = RealCell::start(Plan { patient: true, ..PLAN }).await else { return };
     let leader = cell.leader().await;
     let reader = cell.client().await;
     let load = Load::with_files_of(&cell, FILE_BYTES).await;
@@ -81,7 +81,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_loses_nothing() {
     let successor = cell.leader_of(&cell.others(leader)).await;
     load.progresses(200).await;
     check_reads(&cell, &reader).await;
-    let status = cell.status(leader, false).await.expect("it answers");
+    let status = cell.answer(leader).await;
     assert!(status.trouble.contains("the disk is full"), "{}", status.trouble);
 
     cell.kill(leader);
@@ -89,8 +89,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_loses_nothing() {
     cell.spawn(leader);
     eventually("it starts in spite of its disk", async || cell.status(leader, false).await.is_some()).await;
     load.progresses(200).await;
-    let status = cell.status(successor, false).await.expect("it answers");
-    assert_eq!(status.role, "leader", "leadership does not wander");
+    assert_eq!(cell.leader_of(&cell.others(leader)).await, successor, "leadership does not wander");
 
     cell.disks[leader - 1].empty();
     assert_eq!(load.uncertain(), 0, "a call whose session lives has an outcome");

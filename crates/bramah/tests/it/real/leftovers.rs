@@ -91,7 +91,9 @@ fn leftovers_of_the_dead_are_recognised() {
     for foreign in ["bramah-real-", "bramah-demo-77", "other-4194305", "bramah-real-x7"] {
         assert!(!is_orphan(foreign, PREFIX), "{foreign}");
     }
-    let folder = std::env::temp_dir().join(format!("{PREFIX}4194305-test"));
+    // Otherwise the first scenario of this run could remove the folder while it is being made.
+    remove();
+    let folder = std::env::temp_dir().join(format!("{PREFIX}4194305-test-{own}"));
     std::fs::create_dir_all(folder.join("data")).expect("a temporary folder");
     remove_folders();
     assert!(!folder.exists());

@@ -45,11 +45,11 @@ async fn a_leader_with_a_minority_serves_nobody() {
     let next = cell.leader_of(&others).await;
     load.progresses(200).await;
     for cut_off in [leader, with_it] {
-        eventually("it does not lead without a majority", async || {
+        eventually("it neither leads without a majority nor hears the others", async || {
             let Some(status) = cell.status(cut_off, false).await else { return false };
+            // It may have heard of the next leader before the last link was cut, and names it for a while.
             let hears = status.leader.is_some_and(|leader| leader.replica as usize == next);
-            assert!(!hears, "it hears the others");
-            status.role != "leader"
+            !hears && status.role != "leader"
         })
         .await;
     }

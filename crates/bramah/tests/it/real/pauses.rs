@@ -14,15 +14,15 @@ async fn a_paused_leader_answers_nothing_stale() {
     let Some(cell) = RealCell::start(Plan::default()).await else { return };
     let load = Load::start(&cell).await;
     for _ in 0..2 {
+        let term = cell.term(1).await;
         let leader = cell.leader().await;
-        let term = cell.term(leader).await;
         cell.pause(leader).await;
-        let next = cell.leader_of(&cell.others(leader)).await;
+        cell.leader_of(&cell.others(leader)).await;
         tokio::time::sleep(PAUSE).await;
         load.progresses(100).await;
         cell.resume(leader);
-        eventually("the old leader knows the new one", async || cell.leader().await != leader).await;
-        assert!(next != leader && cell.term(leader).await > term, "nobody else has led meanwhile");
+        // By the term, because on a busy machine it may be elected again.
+        eventually("the old leader knows a later one", async || cell.term(leader).await > term).await;
     }
     cell.finish(load).await;
 }

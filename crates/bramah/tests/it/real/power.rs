@@ -14,11 +14,7 @@ fn cut_power(cell: &mut RealCell, replicas: &[Host]) {
     replicas.iter().for_each(|replica| cell.disks[replica - 1].cut_power());
     for replica in replicas {
         // Its disk's errors may have ended it meanwhile.
-        if cell.is_running(*replica) {
-            cell.kill(*replica);
-        } else {
-            cell.wait(*replica);
-        }
+        cell.kill_if_running(*replica);
         cell.disks[replica - 1].restore_power();
     }
     replicas.iter().for_each(|replica| cell.spawn(*replica));

@@ -16,7 +16,7 @@ use super::tool::say;
 /// Who takes the last look.
 const LAST_READER: u32 = 1_000;
 /// Fewer answers than this show nothing.
-const LEAST_LOAD: u64 = 400;
+pub(super) const LEAST_LOAD: u64 = 400;
 
 /// A history that has ended, but for the last look.
 pub(crate) struct Record {

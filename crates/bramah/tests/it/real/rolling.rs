@@ -40,6 +40,8 @@ async fn a_cell_that_is_stopped_as_a_whole_comes_back() {
         say(&format!("stops took {stops:?}"));
         assert!(stops.iter().all(|stop| *stop < STOP_LIMIT), "{stops:?}");
         (1..=cell.count()).for_each(|replica| cell.spawn(replica));
+        // All of them: one that is still starting does not handle the next signal.
+        cell.leader().await;
         load.progresses(100).await;
     }
     cell.finish(load).await;

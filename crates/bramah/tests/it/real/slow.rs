@@ -16,10 +16,9 @@ const WHILE: Duration = Duration::from_secs(4);
 async fn delay_reordering_and_resets_lose_nothing() {
     let Some(cell) = RealCell::start(Plan { delays: true, ..Plan::default() }).await else { return };
     let load = Load::start(&cell).await;
-    let quick = time_to_ask(&cell).await;
     cell.network.delay(Duration::from_millis(10), Duration::from_millis(25), 5);
     let slow = time_to_ask(&cell).await;
-    assert!(slow > quick + Duration::from_millis(15), "{quick:?} became {slow:?}: nothing is delayed");
+    assert!(slow >= Duration::from_millis(20), "{slow:?} there and back: nothing is delayed");
     tokio::time::sleep(WHILE).await;
     load.progresses(100).await;
     assert!(cell.network.heal() > 0, "the delay has met nothing");
