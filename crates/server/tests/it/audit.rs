@@ -7,7 +7,7 @@ use bramah_client::{Client, Route};
 use bramah_server::{AuditOptions, Server, ServerConfig, ServerOptions};
 use serde_json::Value;
 
-use crate::raw::{LIMIT, config_in, configs_of_three};
+use crate::raw::{LIMIT, config_in, configs_of_three, leader_among};
 
 async fn start(config: ServerConfig, file: &Path) -> Server {
     let mut options = ServerOptions::default();
@@ -36,7 +36,9 @@ async fn each_acknowledged_change_has_a_record_without_its_contents() {
 
     let text = std::fs::read_to_string(&file).expect("the file exists");
     assert!(!text.contains("the contents"), "{text}");
-    let records = records(&file);
+    let mut records = records(&file);
+    // After a stall the client may send a call again, and each answer has its record.
+    records.dedup_by_key(|record| (record["operation"].clone(), record["call"].clone()));
     let told: Vec<_> = records.iter().map(|record| record["operation"].as_str().expect("a name")).collect();
     assert_eq!(told, ["open_session", "set_contents", "increment", "end_session"]);
     let set = &records[1];
@@ -64,10 +66,7 @@ async fn the_files_of_all_replicas_have_every_change_across_a_change_of_leader()
     for _ in 0..20 {
         counter.increment(1).await.expect("it is counted");
     }
-    let leads = |server: &Option<Server>| {
-        server.as_ref().is_some_and(|server| server.status().leadership.role == "leader")
-    };
-    let leader = servers.iter().position(leads).expect("one leads");
+    let (leader, _) = leader_among(&servers.iter().flatten().collect::<Vec<_>>()).await;
     servers[leader].take().expect("it runs").stop().await;
     for _ in 0..20 {
         counter.increment(1).await.expect("another replica leads");

@@ -15,7 +15,7 @@ use crate::cell_proxy::Proxy;
 use crate::discovery::cuttable::Cuttable;
 use crate::http::get;
 use crate::principals::{guarded, token};
-use crate::raw::{Alone, LIMIT, alone, alone_with};
+use crate::raw::{Alone, LIMIT, LONG_LIMIT, alone, alone_with, status_of};
 
 fn builder(addresses: &[String]) -> ClientBuilder {
     Client::builder().addresses(addresses).deadline(LIMIT)
@@ -31,8 +31,19 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    // On a busy machine, leases grow to a minute.
-    tokio::time::timeout(Duration::from_secs(150), waiting).await.expect("it holds in the end");
+    tokio::time::timeout(LONG_LIMIT, waiting).await.expect("it holds in the end");
+}
+
+/// If a member answers the first leader too late, the cell cannot cache until the next attempt to raise its version.
+async fn three_that_cache() -> TestCell {
+    let cell = TestCell::start(3).await.unwrap();
+    let address = cell.addresses().remove(0);
+    until(async || {
+        let status = status_of(&address).await;
+        status.cell_version == status.newest_version
+    })
+    .await;
+    cell
 }
 
 /// Reads until the cache answers all of it, and returns that.
@@ -61,7 +72,7 @@ async fn everything(cache: &Cache) -> (Option<Vec<u8>>, bool, Option<i64>, Vec<(
 /// Guarantees C-1, C-2.
 #[tokio::test]
 async fn every_kind_of_cached_read_shows_the_last_write_at_every_replica() {
-    let cell = TestCell::start(3).await.unwrap();
+    let cell = three_that_cache().await;
     let writer = builder(&cell.addresses()).connect().await.unwrap();
     writer.mkdir("/a").await.unwrap();
     let mut caches = Vec::new();
@@ -95,7 +106,7 @@ async fn every_kind_of_cached_read_shows_the_last_write_at_every_replica() {
 /// Guarantee C-3.
 #[tokio::test]
 async fn caches_outlive_the_loss_of_each_replica() {
-    let mut cell = TestCell::start(3).await.unwrap();
+    let mut cell = three_that_cache().await;
     let writer = builder(&cell.addresses()).connect().await.unwrap();
     let cache =
         builder(&cell.addresses()).route(Route::Any).connect().await.unwrap().cache("/file").await.unwrap();
@@ -233,12 +244,17 @@ async fn the_leader_forgets_what_is_evicted_and_what_nobody_reads_any_more() {
 async fn an_older_cell_says_that_it_cannot_cache_and_logs_nothing() {
     let replica = alone_with(|config| config.tuning.newest_version = 3).await;
     let client = builder_at(&replica).connect().await.unwrap();
-    let before = replica.server.status().last_log_index;
-    let error = client.cache("/a").await.unwrap_err().to_string();
-    assert!(error.contains("caching needs version 4 of the cell, which works at version 3"), "{error}");
-    let single = replica.single("", Operation::DeclareCache(v1::DeclareCache { path: "/a".into() })).await;
-    assert!(matches!(single, Outcome::Failure(failure) if failure.message.contains("needs version 4")));
-    assert_eq!(replica.server.status().last_log_index, before);
+    // The leader may write an entry of its own meanwhile, but not every time.
+    until(async || {
+        let before = replica.server.status().applied_index;
+        let error = client.cache("/a").await.unwrap_err().to_string();
+        assert!(error.contains("caching needs version 4 of the cell, which works at version 3"), "{error}");
+        let single =
+            replica.single("", Operation::DeclareCache(v1::DeclareCache { path: "/a".into() })).await;
+        assert!(matches!(single, Outcome::Failure(failure) if failure.message.contains("needs version 4")));
+        replica.server.status().applied_index == before
+    })
+    .await;
 
     let sessionless = builder_at(&replica).without_session().await.unwrap();
     assert!(

@@ -11,12 +11,12 @@ use bramah_wire::leases::{KeepAlive, RenewRequest};
 use bramah_wire::v1;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::discovery::cuttable::Cuttable;
 use crate::principals::{guarded, token};
-use crate::raw::{LIMIT, alone, nonce};
-use crate::recipes::in_time;
+use crate::raw::{LIMIT, alone, eventually, nonce};
+use crate::recipes::{in_long_time, in_time};
 
 /// It stops when this is dropped.
 pub(crate) struct Proxy {
@@ -40,14 +40,14 @@ impl Proxy {
     }
 }
 
-/// Waits until the sessions of the ephemeral files in a directory have ended. On a busy machine, leases grow to a minute.
+/// Waits until the sessions of the ephemeral files in a directory have ended.
 async fn until_empty(client: &Client, directory: &str) {
     let waiting = async {
         while !client.list(directory).await.unwrap().is_empty() {
             sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(Duration::from_secs(150), waiting).await.expect("the sessions end");
+    in_long_time(waiting).await;
 }
 
 #[tokio::test]
@@ -65,7 +65,8 @@ async fn a_session_keeps_its_lock_and_counts_once_while_replicas_and_proxies_fai
     cell.kill(1).await;
     assert_eq!(client.counter("/hits").increment(1).await.unwrap(), 2);
     in_time(watch.next()).await.unwrap();
-    assert!([&first.address, &second.address].contains(&&client.session().unwrap().address));
+    let now = eventually("it is connected", async || client.session().filter(|now| now.connected)).await;
+    assert!([&first.address, &second.address].contains(&&now.address));
     let without_session = first.client().without_session().await.unwrap();
     assert_eq!(without_session.counter("/hits").increment(1).await.unwrap(), 3, "it has learned the others");
     drop(first);
@@ -171,16 +172,9 @@ async fn many_sessions_on_one_connection_to_a_proxy_outlive_the_leader() {
     first.mkdir("/members").await.unwrap();
     let handles = members(&first, "/members", SESSIONS).await;
     let direct = Client::builder().addresses(cell.addresses()).deadline(LIMIT).connect().await.unwrap();
-    let leader = in_time(async {
-        loop {
-            match direct.status().await.unwrap().leader {
-                Some(leader) => break leader.replica,
-                None => sleep(Duration::from_millis(20)).await,
-            }
-        }
-    })
-    .await;
-    cell.kill(leader).await;
+    // There is no status while the client connects again.
+    let leader = eventually("one leads", async || direct.status().await.ok()?.leader).await;
+    cell.kill(leader.replica).await;
     // A handle works only in the session that opened it.
     for stat in join_all(handles.iter().map(Handle::stat)).await {
         stat.unwrap();

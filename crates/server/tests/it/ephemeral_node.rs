@@ -4,7 +4,7 @@ use bramah_client::{Client, EphemeralNodeState as State, Error};
 
 use crate::discovery::cuttable::Cuttable;
 use crate::discovery::{addresses, registry::short_lived};
-use crate::recipes::{cell, in_time};
+use crate::recipes::{cell, in_long_time};
 
 const PATH: &str = "/members/one";
 
@@ -33,7 +33,7 @@ fn is_present(state: &State) -> bool {
 async fn it_comes_back_after_its_session_expired() {
     let cell = cell().await;
     let (network, elsewhere) = (Cuttable::new(), &cell.clients[1]);
-    in_time(async {
+    in_long_time(async {
         let client = short_lived(&network, addresses(&cell)).await;
         let node = client.ephemeral_node(PATH, "first").await.unwrap();
         let State::Present { session } = node.state() else { panic!("{:?}", node.state()) };
@@ -60,7 +60,7 @@ async fn it_comes_back_after_its_session_expired() {
 async fn what_others_made_meanwhile_is_left_alone() {
     let cell = cell().await;
     let (network, elsewhere) = (Cuttable::new(), &cell.clients[1]);
-    in_time(async {
+    in_long_time(async {
         let client = short_lived(&network, addresses(&cell)).await;
         let node = client.ephemeral_node(PATH, "ours").await.unwrap();
         network.cut();
@@ -100,7 +100,7 @@ async fn what_others_made_meanwhile_is_left_alone() {
 async fn what_says_the_same_is_left_alone_too() {
     let cell = cell().await;
     let (network, elsewhere) = (Cuttable::new(), &cell.clients[1]);
-    in_time(async {
+    in_long_time(async {
         let client = short_lived(&network, addresses(&cell)).await;
         let node = client.ephemeral_node(PATH, "up").await.unwrap();
         let State::Present { session } = node.state() else { panic!("{:?}", node.state()) };

@@ -9,8 +9,10 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 
 use crate::raw::{
-    acquire, alone, delete, failure, handle, nonce, open_file, open_for_reading, place, release, set, three,
+    LEADERS_SESSION, acquire, alone, delete, failure, handle, nonce, open_file, open_for_reading, place,
+    release, set, three,
 };
+use crate::recipes::in_long_time;
 
 fn write(handle: u64) -> Operation {
     let set = v1::SetContents { contents: "new".into(), ..v1::SetContents::default() };
@@ -133,7 +135,8 @@ async fn a_lock_is_refused_waited_for_and_handed_on() {
     assert_eq!((lock.waiters[0].session, lock.waiters[0].handle), (ben_id, second));
     let list = Operation::ListSessions(v1::ListSessions::default());
     let Outcome::Sessions(page) = ben.done(7, list).await else { panic!() };
-    let counts: Vec<_> = page.sessions.iter().map(|s| (s.session, s.handles, s.holding, s.waiting)).collect();
+    let of_clients = page.sessions.iter().filter(|s| s.client != LEADERS_SESSION);
+    let counts: Vec<_> = of_clients.map(|s| (s.session, s.handles, s.holding, s.waiting)).collect();
     assert_eq!(counts, [(ann_id, 1, 1, 0), (ben_id, 1, 0, 1)]);
     let waited_for = || Operation::ListLocks(v1::ListLocks { waited_for: true, ..v1::ListLocks::default() });
     let Outcome::Locks(page) = ben.done(8, waited_for()).await else { panic!() };
@@ -179,11 +182,12 @@ async fn a_command_of_an_expired_session_is_refused() {
     let open = v1::OpenSession { nonce: nonce(), lease_ms: 4_000, ..v1::OpenSession::default() };
     let (mut stream, _) = alone.stream(open).await;
     let handle = stream.open(1, "/f").await;
-    let deadline = tokio::time::Instant::now() + crate::raw::LIMIT;
-    while alone.server.status().sessions > 0 {
-        assert!(tokio::time::Instant::now() < deadline, "it does not expire");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    in_long_time(async {
+        while !alone.sessions().await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
     let uses = [write(handle), contents(handle), set("/g", 1), acquire(handle, true), open_file("/h")];
     for (number, what) in (2..).zip(uses) {
         let refused = stream.refused(number, what).await;

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::raw::LIMIT;
-use crate::recipes::{Cell, cell, in_time};
+use crate::recipes::{Cell, cell, in_long_time, in_time};
 
 /// How long those who should wait are seen waiting.
 const A_WHILE: Duration = Duration::from_millis(300);
@@ -82,7 +82,7 @@ async fn the_permit_of_one_who_died_is_free() {
     });
     assert!(timeout(A_WHILE, &mut waiting).await.is_err(), "it lives");
     doomed.die();
-    let its = in_time(waiting).await.unwrap().unwrap();
+    let its = in_long_time(waiting).await.unwrap().unwrap();
     assert_ne!(its.sequencer().path, mine.sequencer().path);
 }
 
@@ -91,7 +91,8 @@ async fn the_permit_of_one_who_died_is_free() {
 async fn a_permit_has_a_lock_delay() {
     let cell = cell().await;
     let client = &cell.clients[0];
-    let delay = Duration::from_secs(2);
+    // Long enough to be seen despite a stall and an election.
+    let delay = Duration::from_secs(4);
     let doomed = Doomed::holding(&cell, async move |client: Client| {
         client.semaphore("/s", 1)?.lock_delay(delay).acquire().await
     });
@@ -110,7 +111,7 @@ async fn a_permit_has_a_lock_delay() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let lock = in_time(delayed).await;
+    let lock = in_long_time(delayed).await;
     assert!(lock.delay_left_ms > 0 && lock.waiter_count == 1, "{lock:?}");
     drop(in_time(waiting).await.unwrap().unwrap());
 }
@@ -128,7 +129,7 @@ async fn a_party_that_died_has_left() {
     };
     in_time(parties(1)).await;
     doomed.die();
-    in_time(parties(0)).await;
+    in_long_time(parties(0)).await;
     let mut early = tokio::spawn({
         let client = clients[0].clone();
         async move { client.barrier("/bar", 2).enter().await }
@@ -139,7 +140,7 @@ async fn a_party_that_died_has_left() {
     let mut leaving = Box::pin(leaving);
     assert!(timeout(A_WHILE, &mut leaving).await.is_err(), "the other one is there");
     doomed.die();
-    in_time(leaving).await.unwrap();
+    in_long_time(leaving).await.unwrap();
 }
 
 /// A taker that dies while it waits leaves the items to the next.
@@ -156,7 +157,7 @@ async fn a_taker_that_died_leaves_the_items() {
     in_time(first_in_line).await;
     doomed.die();
     in_time(clients[1].queue("/q").put("work")).await.unwrap();
-    assert_eq!(in_time(clients[2].queue("/q").take()).await.unwrap().contents, "work");
+    assert_eq!(in_long_time(clients[2].queue("/q").take()).await.unwrap().contents, "work");
     assert_eq!(in_time(clients[0].queue("/q").try_take()).await.unwrap(), None, "it was taken once");
 }
 
@@ -187,22 +188,22 @@ async fn an_ephemeral_lock_lives_as_long_as_its_maker() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    drop(in_time(mine).await);
+    drop(in_long_time(mine).await);
 }
 
 /// Guarantee E-1: whoever has a session, at whichever replica, is told that the leader is another one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_are_told_that_the_leader_failed_over() {
     let mut cell = cell().await;
-    let led = |cell: &Cell| cell.replicas.iter().position(|replica| replica.server.status().leadership.here);
-    let leader = led(&cell).expect("the cell has one");
-    let term = cell.replicas[leader].server.status().leadership.term;
     let mut followers = Vec::new();
-    for (index, client) in cell.clients.iter().enumerate().filter(|(index, _)| *index != leader) {
+    for (index, client) in cell.clients.iter().enumerate() {
         // It has heard of the first.
         in_time(client.counter("/n").increment(1)).await.unwrap();
         followers.push((index, client.session_events()));
     }
+    // Only now, so that no client misses a change that comes before the leader is killed.
+    let (leader, term) = cell.current_leader().await;
+    followers.remove(leader);
     cell.replicas.remove(leader).server.kill().await;
     for (index, mut events) in followers {
         let told = async {
@@ -210,12 +211,13 @@ async fn clients_are_told_that_the_leader_failed_over() {
                 let told = events.next().await.expect("the client goes on");
                 if let SessionEvent::LeaderChanged { leader: now } = told
                     && now.replica != leader as u64 + 1
+                    && now.term > term
                 {
                     return now;
                 }
             }
         };
         let now = timeout(LIMIT, told).await.unwrap_or_else(|_| panic!("replica {} told nothing", index + 1));
-        assert!(now.term > term && !now.address.is_empty(), "{now:?}");
+        assert!(!now.address.is_empty(), "{now:?}");
     }
 }

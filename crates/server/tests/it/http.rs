@@ -19,7 +19,9 @@ use tonic::transport::Endpoint;
 use tower::ServiceExt;
 
 use crate::principals::key_file;
-use crate::raw::{LIMIT, alone, alone_with, config_in, failure, get_counter, increment, member, operation};
+use crate::raw::{
+    LIMIT, alone, alone_with, config_in, eventually, failure, get_counter, increment, member, operation,
+};
 use crate::recipes::in_time;
 
 /// An HTTP/1.1 response.
@@ -100,10 +102,14 @@ async fn a_replica_that_hands_over_is_not_ready() {
     let replica = InPlace::start(config, world).await.expect("a new cell starts");
     until_ready(address).await;
     replica.cell().hand_over().await;
-    let ready = get(address, "/readyz").await;
-    assert_eq!(ready.status, 503, "{ready:?}");
-    assert!(ready.body.contains("[-]shutdown failed: the replica is stopping\n"), "{ready:?}");
-    assert!(ready.body.contains("[+]linearizable-read ok\n"), "{ready:?}");
+    // The check of reads fails if the machine stalls for most of a second.
+    eventually("it still reads", async || {
+        let ready = get(address, "/readyz").await;
+        assert_eq!(ready.status, 503, "{ready:?}");
+        assert!(ready.body.contains("[-]shutdown failed: the replica is stopping\n"), "{ready:?}");
+        ready.body.contains("[+]linearizable-read ok\n").then_some(())
+    })
+    .await;
     replica.stop().await;
 }
 

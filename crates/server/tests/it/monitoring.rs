@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
 use crate::http::get;
-use crate::raw::{acquire, alone, delete, increment, set, watch};
+use crate::raw::{acquire, alone, delete, eventually, increment, set, watch};
 use crate::recipes::in_time;
 
 /// A file of the repository.
@@ -89,7 +89,6 @@ async fn metrics_tell_what_happened() {
             ("bramah_requests_total{kind=\"counter\",outcome=\"ok\"}", 1.0),
             ("bramah_request_duration_seconds_count{kind=\"counter\"}", 1.0),
             ("bramah_nodes", 3.0),
-            ("bramah_sessions", 2.0),
             ("bramah_connected_sessions", 2.0),
             ("bramah_handles", 2.0),
             ("bramah_locks", 1.0),
@@ -102,7 +101,14 @@ async fn metrics_tell_what_happened() {
         ],
     )
     .await;
-    let text = metrics(address).await;
+    assert_eq!(alone.sessions().await.len(), 2);
+    // The leader may open a session of its own at any time, which counts, too.
+    let text = eventually("the sessions are counted", async || {
+        let (text, sessions) = (metrics(address).await, alone.server.status().sessions);
+        let is_counted = sessions >= 2 && text.contains(&format!("\nbramah_sessions {sessions}\n"));
+        is_counted.then_some(text)
+    })
+    .await;
     let found = series(&text);
     for name in [
         "bramah_disk_sync_duration_seconds_count",

@@ -79,9 +79,8 @@ async fn tokens_that_are_not_good_are_refused() {
     }
     assert!(matches!(alone.single("", increment("/n", 1)).await, Outcome::Counter(_)));
     let (_, session) = alone.new_session_as(&token("ann")).await;
-    let list = Operation::ListSessions(v1::ListSessions::default());
-    let Outcome::Sessions(page) = alone.single("", list).await else { panic!() };
-    assert_eq!((page.sessions[0].session, page.sessions[0].principal.as_str()), (session, "ann"));
+    let sessions = alone.sessions().await;
+    assert_eq!((sessions[0].session, sessions[0].principal.as_str()), (session, "ann"));
 }
 
 /// Guarantees: who may change the ACL of `/` may change the members, and nobody else.
@@ -292,7 +291,7 @@ async fn a_session_expires_though_others_try_to_take_it_up() {
     let alone = alone().await;
     let open = v1::OpenSession { nonce: nonce(), lease_ms: 1_000, ..v1::OpenSession::default() };
     let (stream, _) = alone.stream(open).await;
-    let deadline = tokio::time::Instant::now() + crate::raw::LIMIT;
+    let deadline = tokio::time::Instant::now() + crate::raw::LONG_LIMIT;
     loop {
         assert!(tokio::time::Instant::now() < deadline, "it does not expire");
         let wrong = v1::OpenSession { nonce: nonce(), ..stream.open.clone() };

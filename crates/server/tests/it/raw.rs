@@ -3,19 +3,62 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use bramah_client::{Client, Error, ReplicaStatus};
 use bramah_server::{Member, Server, ServerConfig, ServerOptions, Tuning};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
 /// How long anything in these tests may take.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+
+/// The limit for much work, and for the expiry of a session: after a stall, a leader may extend leases to a minute.
+pub(crate) const LONG_LIMIT: Duration = Duration::from_secs(150);
+
+/// The name of the session that a leader opens for itself after a stall. It is listed and counted like any other.
+pub(crate) const LEADERS_SESSION: &str = "leader's long leases";
+
+/// Repeats the attempt until it has a result.
+pub(crate) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        if let Some(result) = attempt().await {
+            return result;
+        }
+        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Repeats a call that connects only once, if a stall has used up its second for connecting.
+pub(crate) async fn reached<T>(call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    eventually("the replica is reached", async || match call().await {
+        Err(Error::Unavailable { .. }) => None,
+        result => Some(result),
+    })
+    .await
+}
+
+pub(crate) async fn status_of(address: &str) -> ReplicaStatus {
+    reached(async || Client::status_of(address, false, LIMIT).await).await.expect("it answers")
+}
+
+/// The index and the term of the leader. After a stall there may be none for a while.
+pub(crate) async fn leader_among(servers: &[&Server]) -> (usize, u64) {
+    eventually("one leads", async || {
+        let mut all = servers.iter().map(|server| server.status().leadership).enumerate();
+        all.find(|(_, leadership)| leadership.here).map(|(index, leadership)| (index, leadership.term))
+    })
+    .await
+}
 
 /// A replica, and the folder that it has for itself.
 pub(crate) struct Alone {
@@ -54,6 +97,12 @@ pub(crate) async fn three_with(change: impl Fn(&mut ServerConfig)) -> Vec<Alone>
         let server = Server::start(config).await.expect("a new cell starts");
         replicas.push(Alone { server, _folder: folder });
     }
+    // If a member answers the first leader too late, the cell serves at its oldest version until the next attempt.
+    eventually("the version of the cell is raised", async || {
+        let mut all = replicas.iter().map(|replica| replica.server.status());
+        all.all(|status| status.version == status.newest_version).then_some(())
+    })
+    .await;
     replicas
 }
 
@@ -104,7 +153,7 @@ pub(crate) fn member() -> Member {
 
 /// A port that nobody listens on now, and that no other test gets. It is below the range from which the kernel chooses
 /// ports for outgoing connections: one of those could take it before the replica does.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     const FIRST: u32 = 12_000;
     const COUNT: u32 = 20_000;
     static GIVEN: AtomicU32 = AtomicU32::new(0);
@@ -112,7 +161,10 @@ fn free_port() -> u16 {
         // Other test programs may run at the same time.
         let next = std::process::id().wrapping_mul(101).wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed));
         let port = (FIRST + next % COUNT) as u16;
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // The probe does not listen: a child process that inherits it for a moment must not block the port.
+        let probe = TcpSocket::new_v4().expect("a socket");
+        probe.set_reuseaddr(true).expect("every socket has this option");
+        if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
             return port;
         }
     }
@@ -134,11 +186,21 @@ impl Alone {
         self.stream_with(token, first).await
     }
 
+    /// A replica waits only 2.5 s for a leader and its disk. Asking again with the same nonce opens no second session.
     pub(crate) async fn stream_with(
         &self,
         token: &str,
         first: v1::SessionRequest,
     ) -> (Stream, v1::SessionReply) {
+        eventually("the cell answers the opening", async || {
+            let (stream, head) = self.try_stream(token, first.clone()).await;
+            let code = head.ended.as_ref().map(v1::Failure::code);
+            (!matches!(code, Some(Code::Unavailable | Code::DeadlineExceeded))).then_some((stream, head))
+        })
+        .await
+    }
+
+    async fn try_stream(&self, token: &str, first: v1::SessionRequest) -> (Stream, v1::SessionReply) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let mut open = first.open.clone().unwrap_or_default();
         requests.send(first).expect("the receiver is here");
@@ -156,10 +218,18 @@ impl Alone {
     }
 
     pub(crate) async fn new_session_as(&self, token: &str) -> (Stream, u64) {
-        let open = v1::OpenSession { nonce: nonce(), ..v1::OpenSession::default() };
+        // The longest lease, because these sessions send no KeepAlives.
+        let open = v1::OpenSession { nonce: nonce(), lease_ms: 60_000, ..v1::OpenSession::default() };
         let (stream, head) = self.stream_as(token, open).await;
         let session = head.opened.expect("it opens").session;
         (stream, session)
+    }
+
+    /// The sessions of clients.
+    pub(crate) async fn sessions(&self) -> Vec<v1::SessionInfo> {
+        let outcome = self.single("", Operation::ListSessions(v1::ListSessions::default())).await;
+        let Outcome::Sessions(page) = outcome else { panic!("{outcome:?}") };
+        page.sessions.into_iter().filter(|info| info.client != LEADERS_SESSION).collect()
     }
 
     /// A call without a session.
@@ -252,6 +322,19 @@ impl Stream {
     pub(crate) fn keep_alive(&self) {
         let request = v1::SessionRequest { keep_alive: true, ..v1::SessionRequest::default() };
         self.requests.send(request).expect("the stream goes on");
+    }
+
+    /// The lease that answers the next KeepAlive. One that failed, as it does after a stall of 0.7 s, is sent again.
+    pub(crate) async fn lease_ms(&mut self) -> u32 {
+        eventually("a lease is granted", async || {
+            let reply = self.reply().await;
+            assert!(reply.ended.is_none(), "{reply:?}");
+            if reply.keep_alive_failed {
+                self.keep_alive();
+            }
+            (reply.lease_ms > 0).then_some(reply.lease_ms)
+        })
+        .await
     }
 
     /// One call and its answer.

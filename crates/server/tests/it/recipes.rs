@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::raw::{self, Alone, LIMIT};
+use crate::raw::{self, Alone, LIMIT, LONG_LIMIT};
 
 /// One cell of three after another: many at once would only wait for the machine.
 static TURN: Mutex<()> = Mutex::const_new(());
@@ -19,6 +19,14 @@ pub(crate) struct Cell {
     pub(crate) clients: Vec<Client>,
     pub(crate) replicas: Vec<Alone>,
     _turn: MutexGuard<'static, ()>,
+}
+
+impl Cell {
+    /// The index and the term of the leader.
+    pub(crate) async fn current_leader(&self) -> (usize, u64) {
+        let servers: Vec<_> = self.replicas.iter().map(|replica| &replica.server).collect();
+        raw::leader_among(&servers).await
+    }
 }
 
 pub(crate) async fn cell() -> Cell {
@@ -37,6 +45,11 @@ pub(crate) async fn cell() -> Cell {
 
 pub(crate) async fn in_time<T>(what: impl Future<Output = T>) -> T {
     timeout(LIMIT, what).await.expect("in time")
+}
+
+/// The same with [`LONG_LIMIT`].
+pub(crate) async fn in_long_time<T>(what: impl Future<Output = T>) -> T {
+    timeout(LONG_LIMIT, what).await.expect("in time")
 }
 
 /// Drops the work when it is woken after so many steps, and so does not learn what has woken it. None: it was dropped.
@@ -264,7 +277,8 @@ async fn a_taker_that_gives_up_loses_nothing() {
             if closes {
                 client.close().await;
             }
-            let item = in_time(mine.try_take()).await.unwrap();
+            // The item is put back in the background, so the queue may be empty for a moment.
+            let item = timeout(LONG_LIMIT, mine.take()).await.ok().map(Result::unwrap);
             assert_eq!(item.map(|item| item.number), Some(number), "given up after {steps} steps");
         }
         assert!(steps > 3, "it was given up while it took");

@@ -1,7 +1,7 @@
 //! Scheduled backups in a store that others wrote: moto, which speaks the protocol of S3.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use bramah_client::Client;
 use bramah_server::backup::Backup;
 use bramah_server::{BackupSchedule, BackupTarget, S3Bucket, ServerOptions};
 
-use crate::raw::{LIMIT, alone_with_options};
+use crate::raw::{LIMIT, LONG_LIMIT, alone_with_options, free_port, status_of};
 
 /// The server's process. It ends with this value.
 struct Store {
@@ -27,8 +27,8 @@ impl Drop for Store {
 impl Store {
     /// `None` if it is not installed here.
     fn start() -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let port = port.expect("loopback has ports").port().to_string();
+        // Python takes seconds to start, and the kernel could give one of its own ports to another test meanwhile.
+        let port = free_port().to_string();
         let mut command = Command::new("moto_server");
         command.args(["-H", "127.0.0.1", "-p", &port]).stdin(Stdio::null());
         let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
@@ -40,13 +40,13 @@ impl Store {
         };
         let process = started.map_err(|error| left_out(&format!("can't be run: {error}"))).ok()?;
         let mut store = Self { process, address: format!("127.0.0.1:{port}") };
-        let until = Instant::now() + LIMIT;
+        let until = Instant::now() + LONG_LIMIT;
         while TcpStream::connect(&store.address).is_err() {
             if store.process.try_wait().expect("it is our child").is_some() {
                 left_out("ends at once");
                 return None;
             }
-            assert!(Instant::now() < until, "moto_server opens no port within {LIMIT:?}");
+            assert!(Instant::now() < until, "moto_server opens no port within {LONG_LIMIT:?}");
             std::thread::sleep(Duration::from_millis(50));
         }
         Some(store)
@@ -84,9 +84,9 @@ async fn backups_are_made_in_an_object_store() {
         client.set(format!("/file-{number}"), vec![number; 250_000]).await.expect("it is written");
     }
 
-    let (mut names, until) = (std::collections::BTreeSet::new(), Instant::now() + LIMIT);
+    let (mut names, until) = (std::collections::BTreeSet::new(), Instant::now() + LONG_LIMIT);
     while names.len() < 2 {
-        let status = Client::status_of(&address, false, LIMIT).await.expect("it answers");
+        let status = status_of(&address).await;
         let backups = status.scheduled_backups.expect("there is a schedule");
         assert_eq!(backups.failure, "");
         if !backups.newest.is_empty() && !names.contains(&backups.newest) {
@@ -98,7 +98,7 @@ async fn backups_are_made_in_an_object_store() {
                 names.insert(backups.newest.clone());
             }
         }
-        assert!(Instant::now() < until, "only {names:?} within {LIMIT:?}");
+        assert!(Instant::now() < until, "only {names:?} within {LONG_LIMIT:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     alone.server.stop().await;

@@ -72,18 +72,10 @@ async fn a_session_ends_as_asked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keep_alive_extends_the_lease() {
     let alone = alone().await;
-    let (mut stream, _) = alone.new_session().await;
-    stream
-        .requests
-        .send(v1::SessionRequest { keep_alive: true, ..v1::SessionRequest::default() })
-        .expect("it goes on");
-    loop {
-        let reply = stream.reply().await;
-        if reply.lease_ms != 0 {
-            assert!(reply.lease_ms >= 12_000, "at least the default lease: {reply:?}");
-            break;
-        }
-    }
+    let (mut stream, _) = alone.stream(v1::OpenSession { nonce: nonce(), ..Default::default() }).await;
+    stream.keep_alive();
+    let lease_ms = stream.lease_ms().await;
+    assert!(lease_ms >= 12_000, "at least the default lease: {lease_ms}");
 }
 
 /// Guarantee S-2: each session is told of its own lease at least, though others that are heard at the same time have
@@ -92,7 +84,7 @@ async fn a_keep_alive_extends_the_lease() {
 async fn a_lease_is_the_sessions_own() {
     let alone = alone().await;
     let open = |lease_ms| v1::OpenSession { nonce: nonce(), lease_ms, ..v1::OpenSession::default() };
-    let (mut short, _) = alone.stream(open(2_000)).await;
+    let (mut short, _) = alone.stream(open(10_000)).await;
     let (mut long, _) = alone.stream(open(50_000)).await;
     let ask = || v1::SessionRequest { keep_alive: true, ..v1::SessionRequest::default() };
     for _ in 0..50 {
@@ -100,10 +92,10 @@ async fn a_lease_is_the_sessions_own() {
             short.requests.send(ask()).expect("it goes on");
             long.requests.send(ask()).expect("it goes on");
         }
-        for (stream, own_ms) in [(&mut short, 2_000), (&mut long, 50_000)] {
+        for (stream, own_ms) in [(&mut short, 10_000), (&mut long, 50_000)] {
             for _ in 0..5 {
-                let reply = stream.reply().await;
-                assert!(reply.lease_ms >= own_ms, "{reply:?}");
+                let lease_ms = stream.lease_ms().await;
+                assert!(lease_ms >= own_ms, "{lease_ms} is less than {own_ms}");
             }
         }
     }
@@ -119,9 +111,8 @@ async fn each_keep_alive_is_answered_once() {
         let ask = v1::SessionRequest { keep_alive: true, ..v1::SessionRequest::default() };
         stream.requests.send(ask).expect("it goes on");
     }
-    let mut answered = 0;
-    while answered < 20 {
-        answered += usize::from(stream.reply().await.lease_ms != 0);
+    for _ in 0..20 {
+        stream.lease_ms().await;
     }
     stream.send(vec![call(1, increment("/hits", 1))], 0);
     let reply = stream.reply().await;

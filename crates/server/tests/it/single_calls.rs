@@ -6,7 +6,10 @@ use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 
-use crate::raw::{Alone, LIMIT, alone, counter, failure, get_counter, increment, operation, set};
+use crate::raw::{
+    Alone, LEADERS_SESSION, LIMIT, alone, alone_with, counter, failure, get_counter, increment, operation,
+    set,
+};
 
 async fn call(alone: &Alone, key: &[u8], what: Operation) -> Outcome {
     let request =
@@ -44,7 +47,7 @@ async fn a_client_needs_no_session() {
     assert!(matches!(client.get("/none").await, Err(Error::NotFound { .. })));
     assert!(matches!(client.lock("/file").await, Err(Error::InvalidArgument { .. })));
     assert!(matches!(client.watch("/file").await, Err(Error::InvalidArgument { .. })));
-    assert_eq!(alone.server.status().sessions, 0);
+    assert_eq!(alone.sessions().await, []);
     client.clone().close().await;
     assert!(matches!(client.get("/file").await, Err(Error::Closed { .. })));
 }
@@ -150,8 +153,9 @@ async fn sessions_and_locks_are_listed_in_pages() {
     loop {
         let list = Operation::ListSessions(v1::ListSessions { after, limit: 2 });
         let Outcome::Sessions(page) = call(&alone, b"", list).await else { panic!("a page") };
-        sessions.extend(page.sessions.iter().map(|session| session.session));
-        after = *sessions.last().expect("a page has entries");
+        let of_clients = page.sessions.iter().filter(|session| session.client != LEADERS_SESSION);
+        sessions.extend(of_clients.map(|session| session.session));
+        after = page.sessions.last().expect("a page has entries").session;
         if !page.more {
             break;
         }
@@ -178,7 +182,7 @@ async fn sessions_and_locks_are_listed_in_pages() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_each_principals_own() {
     let principal = |name| bramah_server::TokenKey::new(&[42; 32]).and_then(|key| key.create(name, None));
-    let alone = crate::raw::alone_with(|config| crate::principals::key_file(config, &[42; 32], 0o600)).await;
+    let alone = alone_with(|config| crate::principals::key_file(config, &[42; 32], 0o600)).await;
     let mut told = Vec::new();
     for token in ["".to_owned(), principal("ann").expect("a token"), principal("ben").expect("a token")] {
         for _ in 0..2 {
@@ -198,7 +202,8 @@ async fn keys_are_each_principals_own() {
 /// The status of a replica, with the digest of its state (guarantee G-9 in part).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_tells_how_it_is() {
-    let alone = alone().await;
+    // A slow sync must not count as trouble here.
+    let alone = alone_with(|config| config.tuning.slow_disk = std::time::Duration::ZERO).await;
     call(&alone, b"", increment("/hits", 1)).await;
     call(&alone, b"", get_counter("/hits")).await;
     let status = alone.client().await.status(v1::StatusRequest { digest: true }).await.expect("it answers");

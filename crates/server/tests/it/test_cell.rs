@@ -3,6 +3,7 @@
 use bramah_client::{Client, Error};
 use bramah_server::TestCell;
 
+use crate::http::get;
 use crate::recipes::in_time;
 
 /// One line starts it; what it has outlives the death of its replica, and nothing the cell.
@@ -43,6 +44,8 @@ async fn a_dropped_cell_has_ended() {
     for _ in 0..5 {
         let cell = in_time(TestCell::start(1)).await.unwrap();
         let addresses = cell.addresses();
+        // The replica closes this connection first, so for a minute the kernel gives its port to no other test.
+        get(addresses[0].parse().unwrap(), "/livez").await;
         drop(cell);
         for address in addresses {
             // Where nobody listens a socket may happen to be connected with itself.

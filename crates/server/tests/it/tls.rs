@@ -15,7 +15,7 @@ use bramah_server::{
 use tower::ServiceExt;
 
 use crate::cell_proxy::Proxy;
-use crate::raw::{LIMIT, config_of, member};
+use crate::raw::{LIMIT, config_of, eventually, member, reached};
 use crate::recipes::in_time;
 
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
@@ -116,10 +116,12 @@ async fn clients_that_no_replica_accepts_are_told_why() {
     let cell = SecureCell::start(files, [options.clone(), options.clone(), options]).await;
     let error = cell.builder().connect().await.expect_err("plain text");
     assert!(error.code() == Code::Unauthenticated && error.to_string().contains(TLS_ONLY), "{error}");
-    let error = cell.builder().status_of(&cell.addresses[0], false).await.expect_err("plain text");
+    let error = reached(async || cell.builder().status_of(&cell.addresses[0], false).await).await;
+    let error = error.expect_err("plain text");
     assert!(error.code() == Code::Unauthenticated && error.to_string().contains(TLS_ONLY), "{error}");
     let other = Files::new();
-    let error = cell.builder().tls_ca(other.ca()).status_of(&cell.addresses[0], false).await;
+    let error =
+        reached(async || cell.builder().tls_ca(other.ca()).status_of(&cell.addresses[0], false).await).await;
     assert_eq!(error.expect_err("another authority").code(), Code::Unauthenticated);
     let error = cell.builder().tls_ca(other.ca()).connect().await.expect_err("another authority");
     assert!(error.to_string().contains("signed by another authority"), "{error}");
@@ -139,13 +141,15 @@ async fn health_and_backups_come_by_tls() {
     let (address, authority) = (cell.addresses[0].as_str(), cell.files.ca());
     let settings = ConnectSettings { authorities: Some(authority.clone()), ..ConnectSettings::default() };
     let tls = TlsTransport::new(Arc::new(Tcp), Some(&settings), None).expect("a good authority");
-    let channel = channel(Arc::new(tls), address, Timeouts::default()).await.expect("TLS");
+    let timeouts = Timeouts { connect: LIMIT, ..Timeouts::default() };
+    let channel = channel(Arc::new(tls), address, timeouts).await.expect("TLS");
     let live = http::Request::get("/livez").body(tonic::body::Body::empty()).expect("a good request");
     assert_eq!(in_time(channel.oneshot(live)).await.expect("a response").status(), http::StatusCode::OK);
 
     let client = cell.builder().tls_ca(&authority).connect().await.expect("there is a leader");
     client.close().await;
-    let mut backup = cell.builder().tls_ca(&authority).backup_from(address).await.expect("everybody may");
+    let backup = reached(async || cell.builder().tls_ca(&authority).backup_from(address).await).await;
+    let mut backup = backup.expect("everybody may");
     assert!(backup.next().await.expect("it arrives").is_some());
 }
 
@@ -162,8 +166,11 @@ async fn a_cell_moves_to_tls_replica_by_replica() {
     let secure = secure.connect().await.expect("TLS");
     assert_eq!(secure.get("/a").await.expect("the same cell").contents, "x");
     for replica in &cell.addresses[1..] {
-        let status = cell.builder().tls_ca(cell.files.ca()).status_of(replica, false).await.expect("TLS");
-        assert!(status.leader.is_some());
+        let builder = cell.builder().tls_ca(cell.files.ca());
+        eventually("it knows the leader", async || {
+            reached(async || builder.status_of(replica, false).await).await.expect("TLS").leader
+        })
+        .await;
     }
     plain.close().await;
     secure.close().await;

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use crate::discovery::cuttable::Cuttable;
 use crate::principals::key_file;
-use crate::raw::alone_with;
-use crate::recipes::{cell, in_time};
+use crate::raw::{alone_with, eventually};
+use crate::recipes::{cell, in_long_time, in_time};
 
 /// What files and counters have, by path; `-` for what is hidden.
 fn said(tree: &Tree) -> Vec<String> {
@@ -94,8 +94,11 @@ async fn a_copy_follows_its_subtree() {
         assert_eq!(said(&first), ["/c/a two", "/c/d/b new", "/c/d/n 7"], "what was given stays as it was");
 
         client.delete_tree("/c/d").await.unwrap();
-        let tree = becomes(&cache, &["/c/a three"]).await;
-        assert!(tree.get("/c/d").is_none());
+        becomes(&cache, &["/c/a three"]).await;
+        // The directory may leave the copy after its files.
+        while cache.tree().get("/c/d").is_some() {
+            changes.next().await.expect("it goes on");
+        }
         // By events it is the same as read at once.
         let fresh = reader.tree_cache("/c").await.unwrap();
         assert_eq!(cache.current().await.unwrap(), fresh.tree());
@@ -117,7 +120,7 @@ async fn a_copy_follows_its_subtree() {
 async fn a_copy_says_how_old_it_may_be() {
     let alone = alone_with(|config| config.tuning.events_kept = 10).await;
     let address = alone.server.client_address().to_string();
-    in_time(async {
+    in_long_time(async {
         let (network, writer) = (Cuttable::new(), Client::connect(&address).await.unwrap());
         let reader = |lease| {
             let reader = Client::builder().addresses(&address).transport(Arc::new(network.clone()));
@@ -128,7 +131,8 @@ async fn a_copy_says_how_old_it_may_be() {
         writer.set("/c/gone/a", "").await.unwrap();
         writer.set("/c/b", "0").await.unwrap();
         let connected = patient.tree_cache("/c").await.unwrap();
-        let cache = reader.tree_cache("/c").await.unwrap();
+        // A stall may end a session with such a short lease.
+        let cache = eventually("there is a copy", async || reader.tree_cache("/c").await.ok()).await;
         until(&connected, |state| *state == TreeState::Current).await;
         until(&cache, |state| *state == TreeState::Current).await;
         network.cut();
@@ -159,20 +163,19 @@ async fn a_copy_says_how_old_it_may_be() {
 async fn a_copy_never_goes_back_while_the_leader_dies() {
     const WRITES: u64 = 200;
     let mut cell = cell().await;
-    in_time(async {
+    in_long_time(async {
         let writer = cell.clients[0].clone();
         writer.mkdir("/c").await.unwrap();
         writer.set("/c/a", "").await.unwrap();
         let cache = cell.clients[1].tree_cache("/c").await.unwrap();
         let mut changes = cache.changes();
-        let leader = writer.status().await.unwrap().leader.unwrap().replica;
         let writing = tokio::spawn(async move {
             for _ in 1..WRITES {
                 // Each is done once, whatever breaks.
                 writer.set("/c/a", "").await.unwrap();
             }
         });
-        let (mut seen, mut dead) = (0, None);
+        let (mut seen, mut dead) = (0, false);
         while seen < WRITES {
             let node = match changes.next().await.unwrap() {
                 TreeChange::Anew(tree) => tree.get("/c/a").unwrap().clone(),
@@ -190,9 +193,10 @@ async fn a_copy_never_goes_back_while_the_leader_dies() {
                 );
                 seen = node.stat.content_generation;
             }
-            if seen > WRITES / 4 && dead.is_none() {
-                dead = Some(leader);
-                cell.replicas.remove(leader as usize - 1).server.kill().await;
+            if seen > WRITES / 4 && !dead {
+                dead = true;
+                let (leader, _) = cell.current_leader().await;
+                cell.replicas.remove(leader).server.kill().await;
             }
         }
         writing.await.unwrap();
@@ -206,7 +210,7 @@ async fn a_copy_never_goes_back_while_the_leader_dies() {
 async fn a_current_copy_has_all_that_was_told() {
     const WRITES: u64 = 100;
     let cell = cell().await;
-    in_time(async {
+    in_long_time(async {
         let (writer, reader) = (cell.clients[0].clone(), &cell.clients[1]);
         writer.mkdir("/c").await.unwrap();
         writer.set("/c/a", "").await.unwrap();

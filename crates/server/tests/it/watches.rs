@@ -50,7 +50,8 @@ async fn events_come_with_the_numbers_of_their_watches() {
         .requests
         .send(v1::SessionRequest { unwatches: vec![1, 77], ..Default::default() })
         .expect("it goes on");
-    alone.single("", set("/f", 3)).await;
+    // On the same stream, so that it comes after the end of the watch.
+    stream.done(3, set("/f", 3)).await;
     stream.until(|told| told.events.len() == 5).await;
     assert_eq!(stream.told.events[4].watches, [2], "the other was ended");
 }

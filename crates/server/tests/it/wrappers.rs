@@ -1,16 +1,21 @@
 //! The client's calls on handles, quotas and sessions, at a real replica: each does what it says.
 
 use bramah_client::{
-    AclNames, Client, Error, Guard, IncrementOptions, Kind, LockPage, QuotaLimits, Request, SetOptions,
-    TxnOp, TxnOutcome,
+    AclNames, Client, Error, Guard, IncrementOptions, Kind, LockPage, QuotaLimits, Request, SessionEntry,
+    SetOptions, TxnOp, TxnOutcome,
 };
 
-use crate::raw::{Alone, alone};
+use crate::raw::{Alone, LEADERS_SESSION, alone};
 use crate::recipes::in_time;
 
 async fn client(alone: &Alone) -> Client {
     let addresses = [alone.server.client_address().to_string()];
     in_time(Client::builder().addresses(addresses).name("wrappers").connect()).await.expect("it is there")
+}
+
+/// The numbers of the sessions that belong to clients.
+fn of_clients(sessions: &[SessionEntry]) -> Vec<u64> {
+    sessions.iter().filter(|entry| entry.client != LEADERS_SESSION).map(|entry| entry.session).collect()
 }
 
 /// Guarantees N-3, K-1, H-3: a counter through its handle, and that it is gone for it once deleted.
@@ -132,7 +137,7 @@ async fn quotas_and_sessions_are_told() {
         let first = client.session_page().limit(1).await.unwrap();
         assert!(first.sessions.len() == 1 && first.more);
         let rest = client.session_page().after(first.sessions[0].session).limit(100).await.unwrap();
-        assert_eq!(rest.sessions.len(), page.sessions.len() - 1);
+        assert_eq!(of_clients(&rest.sessions), of_clients(&page.sessions[1..]));
     })
     .await;
 }
@@ -196,7 +201,7 @@ async fn deprecated_forms_still_work() {
         client.set_acl("/d/a", AclNames::default(), None).await.unwrap();
         let lock = client.lock("/d/a").try_().await.unwrap();
         assert_eq!(client.list_locks("", "", 0).await.unwrap().locks.len(), 1);
-        assert_eq!(client.list_sessions(0, 0).await.unwrap().sessions.len(), 1);
+        assert_eq!(of_clients(&client.list_sessions(0, 0).await.unwrap().sessions).len(), 1);
         lock.release().await.unwrap();
         assert!(client.delete_if("/d/a", generation + 1).await.is_err());
         client.delete_if("/d/a", generation).await.unwrap();
