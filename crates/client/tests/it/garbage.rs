@@ -1,6 +1,6 @@
 //! If the program at an address is not a replica, the caller gets a clear error. These tests use TCP.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bramah_client::{Client, Error};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,9 +22,25 @@ async fn chatter(bytes: &'static [u8]) -> String {
     address
 }
 
+/// The error of `ask`, which is asked again if it took longer than `limit`: after a stall, the error only says that
+/// the time is up.
+async fn timely(limit: Duration, ask: impl AsyncFn() -> Error) -> Error {
+    for _ in 0..4 {
+        let begun = Instant::now();
+        let error = ask().await;
+        if begun.elapsed() < limit {
+            return error;
+        }
+    }
+    ask().await
+}
+
 async fn error_from(address: &str) -> Error {
     let deadline = Duration::from_millis(400);
-    Client::builder().addresses(address).deadline(deadline).connect().await.expect_err("no cell")
+    let connect = async || {
+        Client::builder().addresses(address).deadline(deadline).connect().await.expect_err("no cell")
+    };
+    timely(deadline + Duration::from_millis(100), connect).await
 }
 
 #[tokio::test]
@@ -57,7 +73,9 @@ async fn a_grpc_server_of_something_else_is_no_replica() {
     let error = error_from(&address).await;
     let expected = format!("{address}: the program at this address is not a replica of Bramah");
     assert!(error.to_string().contains(&expected), "{error}");
-    let error = Client::status_of(&address, false, Duration::from_secs(1)).await.unwrap_err();
+    let deadline = Duration::from_secs(1);
+    let error =
+        timely(deadline, async || Client::status_of(&address, false, deadline).await.unwrap_err()).await;
     assert!(error.to_string().contains(&expected), "{error}");
 }
 

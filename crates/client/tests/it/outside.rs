@@ -51,7 +51,8 @@ fn calls_work_outside_of_a_runtime() {
         let lock = client.lock("/l").await.unwrap();
         assert!(matches!(client.lock("/l").within(moment).await, Err(Error::LockHeld { .. })));
         lock.release().await.unwrap();
-        assert!(file.acquire_within(LockMode::Exclusive, moment).await.unwrap().is_some());
+        let long = Duration::from_secs(30);
+        assert!(file.acquire_within(LockMode::Exclusive, long).await.unwrap().is_some());
         file.close().await;
         client.status().await.unwrap();
 

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use crate::registry::{DEADLINE, example, query, settings, started, view};
+use crate::registry::{DEADLINE, example, own_address, query, settings, started, view};
 
 async fn over_udp(server: SocketAddr, query: &Message) -> Message {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -42,8 +42,10 @@ async fn forwarding_to(resolvers: Vec<SocketAddr>) -> Server {
 #[tokio::test]
 async fn other_domains_are_forwarded() {
     let (other, _registry) = started(settings(), example()).await;
-    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let server = forwarding_to(vec![silent.local_addr().unwrap(), other.addresses()[0]]).await;
+    let silent = UdpSocket::bind(own_address(2)).await.unwrap();
+    // The good resolver is named twice, because a stall can use up the time of one try.
+    let good = other.addresses()[0];
+    let server = forwarding_to(vec![silent.local_addr().unwrap(), good, good]).await;
     let address = server.addresses()[0];
     let web = query("Web.service.berlin.example.", RecordType::A, Some(1232));
     for answer in [over_udp(address, &web).await, over_tcp(address, &web).await] {
@@ -97,18 +99,25 @@ async fn what_is_too_much_fails_at_once() {
 async fn forged_answers_are_not_taken() {
     let resolver = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let server = forwarding_to(vec![resolver.local_addr().unwrap()]).await;
-    let forge = async {
+    let forge = async || {
         let mut buffer = vec![0; 4096];
         let (length, from) = resolver.recv_from(&mut buffer).await.unwrap();
-        assert_ne!(buffer[..2], [0x12, 0x34], "the id is our own");
+        let id = [buffer[0], buffer[1]];
         buffer[2] |= 0x80;
         let other = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         other.send_to(&buffer[..length], from).await.unwrap();
         buffer[0] ^= 1;
         resolver.send_to(&buffer[..length], from).await.unwrap();
+        id
     };
     let asked = query("a.org.", RecordType::A, None);
-    let ((), answer) = tokio::join!(forge, over_udp(server.addresses()[0], &asked));
-    assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
+    // Two queries, because one random id in 65,536 is the client's.
+    let ask = || over_udp(server.addresses()[0], &asked);
+    let forged = timeout(DEADLINE, async { [forge().await, forge().await] });
+    let (ids, first, second) = tokio::join!(forged, ask(), ask());
+    assert_ne!(ids.expect("in time"), [[0x12, 0x34]; 2], "the id is our own");
+    for answer in [first, second] {
+        assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
+    }
     server.stop().await;
 }

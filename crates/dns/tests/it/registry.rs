@@ -1,6 +1,6 @@
 //! Registries to serve, and what is needed to ask about them.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,12 @@ use tokio::sync::watch;
 
 /// No wait in these tests is longer.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+
+/// Any port at a loopback address of one test, where the sockets of others do not take that port for UDP or TCP.
+pub(crate) fn own_address(test: u8) -> SocketAddr {
+    let [.., high, low] = std::process::id().to_be_bytes();
+    SocketAddr::from(([127, high, low, 200 + test], 0))
+}
 
 pub(crate) fn instance(addresses: &[&str], port: u16) -> Instance {
     Instance {

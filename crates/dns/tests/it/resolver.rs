@@ -102,7 +102,9 @@ async fn what_does_not_fit_is_asked_again_over_tcp() {
     let (server, _registry) = started(settings(), example()).await;
     assert_eq!(addresses(&resolver(&server), "many.service.berlin.example.").await.len(), 300);
     let counts = server.counts();
-    assert_eq!((counts.truncated, counts.tcp_queries), (1, 1), "{counts:?}");
+    // The resolver sends its datagram again if the answer is late.
+    assert!(counts.truncated >= 1, "{counts:?}");
+    assert_eq!(counts.tcp_queries, 1, "{counts:?}");
     server.stop().await;
 }
 

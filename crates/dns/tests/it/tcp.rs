@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::registry::{DEADLINE, example, query, settings, started};
+use crate::registry::{DEADLINE, example, own_address, query, settings, started};
 
 fn framed(name: &str, id: u16) -> Vec<u8> {
     let mut message = query(name, RecordType::A, None);
@@ -135,7 +135,8 @@ async fn connections_are_counted_by_client() {
 /// A server that was stopped has left its port.
 #[tokio::test]
 async fn a_stopped_server_can_be_started_again_at_once() {
-    let (server, registry) = started(settings(), example()).await;
+    let (server, registry) =
+        started(Settings { listen: vec![own_address(1)], ..settings() }, example()).await;
     let address = server.addresses()[0];
     let second = Server::start(Settings { listen: vec![address], ..settings() }, registry.subscribe()).await;
     assert!(second.unwrap_err().to_string().contains(&address.to_string()), "two on a port are noticed");

@@ -283,7 +283,8 @@ async fn f_2_policies_pick() {
         let running = Running::start(settings, &addresses).await;
         let mut client = running.client().await;
         let mut seen = BTreeSet::new();
-        for user in 0..20 {
+        // The hashes depend on the ports. With 20 users, an instance gets none in one run of a thousand.
+        for user in 0..80 {
             let mut ask = async || {
                 client.send(&format!("GET / HTTP/1.1\r\nHost: a\r\n{name}: {user}\r\n\r\n")).await;
                 client.answer().await.body

@@ -79,10 +79,15 @@ async fn the_instance_says_whether_a_body_is_welcome() {
     const ASKS: &str = "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n";
     let refuses = "HTTP/1.1 401 Unauthorized\r\nContent-Length: 2\r\n\r\nno";
     let running = Running::start(Settings::default(), &[answers(Vec::leak(vec![refuses])).await]).await;
-    let mut client = running.client().await;
-    client.send(ASKS).await;
-    let answer = client.answer().await;
-    assert_eq!((answer.status, &*answer.body), (401, "no"), "and not 100");
+    // The proxy waits only a second for the instance's answer before it asks for the body.
+    let answer = despite_stalls(async || {
+        let mut client = running.client().await;
+        client.send(ASKS).await;
+        let answer = client.answer().await;
+        if answer.status == 100 { Err(format!("{answer:?}")) } else { Ok(answer) }
+    })
+    .await;
+    assert_eq!((answer.status, &*answer.body), (401, "no"));
 
     // One that knows nothing of it waits for the body, and gets it.
     for says in ["HTTP/1.1 100 Continue\r\n\r\n", ""] {

@@ -15,17 +15,19 @@ use crate::support::*;
 /// Eight clients, each with one request after the other.
 struct Load {
     ends: Arc<AtomicBool>,
-    answered: Arc<AtomicUsize>,
+    /// How many answers each client has had.
+    answered: Vec<Arc<AtomicUsize>>,
     clients: tokio::task::JoinSet<()>,
 }
 
 impl Load {
     /// With `posts`, every second client sends what is not sent twice.
     async fn start(running: &Running, posts: bool) -> Self {
-        let (ends, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let ends = Arc::new(AtomicBool::new(false));
+        let answered: Vec<Arc<AtomicUsize>> = (0..8).map(|_| Arc::default()).collect();
         let mut clients = tokio::task::JoinSet::new();
-        for number in 0..8 {
-            let (ends, answered) = (Arc::clone(&ends), Arc::clone(&answered));
+        for (number, answered) in answered.iter().enumerate() {
+            let (ends, answered) = (Arc::clone(&ends), Arc::clone(answered));
             let mut client = running.client().await;
             clients.spawn(async move {
                 while !ends.load(SeqCst) {
@@ -43,11 +45,22 @@ impl Load {
         Load { ends, answered, clients }
     }
 
+    fn counts(&self) -> Vec<usize> {
+        self.answered.iter().map(|count| count.load(SeqCst)).collect()
+    }
+
+    /// Waits until the requests that are under way now have been answered.
+    async fn wait_for_answers(&self) {
+        let before = self.counts();
+        let all_went_on = || self.counts().iter().zip(&before).all(|(now, before)| now > before);
+        until("each client has another answer", all_went_on).await;
+    }
+
     /// Ends it. No request has failed.
     async fn end(self) {
+        until("there was some load", || self.counts().iter().sum::<usize>() > 100).await;
         self.ends.store(true, SeqCst);
         within(self.clients.join_all()).await;
-        assert!(self.answered.load(SeqCst) > 100);
     }
 }
 
@@ -66,6 +79,8 @@ async fn f_2_no_request_fails_because_an_instance_came_or_left() {
         running.tell(&addresses(&servers));
         let id = leaving.address.to_string();
         until("it is told", || running.figures().instances.iter().all(|one| one.id != id)).await;
+        // A request may be on its way there by a connection that the instance has not accepted yet.
+        load.wait_for_answers().await;
         leaving.leave().await;
     }
     load.end().await;
@@ -114,18 +129,21 @@ async fn f_2_a_storm_of_joins_leaves_and_deaths_fails_nothing() {
 /// Guarantee F-2: one that left gets nothing more, and connections to it are closed; what is under way there ends there.
 #[tokio::test]
 async fn f_2_who_left_gets_nothing_more() {
+    static ANSWERS: Semaphore = Semaphore::const_new(0);
     let slow = Server::start(false, |_| async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        drop(ANSWERS.acquire().await.expect("it is open"));
         text("slow")
     })
     .await;
     let running = Running::start(Settings::default(), &[slow.address]).await;
     let mut client = running.client().await;
     client.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    until("it is under way", || running.figures().requests_now == 1).await;
+    until("it is under way", || slow.connections() == 1).await;
+
     let next = Server::named("next").await;
     running.tell(&[next.address]);
     until("it is told", || running.figures().instances[0].address == next.address.to_string()).await;
+    ANSWERS.add_permits(1);
     assert_eq!(client.answer().await.body, "slow");
     for _ in 0..5 {
         assert_eq!(client.get("/").await.body, "next");
@@ -194,16 +212,25 @@ async fn f_2_stopping_finishes_what_is_under_way() {
 #[tokio::test]
 async fn f_2_stopping_answers_what_is_on_the_way() {
     let server = Server::named("a").await;
-    let running = Running::start(Settings::default(), &[server.address]).await;
-    let mut clients = vec![running.client().await, running.client().await];
-    until("both are there", || running.figures().connections_now == 2).await;
-    assert_eq!(clients[0].get("/").await.status, 200);
-    let stopping = tokio::spawn(running.proxy.stop(Duration::from_secs(30)));
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    for client in &mut clients {
-        let answer = client.get("/").await;
-        assert_eq!((answer.status, header(&answer.head, "connection")), (200, Some("close")));
-    }
+    // The proxy waits only a second for last requests.
+    let stopping = despite_stalls(async || {
+        let running = Running::start(Settings::default(), &[server.address]).await;
+        let mut clients = vec![running.client().await, running.client().await];
+        until("both are there", || running.figures().connections_now == 2).await;
+        assert_eq!(clients[0].get("/").await.status, 200);
+        let stopping = tokio::spawn(running.proxy.stop(Duration::from_secs(30)));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        for mut client in clients {
+            client.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+            if !client.is_answered().await {
+                return Err("a connection was closed without an answer".to_owned());
+            }
+            let answer = client.answer().await;
+            assert_eq!((answer.status, header(&answer.head, "connection")), (200, Some("close")));
+        }
+        Ok(stopping)
+    })
+    .await;
     assert_eq!(within(stopping).await.expect("no panic"), Stopped::Drained);
 }
 

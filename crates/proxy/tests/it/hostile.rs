@@ -139,8 +139,15 @@ async fn f_2_slow_heads_and_idle_connections_are_closed() {
     let mut slow = running.client().await;
     let mut preface = running.client().await;
     preface.send("PRI * HT").await;
-    let mut idle = running.client().await;
-    assert_eq!(idle.get("/").await.status, 200);
+    let mut opened = 3;
+    let mut idle = despite_stalls(async || {
+        opened += 1;
+        let mut idle = running.client().await;
+        idle.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        if idle.is_answered().await { Ok(idle) } else { Err("a prompt request got no answer".to_owned()) }
+    })
+    .await;
+    assert_eq!(idle.answer().await.status, 200);
     let dripping = async {
         for byte in b"GET / HTTP/1.1\r\nX: ".iter().chain(std::iter::repeat(&b'y')) {
             if slow.tcp.write_all(&[*byte]).await.is_err() {
@@ -153,7 +160,7 @@ async fn f_2_slow_heads_and_idle_connections_are_closed() {
     for client in [&mut silent, &mut idle, &mut preface] {
         assert_eq!(client.rest().await.0, "");
     }
-    until("all four are counted", || running.figures().connections_overdue == 4).await;
+    until("all are counted", || running.figures().connections_overdue == opened).await;
 }
 
 /// Guarantee F-2: a body that is announced or comes too long, and one that stops coming.
@@ -179,11 +186,15 @@ async fn f_2_bodies_have_a_limit() {
     others_are_served(&running).await;
 
     for settings in [impatient(|times| times.request = SHORT), impatient(|times| times.stream_idle = SHORT)] {
-        let running = Running::start(settings, &[server.address]).await;
-        let mut stops = running.client().await;
-        stops.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhel").await;
-        let (answer, _) = stops.rest().await;
-        assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
+        // If the time is up before the instance has the head, the answer is 504.
+        let running = despite_stalls(async || {
+            let running = Running::start(settings.clone(), &[server.address]).await;
+            let mut stops = running.client().await;
+            stops.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhel").await;
+            let (answer, _) = stops.rest().await;
+            if answer.starts_with("HTTP/1.1 408") { Ok(running) } else { Err(answer) }
+        })
+        .await;
         until("it is over", || running.figures().requests_now == 0).await;
         assert_eq!(running.figures().instances[0].failures, 0, "it's not to blame");
     }
@@ -232,11 +243,18 @@ async fn f_2_a_client_that_does_not_read_is_closed() {
     })
     .await;
     let settings = impatient(|times| times.stream_idle = SHORT);
-    let running = Running::start(settings, &[server.address]).await;
-    let mut client = running.client().await;
-    client.send("GET /big HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    others_are_served(&running).await;
-    until("it is closed", || running.figures().connections_overdue >= 1).await;
+    // The same limit holds for the instance, until the buffers on the way to the client are full.
+    let (running, _client) = despite_stalls(async || {
+        let running = Running::start(settings.clone(), &[server.address]).await;
+        let mut client = running.client().await;
+        client.send("GET /big HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        others_are_served(&running).await;
+        let ended = || running.figures().connections_overdue + running.figures().broken_answers >= 1;
+        until("it is closed", ended).await;
+        let figures = running.figures();
+        if figures.connections_overdue >= 1 { Ok((running, client)) } else { Err(format!("{figures:?}")) }
+    })
+    .await;
     until("nothing is left of it", || running.figures().requests_now == 0).await;
 }
 
@@ -287,21 +305,26 @@ async fn f_2_broken_answers_never_look_whole() {
 /// one of the stream.
 #[tokio::test]
 async fn f_2_broken_answers_are_resets_where_an_end_would_look_whole() {
+    // The instance breaks off only when the client has the head, which a reset could overtake.
+    static BREAKS: Semaphore = Semaphore::const_new(0);
     let address = scripted(|_, mut tcp| async move {
         read_head(&mut tcp).await;
         let _ = tcp.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n").await;
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        BREAKS.acquire().await.expect("it is open").forget();
     })
     .await;
     let running = Running::start(Settings::default(), &[address]).await;
     let mut client = running.client().await;
     client.send("GET / HTTP/1.0\r\nHost: a\r\n\r\n").await;
+    assert!(client.is_answered().await);
+    BREAKS.add_permits(1);
     let (answer, orderly) = client.rest().await;
     assert!(!orderly, "{answer}");
 
     let mut client = http2(running.address()).await;
     let request = Request::get("http://a/").body(full("")).expect("a request");
     let response = within(client.send_request(request)).await.expect("a head");
+    BREAKS.add_permits(1);
     assert!(within(http_body_util::BodyExt::collect(response.into_body())).await.is_err());
 }
 
@@ -321,11 +344,20 @@ async fn f_2_instances_have_so_much_time() {
     let mut client = running.client().await;
     client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").await;
     assert_eq!(client.answer().await.status, 504);
-    let mut client = running.client().await;
-    client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").await;
-    let (answer, _) = client.rest().await;
-    assert!(answer.ends_with("hello"), "{answer}");
     assert_eq!(running.figures().timed_out, 1);
+
+    despite_stalls(async || {
+        let before = running.figures().timed_out;
+        let mut client = running.client().await;
+        client.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").await;
+        let (answer, _) = client.rest().await;
+        if !answer.ends_with("hello") {
+            return Err(answer);
+        }
+        assert_eq!(running.figures().timed_out, before);
+        Ok(())
+    })
+    .await;
 }
 
 /// Guarantee F-2: too many connections and too many requests are turned away, and there is room again after.
@@ -380,7 +412,7 @@ async fn flood(running: &Running, mut next: impl FnMut(u32) -> Vec<u8>) -> bool 
     let tcp = TcpStream::connect(running.address()).await.expect("a connection");
     let (mut reader, mut writer) = tcp.into_split();
     writer.write_all(PREFACE).await.expect("sent");
-    let reading = tokio::spawn(async move {
+    let mut reading = tokio::spawn(async move {
         let mut buffer = vec![0; 65_536];
         while reader.read(&mut buffer).await.is_ok_and(|count| count > 0) {}
     });
@@ -392,7 +424,9 @@ async fn flood(running: &Running, mut next: impl FnMut(u32) -> Vec<u8>) -> bool 
         }
         false
     };
-    let closed = within(writing).await;
+    // Small frames may all fit into the kernel's buffers before the proxy has read them.
+    let closed =
+        within(writing).await || tokio::time::timeout(Duration::from_secs(10), &mut reading).await.is_ok();
     reading.abort();
     closed
 }
@@ -511,14 +545,19 @@ async fn f_2_idle_connections_of_http_2_are_closed() {
     };
     within(pinging).await;
     reading.abort();
-    assert_eq!(running.figures().connections_overdue, 1);
+    until("it is counted", || running.figures().connections_overdue == 1).await;
 }
 
 /// Guarantee F-2: a client of HTTP/2 that grants its answers no room is closed, whatever else it says: what its requests hold is
 /// free again.
 #[tokio::test]
 async fn f_2_answers_that_nobody_takes_are_given_up() {
-    let server = Server::start(false, |_| async { text(vec![b'x'; 1_000_000]) }).await;
+    // Others get a short answer, because a stall in the middle of a long one would break it off.
+    let server = Server::start(false, |request| {
+        let length = if request.headers()["host"] == "a" { 1_000_000 } else { 1 };
+        async move { text(vec![b'x'; length]) }
+    })
+    .await;
     let settings = impatient(|times| times.stream_idle = SHORT);
     let running = Running::start(settings, &[server.address]).await;
     let tcp = TcpStream::connect(running.address()).await.expect("a connection");
@@ -540,7 +579,7 @@ async fn f_2_answers_that_nobody_takes_are_given_up() {
     within(pinging).await;
     reading.abort();
     until("nothing is held", || running.figures().requests_now == 0).await;
-    assert_eq!(running.figures().connections_overdue, 1);
+    until("it is counted", || running.figures().connections_overdue == 1).await;
     others_are_served(&running).await;
 }
 
@@ -550,14 +589,20 @@ async fn f_2_answers_that_are_taken_slowly_are_served() {
     let server = Server::start(false, |_| async { text(vec![b'x'; 200_000]) }).await;
     let settings = impatient(|times| times.stream_idle = 4 * SHORT);
     let running = Running::start(settings, &[server.address]).await;
-    let mut h2 = http2(running.address()).await;
-    let request = http::Request::get("http://a/").body(full("")).expect("a request");
-    let mut body = within(h2.send_request(request)).await.expect("an answer").into_body();
-    let mut length = 0;
-    while let Some(frame) = within(http_body_util::BodyExt::frame(&mut body)).await {
-        length += frame.expect("whole").into_data().map_or(0, |data| data.len());
-        tokio::time::sleep(SHORT / 2).await;
-    }
+    let length = despite_stalls(async || {
+        let mut h2 = http2(running.address()).await;
+        let request = http::Request::get("http://a/").body(full("")).expect("a request");
+        let answer = within(h2.send_request(request)).await.map_err(|error| format!("no answer: {error}"))?;
+        let mut body = answer.into_body();
+        let mut length = 0;
+        while let Some(frame) = within(http_body_util::BodyExt::frame(&mut body)).await {
+            let frame = frame.map_err(|error| format!("broken after {length} bytes: {error}"))?;
+            length += frame.into_data().map_or(0, |data| data.len());
+            tokio::time::sleep(SHORT / 2).await;
+        }
+        Ok::<usize, String>(length)
+    })
+    .await;
     assert_eq!(length, 200_000);
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 use bramah_proxy::Settings;
 use http_body_util::BodyExt;
@@ -46,7 +47,10 @@ enum Said {
     End,
 }
 
-async fn said(running: &Running, frames: &[Vec<u8>]) -> Said {
+/// How long to wait for an error that must come.
+const LONG: Duration = Duration::from_secs(10);
+
+async fn said(running: &Running, frames: &[Vec<u8>], after_pong: Duration) -> Said {
     let mut tcp = TcpStream::connect(running.address()).await.expect("a connection");
     let mut bytes = PREFACE.to_vec();
     frames.iter().for_each(|frame| bytes.extend(frame));
@@ -64,7 +68,7 @@ async fn said(running: &Running, frames: &[Vec<u8>]) -> Said {
         };
         // What is wrong with a stream may be said after the PING's answer.
         let read = match pong {
-            true => tokio::time::timeout(SHORT, reading).await,
+            true => tokio::time::timeout(after_pong, reading).await,
             false => Ok(within(reading).await),
         };
         let (head, payload) = match read {
@@ -124,7 +128,7 @@ fn window(stream: u32, by: u32) -> Vec<u8> {
 #[tokio::test]
 async fn f_2_errors_of_frames_are_named() {
     let server = Server::start(false, |_| async {
-        tokio::time::sleep(std::time::Duration::from_secs(100)).await;
+        tokio::time::sleep(Duration::from_secs(100)).await;
         text("a")
     })
     .await;
@@ -207,7 +211,7 @@ async fn f_2_errors_of_frames_are_named() {
     ];
     let mut wrong = Vec::new();
     for (what, frames, codes) in cases {
-        let said = said(&running, &frames).await;
+        let said = said(&running, &frames, LONG).await;
         // The library says PROTOCOL_ERROR of most that it can't read.
         if !matches!(said, Said::Error(code) if code == PROTOCOL_ERROR || codes.contains(&code)) {
             wrong.push(format!("{what}: {said:?}, not an error of {codes:?}"));
@@ -272,7 +276,7 @@ async fn f_2_malformed_requests_reach_nobody() {
     ];
     let mut wrong = Vec::new();
     for (what, frames) in cases {
-        match said(&running, &frames).await {
+        match said(&running, &frames, LONG).await {
             Said::Error(PROTOCOL_ERROR) => {}
             // Status 400, of HPACK's static table.
             Said::Status(block) if block.starts_with(b"\x8c") => {}
@@ -294,6 +298,6 @@ async fn f_2_what_may_be_ignored_is() {
         ("4.1: flags that mean nothing", vec![frame(SETTINGS, 0x40, 0, &[])]),
         ("6.3: PRIORITY", vec![frame(2, 0, 1, &[0, 0, 0, 0, 9])]),
     ] {
-        assert_eq!(said(&running, &frames).await, Said::Pong, "{what}");
+        assert_eq!(said(&running, &frames, SHORT).await, Said::Pong, "{what}");
     }
 }

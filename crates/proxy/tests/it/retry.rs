@@ -20,6 +20,15 @@ fn in_turns() -> Settings {
     Settings { policy: PolicyKind::RoundRobin, outliers: None, ..Settings::default() }
 }
 
+/// Sends a GET that must succeed, although a stall can use up the time of its try at the good instance.
+async fn served(running: &Running) -> String {
+    despite_stalls(async || {
+        let answer = running.client().await.get("/").await;
+        if answer.status == 200 { Ok(answer.body) } else { Err(format!("{answer:?}")) }
+    })
+    .await
+}
+
 /// An instance that reads the request, closes without a word, and counts how often.
 async fn closes() -> (std::net::SocketAddr, Arc<AtomicUsize>) {
     let count = Arc::new(AtomicUsize::new(0));
@@ -123,7 +132,7 @@ async fn f_2_a_dead_instance_is_not_tried_again() {
         client.send("GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").await;
         holding.push(client);
     }
-    until("the good one is busy", || running.figures().requests_now == 20).await;
+    until("the good one is busy", || running.figures().instances[0].in_flight == 20).await;
     running.tell(&[good.address, dying]);
     until("both are known", || running.figures().instances.len() == 2).await;
     let mut clients = Vec::new();
@@ -170,7 +179,7 @@ async fn f_2_each_try_has_its_time() {
     let times = Times { each_try: Some(5 * SHORT), ..Times::default() };
     let running = Running::start(Settings { times, ..in_turns() }, &[slow, server.address]).await;
     for _ in 0..4 {
-        assert_eq!(running.client().await.get("/").await.status, 200);
+        assert_eq!(served(&running).await, "a");
     }
     assert!(running.figures().timed_out >= 2);
 }
@@ -311,10 +320,13 @@ async fn f_2_a_connection_has_its_time() {
     let full = socket.listen(1).expect("it listens");
     let address = full.local_addr().expect("an address");
     let mut waiting = Vec::new();
-    while let Ok(connected) =
-        tokio::time::timeout(Duration::from_millis(200), tokio::net::TcpStream::connect(address)).await
-    {
-        waiting.push(connected.expect("it waits to be accepted"));
+    // Twice, because a stall can end a wait early. Such a connection still takes one of the queue's two places.
+    for _ in 0..2 {
+        while let Ok(connected) =
+            tokio::time::timeout(Duration::from_millis(200), tokio::net::TcpStream::connect(address)).await
+        {
+            waiting.push(connected.expect("it waits to be accepted"));
+        }
     }
     let settings = || {
         let settings = impatient(|times| times.connect = 5 * SHORT);
@@ -326,8 +338,7 @@ async fn f_2_a_connection_has_its_time() {
     let server = Server::named("a").await;
     let running = Running::start(settings(), &[address, server.address]).await;
     for _ in 0..4 {
-        let answer = running.client().await.get("/").await;
-        assert_eq!((answer.status, &*answer.body), (200, "a"));
+        assert_eq!(served(&running).await, "a");
     }
     assert!(running.figures().retries >= 1);
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bramah_proxy::{Figures, Instance, Limits, Proxy, Settings, Times, Upstream, Upstreams};
 use bytes::Bytes;
@@ -33,6 +33,30 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
+}
+
+/// Runs a step that has to be faster than a time limit of the proxy. If it fails, it is repeated only if this thread
+/// stood still meanwhile.
+pub(crate) async fn despite_stalls<T>(mut step: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let mut repeats = 0;
+    loop {
+        let mut attempt = Box::pin(step());
+        let (mut looked, mut stalled) = (Instant::now(), false);
+        let outcome = loop {
+            let outcome = tokio::time::timeout(Duration::from_millis(10), &mut attempt).await;
+            let now = Instant::now();
+            stalled |= now - looked > SHORT / 2;
+            looked = now;
+            if let Ok(outcome) = outcome {
+                break outcome;
+            }
+        };
+        match outcome {
+            Ok(value) => return value,
+            Err(wrong) => assert!(stalled && repeats < 4, "{wrong}"),
+        }
+        repeats += 1;
+    }
 }
 
 /// A proxy with who tells it of instances.
@@ -101,6 +125,8 @@ pub(crate) struct Server {
     connections: Arc<AtomicUsize>,
     open: Arc<AtomicUsize>,
     tasks: tokio::task::JoinSet<()>,
+    /// Bound to the same port as the listener, without listening.
+    port: TcpSocket,
 }
 
 impl Server {
@@ -119,8 +145,11 @@ impl Server {
         F: Fn(Request<Incoming>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Response<Body>> + Send + 'static,
     {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("an address");
+        let port = TcpSocket::new_v4().expect("a socket");
+        port.set_reuseaddr(true).expect("an option");
+        port.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = port.local_addr().expect("an address");
+        let listener = TcpListener::bind(address).await.expect("it listens");
         let connections = Arc::new(AtomicUsize::new(0));
         let open = Arc::new(AtomicUsize::new(0));
         let (count, now, answer) = (Arc::clone(&connections), Arc::clone(&open), Arc::new(answer));
@@ -148,7 +177,7 @@ impl Server {
                 });
             }
         });
-        Server { address, connections, open, tasks }
+        Server { address, connections, open, tasks, port }
     }
 
     /// It answers with its name.
@@ -189,6 +218,8 @@ impl Server {
     /// Dies: nobody listens, and connections break.
     pub(crate) async fn kill(mut self) {
         self.tasks.shutdown().await;
+        // The proxy may still connect to this port, so no other test must get it.
+        std::mem::forget(self.port);
     }
 }
 
@@ -253,6 +284,11 @@ impl Client {
     pub(crate) async fn get(&mut self, path: &str) -> Answer {
         self.send(&format!("GET {path} HTTP/1.1\r\nHost: test.example\r\n\r\n")).await;
         self.answer().await
+    }
+
+    /// Waits for the first byte of an answer and leaves it unread. False if the connection ends first.
+    pub(crate) async fn is_answered(&self) -> bool {
+        matches!(within(self.tcp.peek(&mut [0])).await, Ok(1))
     }
 
     /// Reads an answer with Content-Length or none, and leaves the rest.

@@ -142,7 +142,11 @@ async fn f_2_plain_tcp_by_source_and_its_ends() {
     assert_eq!(running.client().await.rest().await.0, "");
     let times = Times { stream_idle: Duration::from_millis(200), ..Times::default() };
     let running = Running::start(Settings { times, ..tcp_mode() }, &[echo("a").await]).await;
-    assert_eq!(running.client().await.rest().await.0, "a");
+    despite_stalls(async || {
+        let (got, _) = running.client().await.rest().await;
+        if got == "a" { Ok(()) } else { Err(format!("{got:?} came before the end")) }
+    })
+    .await;
 }
 
 /// Guarantee F-2: an instance that has no more to say still gets all that the client sends.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::Duration;
 
 use bramah_proxy::{HashBy, Limits, Mode, PolicyKind, Settings, Stopped, Times, Upstreams};
@@ -12,11 +13,23 @@ use crate::support::*;
 const ENDLESS: Mode = Mode::Udp { responses: None };
 
 fn udp(mode: Mode) -> Settings {
-    Settings { mode, policy: PolicyKind::RoundRobin, outliers: None, ..Settings::default() }
+    // Linux may give the same free port to two UDP sockets with SO_REUSEPORT, so each proxy gets its own address.
+    static NEXT: AtomicU8 = AtomicU8::new(10);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let listen = SocketAddr::from(([127, high, low, NEXT.fetch_add(1, Relaxed)], 0));
+    Settings { listen, mode, policy: PolicyKind::RoundRobin, outliers: None, ..Settings::default() }
 }
 
 async fn socket() -> UdpSocket {
     UdpSocket::bind("127.0.0.1:0").await.expect("a port")
+}
+
+/// A port that refuses datagrams. Its socket accepts only its own, and stays bound so that no other test gets the port.
+fn refusing() -> SocketAddr {
+    let socket = Box::leak(Box::new(std::net::UdpSocket::bind("127.0.0.1:0").expect("a port")));
+    let address = socket.local_addr().expect("an address");
+    socket.connect(address).expect("loopback");
+    address
 }
 
 /// An instance that answers each datagram so many times, with its name before it.
@@ -121,7 +134,7 @@ async fn idle_flows_end() {
 async fn refused_flows_go_elsewhere() {
     // By its source each goes to the same one at first.
     let by_source = Settings { policy: PolicyKind::Maglev, hash_by: Some(HashBy::Source), ..udp(ENDLESS) };
-    let (dead, alive) = (nobody().await, echo("a", 1).await);
+    let (dead, alive) = (refusing(), echo("a", 1).await);
     let sticky = Running::start(by_source, &[dead, alive]).await;
     let running = Running::start(udp(ENDLESS), &[dead, alive]).await;
     for running in [&sticky, &running, &running, &running] {
@@ -148,7 +161,7 @@ async fn refused_flows_go_elsewhere() {
 /// A client that sends once and waits, as those of DNS do, is enough to notice that nobody listens.
 #[tokio::test]
 async fn a_refusal_is_noticed_at_the_first_datagram() {
-    let running = Running::start(udp(ENDLESS), &[nobody().await]).await;
+    let running = Running::start(udp(ENDLESS), &[refusing()]).await;
     client(&running).await.send(b"1").await.expect("sent");
     until("the instance has failed", || running.figures().instances[0].failures == 1).await;
     until("its flow has ended", || running.figures().connections_now == 0).await;
