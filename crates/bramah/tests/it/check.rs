@@ -2,11 +2,10 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::support::{Layout, PATIENCE, TestCell, bramah, finish, stderr, stdout};
+use crate::support::{Layout, TestCell, bramah, finish, look_until, stderr, stdout};
 
 /// Checks a replica with the settings of its server and some more, and returns the exit code and the findings.
 fn check(layout: &Layout, replica: usize, data: &Path, more: &[&str]) -> (Option<i32>, Vec<Value>) {
@@ -53,13 +52,13 @@ fn a_machine_is_checked_before_its_replica_starts() {
 #[test]
 fn a_cell_is_checked_while_it_runs() {
     let cell = TestCell::start(3);
-    let until = Instant::now() + PATIENCE;
-    // The followers may still be entering the cell.
-    while !cell.run(&["status", "--check"]).status.success() {
-        assert!(Instant::now() < until, "the cell does not become well");
-    }
     let data = cell.folder.path().join("replica-1");
-    let (_, findings) = check(&cell.layout, 1, &data, &[]);
+    // A replica reports a problem while a sync stalls.
+    let are_well = |findings: &Vec<Value>| {
+        let of_replicas = |finding: &&Value| finding["check"] == "ports" || finding["check"] == "members";
+        findings.iter().filter(of_replicas).all(|finding| finding["verdict"] == "PASS")
+    };
+    let findings = look_until(|| check(&cell.layout, 1, &data, &[]).1, are_well);
     assert_found(&findings, "data folder", &["PASS"], "belongs to this replica");
     assert_found(&findings, "ports", &["PASS"], "this replica runs");
     assert_found(&findings, "members", &["PASS"; 4], "for peers, in");

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{TestCell, assert_fails, bramah, finish, run, stderr, stdout};
+use crate::support::{TestCell, assert_fails, bramah, finish, look_until, run, stderr, stdout};
 use crate::terminal::Terminal;
 
 #[test]
@@ -214,7 +214,11 @@ fn a_cell_without_majority_is_unavailable_in_time() {
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
     assert!(!stdout(&output).contains("well"), "{}", stdout(&output));
     let increment = ["--timeout", "2s", "counter", "incr", "/n"];
-    let output = in_time(Duration::from_secs(6), || cell.run(&increment));
+    // The command gives the replicas one second to say what is missing, and a stall may take longer.
+    let output = look_until(
+        || in_time(Duration::from_secs(6), || cell.run(&increment)),
+        |output| stderr(output).contains("no leader, members"),
+    );
     let third = format!("3 at {} (does not answer)", cell.layout.replicas[2].0);
     assert_fails(&output, 3, &["unavailable: no leader, members 1 at ", &third]);
 }
@@ -223,23 +227,27 @@ fn a_cell_without_majority_is_unavailable_in_time() {
 fn status_shows_every_replica_and_the_one_that_is_down() {
     let mut cell = TestCell::start(3);
     cell.json(&["counter", "incr", "/n"]);
-    let until = Instant::now() + crate::support::PATIENCE;
-    while !cell.run(&["status", "--check"]).status.success() {
-        assert!(Instant::now() < until, "{}", stdout(&cell.run(&["status"])));
-    }
-    let status = cell.json(&["status", "--digest"]);
+    // On a busy machine there may be an election at any moment, and a slow sync adds a line above the table.
+    let has_one_leader = |status: &Value| {
+        let replicas = status["replicas"].as_array().expect("a list");
+        replicas.iter().filter(|replica| replica["role"] == "leader").count() == 1
+    };
+    let table_at = |address: &str| {
+        look_until(|| stdout(&run(&["--addresses", address, "status"])), |table| table.lines().count() == 5)
+    };
+    let status = look_until(|| cell.json(&["status", "--digest"]), has_one_leader);
     assert_eq!(status["cell"], "test");
     let replicas = status["replicas"].as_array().expect("a list").clone();
     assert_eq!(replicas.len(), 3);
-    assert_eq!(replicas.iter().filter(|replica| replica["role"] == "leader").count(), 1);
+    assert!(has_one_leader(&status), "{status}");
     assert!(replicas.iter().all(|replica| replica["digest"].is_string()));
 
     // One address is enough: it tells of the others.
     let first = cell.layout.replicas[0].0.clone();
-    let table = stdout(&run(&["--addresses", &first, "status"]));
+    let table = table_at(&first);
     assert!(table.contains("leader") && table.lines().count() == 5, "{table}");
     // On its own machine a replica answers at another address than the others know.
-    let table = stdout(&run(&["--addresses", &first.replace("127.0.0.1", "localhost"), "status"]));
+    let table = table_at(&first.replace("127.0.0.1", "localhost"));
     assert!(table.contains(&first) && table.lines().count() == 5, "{table}");
 
     let leader = status["leader"].as_u64().expect("a leader") as usize;

@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::locks::{runs, soon};
 use crate::support::{bramah, first_line, json, port_base, ports, run, stderr, stdout, wait};
 
 /// Guarantees K-2, G-1, S-6: leaders killed with SIGKILL lose nothing and double nothing.
@@ -68,6 +69,8 @@ fn a_kept_demo_runs_on_until_it_is_stopped() {
         let pid = Pid::from_raw(pid.parse().expect("a process id")).expect("not 0");
         kill_process(pid, Signal::KILL).expect("the demo says that it runs");
     }
+    // Until then they may create files.
+    soon(crate::support::PATIENCE, "the replicas end", || !pids.split(' ').any(runs));
     std::fs::remove_dir_all(folder).expect("the demo says that it is there");
     assert_eq!(kept["value"], 13, "100 increments over 8 counters");
 }

@@ -23,6 +23,47 @@ const GUIDES: [&str; 11] = [
     "docs/http.md",
 ];
 
+/// A guide sleeps where its reader would wait for a command in the background. A busy machine may need longer, so the
+/// test waits for the event itself. Each entry is a guide, a text in its commands, and what is typed instead.
+const SLEEPS: [(&str, &str, &str); 10] = [
+    ("docs/locks.md", "-- sleep 5 &", "-- sh -c 'touch held; until test -e listed; do sleep 0.02; done' &"),
+    ("docs/locks.md", "sleep 1; bramah lock", "wait_until test -e held; bramah lock"),
+    ("docs/locks.md", "bramah lock ls", "bramah lock ls; touch listed"),
+    ("docs/elections.md", "sleep 3'", "touch leads; exec sleep 1000'"),
+    ("docs/elections.md", "sleep 1; bramah elect", "wait_until test -e leads; bramah elect"),
+    ("docs/watching.md", "sleep 1; bramah set", "wait_until is_watched; bramah set"),
+    ("docs/watching.md", "sleep 1; cat seen", "wait $!; cat seen"),
+    (
+        "docs/discovery.md",
+        "'sleep 1; ",
+        "'until bramah service lookup api >/dev/null 2>&1; do sleep 0.02; done; ",
+    ),
+    (
+        "docs/discovery.md",
+        "sleep 1; bramah service register",
+        "wait_until test -s seen; bramah service register",
+    ),
+    (
+        "docs/discovery.md",
+        "bramah service deregister web web-1; sleep 1;",
+        "wait_until grep web-3 seen; bramah service deregister web web-1; wait $!;",
+    ),
+];
+
+/// The shell functions for [`SLEEPS`].
+const WAITING: &str = r#"
+wait_until() { until "$@" >/dev/null 2>&1; do sleep 0.02; done; }
+is_watched() { curl -s "http://$BRAMAH_ADDRESSES/metrics" | grep -E '^bramah_watches(\{.*\})? [1-9]'; }
+"#;
+
+fn without_sleeps(guide: &str, mut script: String) -> String {
+    for (_, sleeping, waiting) in SLEEPS.into_iter().filter(|(of, ..)| *of == guide) {
+        assert_eq!(script.matches(sleeping).count(), 1, "{guide} must have {sleeping:?} once");
+        script = script.replace(sleeping, waiting);
+    }
+    format!("{WAITING}{script}")
+}
+
 /// Where the guides expect a replica.
 const DEV_URL: &str = "http://localhost:7501";
 
@@ -83,7 +124,7 @@ fn is_like(line: &str, pattern: &str) -> bool {
 }
 
 /// Types all commands of a page into one shell, with a mark after each, and takes the output apart at the marks.
-fn type_in(page: &str, cell: &TestCell) -> Vec<(Step, Vec<String>)> {
+fn type_in(guide: &str, page: &str, cell: &TestCell) -> Vec<(Step, Vec<String>)> {
     let steps: Vec<Step> = blocks(page, "console").iter().flat_map(|block| steps(block)).collect();
     let mut script = String::from("exec 2>&1\n");
     for (number, step) in steps.iter().enumerate() {
@@ -92,7 +133,7 @@ fn type_in(page: &str, cell: &TestCell) -> Vec<(Step, Vec<String>)> {
     }
     // What runs on in the background ends with the shell.
     script.push_str("kill $(jobs -p) 2>/dev/null\nwait\n");
-    let script = script.replace(DEV_URL, &url_of(cell));
+    let script = without_sleeps(guide, script).replace(DEV_URL, &url_of(cell));
     let program = Path::new(BRAMAH).parent().expect("a binary is in a folder");
     let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap_or_default());
     let shell = Command::new("bash")
@@ -125,7 +166,7 @@ fn what_the_guides_show_is_what_is_printed() {
     for guide in GUIDES {
         let page = std::fs::read_to_string(repository().join(guide)).expect("the guide is there");
         let cell = TestCell::start_with_key();
-        for (step, told) in type_in(&page, &cell) {
+        for (step, told) in type_in(guide, &page, &cell) {
             let alike = told.len() == step.output.len()
                 && told.iter().zip(&step.output).all(|(line, pattern)| is_like(line, pattern));
             if !alike {

@@ -7,9 +7,9 @@ use bramah_client::transport::Tcp;
 use bramah_etcd::methods::{self, Typed};
 use bramah_etcd::{Client, pb};
 use prost::Message;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, TestCell, assert_fails, ports, stdout};
+use crate::support::{PATIENCE, TestCell, assert_fails, look_until, ports, stdout};
 
 const OF_ETCD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd/__fuzz__/snapshot/corpus/of-etcd-3.7");
 
@@ -28,9 +28,18 @@ fn put(cell: &TestCell, key: &[u8], value: &[u8], lease: i64) {
     call(cell, methods::PUT, pb::PutRequest { key, value, lease, ..Default::default() });
 }
 
+/// A new cell gets its keyspace a moment after its first leader, and a call waits only briefly for that.
+fn new_cell() -> TestCell {
+    let cell = TestCell::start(1);
+    let is_newest = |status: &Value| status["cell_version"] == status["replicas"][0]["newest_version"];
+    let status = look_until(|| cell.json(&["status"]), is_newest);
+    assert!(is_newest(&status), "{status}");
+    cell
+}
+
 /// A cell at revision 6, compacted at 3, with three keys and a lease.
 fn used_cell() -> TestCell {
-    let cell = TestCell::start(1);
+    let cell = new_cell();
     call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 26, ttl: 3_600 });
     for value in ["one", "two", "three"] {
         put(&cell, b"/a", value.as_bytes(), 0);
@@ -65,7 +74,7 @@ fn keys_of_any_bytes_are_listed_and_read() {
 
 #[test]
 fn an_import_takes_over_the_history_and_the_users() {
-    let (source, cell) = (used_cell(), TestCell::start(1));
+    let (source, cell) = (used_cell(), new_cell());
     assert!(!stdout(&cell.run(&["status"])).contains("keyspace"));
     let root = || "root".to_owned();
     call(
@@ -98,8 +107,7 @@ fn an_import_takes_over_the_history_and_the_users() {
 #[test]
 fn an_import_says_that_etcd_was_written_to_meanwhile() {
     let (source, until) = (used_cell(), Instant::now() + PATIENCE);
-    let import =
-        || stdout(&TestCell::start(1).run(&["etcd", "import", "--from", &source.layout.addresses()]));
+    let import = || stdout(&new_cell().run(&["etcd", "import", "--from", &source.layout.addresses()]));
     // Where no write happens to fall between the snapshot and the comparison, another import follows.
     let warns = || {
         std::thread::scope(|scope| {
@@ -119,7 +127,7 @@ fn an_import_says_that_etcd_was_written_to_meanwhile() {
 
 #[test]
 fn an_import_that_fails_leaves_the_keyspace_unused() {
-    let (source, cell) = (used_cell(), TestCell::start(1));
+    let (source, cell) = (used_cell(), new_cell());
     let nobody = format!("http://127.0.0.1:{}", ports(1)[0]);
     assert_fails(&cell.run(&["etcd", "import", "--from", &nobody]), 3, &["cannot reach etcd"]);
     assert_fails(&cell.run(&["etcd", "import"]), 2, &["--from", "--file"]);

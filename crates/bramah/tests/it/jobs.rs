@@ -65,8 +65,8 @@ fn command_line(process: &str) -> String {
 #[test]
 fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
     let cell = TestCell::start(1);
-    let slow = "trap 'until test -e go; do sleep 0.01; done; exit' TERM; while :; do sleep 0.01; done";
-    let script = format!("{FAMILY}{slow}");
+    let slow = "trap 'until test -e go; do sleep 0.01; done; exit' TERM";
+    let script = format!("{slow}; {FAMILY}while :; do sleep 0.01; done");
     let mut terminal = Terminal::open(&cell);
     std::fs::write(cell.folder.path().join("script"), &script).expect("a folder for it");
     terminal.types("bramah lock --grace 60s /t -- sh script; echo code $?\n");
@@ -240,7 +240,8 @@ fn an_early_signal_to_the_group_reaches_the_command_once() {
 fn an_interrupted_command_interrupts_its_script() {
     let cell = TestCell::start(1);
     let mut terminal = Terminal::open(&cell);
-    let script = "bramah lock /t -- sh -c 'echo up; sleep 1000'; echo went on";
+    // Without `exec`, a signal that comes just before the shell forks would not reach `sleep`.
+    let script = "bramah lock /t -- sh -c 'echo up; exec sleep 1000'; echo went on";
     std::fs::write(cell.folder.path().join("script"), script).expect("a folder for it");
     terminal.types("bash script\n");
     terminal.shows("up");

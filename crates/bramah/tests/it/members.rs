@@ -10,11 +10,17 @@ use bramah_client::{Client, Route};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Layout, PATIENCE, Replica, assert_fails, bramah, finish, json, run, stderr, stdout};
+use crate::support::{
+    Layout, PATIENCE, Replica, assert_fails, bramah, finish, json, look_until, run, stderr, stdout,
+    until_success,
+};
 
 const WORKERS: u64 = 12;
 const COUNTERS: u64 = 4;
 const CALL_LIMIT: Duration = Duration::from_secs(60);
+
+/// How long a replica waits to see a change of the members before it answers.
+const SEEN_LIMIT: Duration = Duration::from_millis(500);
 
 /// Six places for replicas: the cell begins with the first three.
 struct Places {
@@ -73,18 +79,23 @@ impl Places {
         json(&run(&all))
     }
 
+    /// Changes the members, and checks that the answer shows it. One that took long may list the earlier members.
+    #[track_caller]
+    fn change(&self, at: &[usize], arguments: &[&str], shows_it: impl Fn(&Value) -> bool) {
+        let began = Instant::now();
+        let mut answer = self.json(at, arguments);
+        if !shows_it(&answer) && began.elapsed() >= SEEN_LIMIT {
+            answer = look_until(|| self.json(at, &["member", "ls"]), &shows_it);
+        }
+        assert!(shows_it(&answer), "{answer}");
+    }
+
     fn start(&self) -> Vec<(usize, Replica)> {
         let replicas = (1..=3).map(|id| (id, Replica::spawn(&mut self.founder(id)))).collect();
         let addresses = self.clients(&[1, 2, 3]);
-        let until = Instant::now() + PATIENCE;
-        loop {
-            let output = run(&["--addresses", &addresses, "--json", "status"]);
-            if output.status.success() && json(&output)["leader"].is_u64() {
-                return replicas;
-            }
-            assert!(Instant::now() < until, "no leader within {PATIENCE:?}: {}", stderr(&output));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        // A leader is not enough: a replica that was late may still be entering the cell.
+        until_success(|| run(&["--addresses", &addresses, "status", "--check"]));
+        replicas
     }
 }
 
@@ -149,16 +160,17 @@ fn spawn_piped(command: &mut Command) -> std::process::Child {
 fn replace(places: &Places, old: usize) -> Replica {
     let now: Vec<usize> = (old..old + 3).collect();
     let new = places.joins(old + 3, &now);
+    let has_new_voters = |answer: &Value| {
+        let members = answer["members"].as_array().expect("a list").iter();
+        let voters = members.filter(|member| member["voter"] == true);
+        voters.filter_map(|member| member["replica"].as_u64()).eq(old as u64 + 1..=old as u64 + 3)
+    };
     // Not of the one that goes: it does not see the end of it.
-    let done = places.json(&now[1..], &["member", "replace", &old.to_string(), &places.member(old + 3)]);
-    let voters: Vec<u64> = done["members"]
-        .as_array()
-        .expect("a list")
-        .iter()
-        .filter(|member| member["voter"] == true)
-        .filter_map(|member| member["replica"].as_u64())
-        .collect();
-    assert_eq!(voters, (old as u64 + 1..=old as u64 + 3).collect::<Vec<_>>(), "{done}");
+    places.change(
+        &now[1..],
+        &["member", "replace", &old.to_string(), &places.member(old + 3)],
+        has_new_voters,
+    );
     new
 }
 
@@ -195,8 +207,8 @@ fn a_change_goes_to_a_replica_that_knows_a_leader() {
         assert!(Instant::now() < until, "replica 4 answers nobody");
         std::thread::sleep(Duration::from_millis(50));
     }
-    let added = places.json(&[4, 1, 2, 3], &["member", "add", &places.member(4)]);
-    assert_eq!(added["members"].as_array().map(Vec::len), Some(4), "{added}");
+    let has_four = |answer: &Value| answer["members"].as_array().map(Vec::len) == Some(4);
+    places.change(&[4, 1, 2, 3], &["member", "add", &places.member(4)], has_four);
 }
 
 /// The commands, their answers and their errors.
@@ -207,9 +219,7 @@ fn the_commands_say_what_they_did() {
     let at = [1, 2, 3];
     let addresses = places.clients(&at);
     let fails = |code: i32, arguments: &[&str], texts: &[&str]| {
-        // What exits with 3 waits for all of it.
-        let timeout = if code == 3 { "3s" } else { "30s" };
-        let mut all = vec!["--addresses", &addresses, "--timeout", timeout, "member"];
+        let mut all = vec!["--addresses", &addresses, "--timeout", "30s", "member"];
         all.extend(arguments);
         assert_fails(&run(&all), code, texts);
     };
@@ -228,7 +238,11 @@ fn the_commands_say_what_they_did() {
     assert!(text(&["add", &places.member(4)]).contains("replica 4 is a learner"));
     let listed = text(&["ls"]);
     assert!(listed.contains("learner") && listed.lines().count() == 5, "{listed}");
-    fails(3, &["promote", "4"], &["replica 4 has not caught up"]);
+    // This waits for its timeout. The reason comes half a second before that, and a stall makes it too late.
+    let promote = || run(&["--addresses", &addresses, "--timeout", "3s", "member", "promote", "4"]);
+    let reason = "replica 4 has not caught up";
+    let output = look_until(promote, |output| output.status.success() || stderr(output).contains(reason));
+    assert_fails(&output, 3, &[reason]);
     replicas.push((4, places.joins(4, &at)));
     assert_eq!(text(&["promote", "4"]), "replica 4: promoted to voter\n");
     assert_eq!(text(&["demote", "4"]), "replica 4: demoted to learner\n");

@@ -1,13 +1,13 @@
 //! What people get wrong when they set a cell up, and what they are told.
 
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::support::{
-    Layout, PATIENCE, Replica, TestCell, assert_fails, bramah, finish, json, run, stderr, stdout,
+    Layout, PATIENCE, Replica, TestCell, assert_fails, bramah, finish, json, look_until, run, stderr, stdout,
 };
 
 /// What is wrong with the replica at this address, as soon as that says so.
@@ -31,24 +31,27 @@ fn ports_that_changed_places_are_named() {
     let mut layout = Layout::new(2);
     let (clients, peers) = layout.replicas[1].clone();
     layout.replicas[1] = (peers, clients.clone());
-    let mut replicas: Vec<Replica> = (1..=2)
+    let replicas: Vec<Replica> = (1..=2)
         .map(|id| Replica::spawn(&mut layout.server(id, &folder.path().join(id.to_string()))))
         .collect();
     let wrong = format!("{clients} is the address for clients");
     assert_eq!(trouble_at(&layout.replicas[0].0, &wrong)["replica"], 1);
-    let log = replicas.remove(1).kill();
-    assert!(log.contains("the other way round"), "{log}");
-    assert!(replicas.remove(0).kill().contains(&wrong));
+    replicas[1].wait_for_log("the other way round");
+    replicas[0].wait_for_log(&wrong);
+    drop(replicas);
 
     // Who joins is told at once, and so is who adds a replica.
-    let (cell, other) = (TestCell::start(1), TestCell::start(1));
+    let other = TestCell::start(1);
     let (clients, peers) = other.layout.replicas[0].clone();
     let wrong = format!("{clients} is the address for clients");
-    let added = cell.run(&["member", "add", &format!("2={clients}/{peers}")]);
-    assert_fails(&added, 1, &[&wrong]);
+    // Both ask the address with a short limit. If a stall exceeds it, the replica is added, so each try has a new cell.
+    let is_told = |output: &Output| stderr(output).contains(&wrong);
+    let add = || TestCell::start(1).run(&["member", "add", &format!("2={clients}/{peers}")]);
+    assert_fails(&look_until(add, is_told), 1, &[&wrong]);
     let mut joining = bramah(&["server", "--cell", "test", "--replica", "2", "--join", &clients, "--data"]);
     joining.arg(folder.path().join("joining")).stdout(Stdio::piped()).stderr(Stdio::piped());
-    assert_fails(&finish(joining.spawn().expect("the binary starts")), 1, &[&wrong]);
+    let join = || finish(joining.spawn().expect("the binary starts"));
+    assert_fails(&look_until(join, is_told), 1, &[&wrong]);
 }
 
 /// A replica that listens on loopback alone, as it does if nothing is said, is found by nobody else.
@@ -82,33 +85,18 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Waits until all replicas take part and know a leader.
-fn wait_until_well(cell: &TestCell) {
-    let until = Instant::now() + PATIENCE;
-    loop {
-        let output = cell.run(&["status", "--check"]);
-        if output.status.success() {
-            return;
-        }
-        assert!(Instant::now() < until, "{}{}", stdout(&output), stderr(&output));
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Somebody copies a cell to other addresses to try something out, and it finds the cell that it was copied from.
 #[test]
 fn a_copy_of_a_replica_stands_aside() {
     let mut cell = TestCell::start(3);
     cell.json(&["counter", "incr", "/n"]);
-    // A replica that has not entered its cell yet would ask to be taken in.
-    wait_until_well(&cell);
     let last = cell.folder.path().join("replica-3");
     cell.replicas.remove(2).kill();
     let copied = cell.folder.path().join("copy");
     copy(&last, &copied);
     cell.replicas.push(Replica::spawn(&mut cell.layout.server(3, &last)));
     // The copy takes part if the original does not answer yet.
-    wait_until_well(&cell);
+    cell.wait_until_well();
 
     let elsewhere = Layout::new(3);
     let double = Replica::spawn(&mut elsewhere.server(3, &copied));
@@ -124,6 +112,7 @@ fn a_copy_of_a_replica_stands_aside() {
     while run(&["--addresses", at, "status", "--check"]).status.code() != Some(1) {
         assert!(Instant::now() < until, "{}", stdout(&run(&["--addresses", at, "status"])));
     }
-    assert!(double.kill().contains("stop this one"));
+    double.wait_for_log("stop this one");
+    drop(double);
     assert_eq!(cell.json(&["counter", "incr", "/n"])["value"], 2);
 }

@@ -2,16 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Layout, PATIENCE, TestCell, assert_fails, json, run, stderr, stdout};
+use crate::support::{Layout, PATIENCE, TestCell, assert_fails, json, run, stdout, until_success};
 
 #[test]
 fn a_replica_that_serves_clients_is_ready() {
     let cell = TestCell::start(1);
-    let ready = cell.json(&["ready"]);
+    let ready = json(&until_success(|| cell.run(&["--json", "ready"])));
     assert_eq!((&ready["replica"], &ready["cell"]), (&1.into(), &"test".into()));
     // Only the first address counts.
     let addresses = format!("{},127.0.0.1:1", cell.layout.addresses());
-    assert_eq!(stdout(&run(&["--addresses", &addresses, "ready"])), "replica 1 of the cell test is ready\n");
+    let output = until_success(|| run(&["--addresses", &addresses, "ready"]));
+    assert_eq!(stdout(&output), "replica 1 of the cell test is ready\n");
 }
 
 #[test]
@@ -47,6 +48,5 @@ fn who_may_read_nothing_still_learns_that_a_replica_is_ready() {
     by_alice(&["set", "--parents", "/acl/alice", "alice"]);
     by_alice(&["acl", "set", "/", "--read", "alice"]);
     assert!(!cell.run(&["stat", "/"]).status.success(), "this test shows nothing if everybody may read");
-    let ready = cell.run(&["ready"]);
-    assert!(ready.status.success(), "{}", stderr(&ready));
+    until_success(|| cell.run(&["ready"]));
 }

@@ -59,9 +59,9 @@ fn an_open_folder_is_to_be_owned_before_it_is_closed() {
     // With its sticky bit it stays as it is, like one of another user.
     set_mode(&data, 0o1777);
     let replicas = vec![Replica::spawn(&mut layout.server(1, &data))];
-    let mut cell = TestCell { replicas, layout, folder };
+    let cell = TestCell { replicas, layout, folder };
     cell.wait_for_leader();
-    let log = cell.replicas.remove(0).kill();
+    let log = cell.replicas[0].wait_for_log("chmod o= ");
     let (own, close) = (log.find("chown -R"), log.find("chmod o= "));
     assert!(own.is_some() && own < close, "{log}");
 }

@@ -2,12 +2,12 @@
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::support::{Layout, PATIENCE, Replica, TestCell, assert_fails, finish, foreground};
+use crate::support::{Layout, PATIENCE, Replica, TestCell, assert_fails, finish, foreground, look_until};
 
 /// Runs a server that should not start.
 fn refused(command: &mut Command) -> std::process::Output {
@@ -16,10 +16,11 @@ fn refused(command: &mut Command) -> std::process::Output {
 
 #[test]
 fn a_taken_port_is_named() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let layout = Layout::new(1);
-    let (clients, peers) = &layout.replicas[0];
-    for taken in [clients, peers] {
+    for is_for_peers in [false, true] {
+        // New ports each time: a child of another test may still have a copy of the last listener.
+        let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
+        let (clients, peers) = &layout.replicas[0];
+        let taken = if is_for_peers { peers } else { clients };
         let listener = TcpListener::bind(taken).expect("a free port");
         let output = refused(&mut layout.server(1, &folder.path().join("data")));
         assert_fails(&output, 1, &[&format!("cannot listen on {taken}"), "in use"]);
@@ -96,22 +97,31 @@ fn a_stopped_leader_hands_over() {
     assert_eq!(cell.json(&["counter", "incr", "/a"])["value"], 2);
 }
 
-/// Guarantee G-12: a second signal exits at once.
-#[test]
-fn a_second_signal_does_not_wait() {
+/// Sends two signals to a leader that cannot hand over, and returns how it ended and what it had logged.
+fn signal_a_leader_twice() -> (ExitStatus, String) {
     let mut cell = TestCell::start(3);
     let leader = cell.wait_for_leader();
-    let mut replica = cell.replicas.remove(leader - 1);
+    let replica = cell.replicas.remove(leader - 1);
     // With the others held still nobody can take leadership over, so the stop has something to wait for.
     for other in &cell.replicas {
         other.signal(Signal::STOP);
     }
     replica.signal(Signal::TERM);
-    // One that comes at once is the same signal, as `timeout` sends it.
-    std::thread::sleep(Duration::from_millis(700));
-    assert!(replica.is_running(), "the stop had nothing to wait for, so this test shows nothing");
+    replica.wait_for_log("stopping; a second signal");
+    // One that comes within half a second is the same signal, as `timeout` sends it.
+    std::thread::sleep(Duration::from_millis(550));
     replica.signal(Signal::TERM);
-    let (status, log) = replica.wait();
+    replica.wait()
+}
+
+/// Guarantee G-12: a second signal exits at once.
+#[test]
+fn a_second_signal_does_not_wait() {
+    // After a stall the replica may no longer lead. Then the stop has nothing to wait for, and shows nothing.
+    let has_waited = |(status, log): &(ExitStatus, String)| {
+        !status.success() || log.contains("handing over leadership nevertheless")
+    };
+    let (status, log) = look_until(signal_a_leader_twice, has_waited);
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains("a second signal came before"), "{log}");
 }
@@ -134,9 +144,9 @@ fn a_service_manager_is_told() {
     let replica = Replica::spawn(command.stdin(Stdio::null()));
     assert_eq!(told(), "READY=1");
     replica.signal(Signal::HUP);
+    replica.wait_for_log("ignored SIGHUP");
     replica.signal(Signal::TERM);
     assert_eq!(told(), "STOPPING=1");
     let (status, log) = replica.wait();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(log.contains("ignored SIGHUP"), "{log}");
 }

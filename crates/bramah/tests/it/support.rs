@@ -1,17 +1,17 @@
 //! Running the binary, and replicas that never outlive their test.
 
-use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bramah::demo::cell::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// The binary under test.
 pub(crate) const BRAMAH: &str = env!("CARGO_BIN_EXE_bramah");
@@ -87,6 +87,27 @@ pub(crate) fn wait(child: &mut Child, limit: Duration) -> ExitStatus {
     }
 }
 
+/// Looks until the result is as expected. After [`PATIENCE`] it returns the last one, which the caller must check.
+#[must_use]
+pub(crate) fn look_until<T>(mut look: impl FnMut() -> T, is_expected: impl Fn(&T) -> bool) -> T {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let seen = look();
+        if is_expected(&seen) || Instant::now() > until {
+            return seen;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Repeats a command that changes nothing until it succeeds: some have a fixed limit that a stall exceeds.
+#[track_caller]
+pub(crate) fn until_success(run: impl FnMut() -> Output) -> Output {
+    let output = look_until(run, |output| output.status.success());
+    assert!(output.status.success(), "{}{}", stdout(&output), stderr(&output));
+    output
+}
+
 /// What was written to standard error.
 pub(crate) fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -116,34 +137,54 @@ pub(crate) fn json(output: &Output) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// What tests were given. Between a test's choice of a port and its use, nobody listens there.
-static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+/// Between a test's choice of a port and its use, nobody listens there. So these are above the ports that the demo
+/// chooses, and above those that the kernel hands out by default.
+const PORTS: Range<u16> = 61_000..65_000;
+
+/// How many ports a process claims at once.
+const BLOCK: u16 = 50;
+
+/// The ports that this process has claimed and not yet given to a test.
+static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+
+/// A block belongs to the process that listens on its first port, so that several runs can share a machine.
+fn claim_block() -> Range<u16> {
+    let claim = |first: u16| {
+        std::mem::forget(TcpListener::bind(("127.0.0.1", first)).ok()?);
+        Some(first + 1..first + BLOCK)
+    };
+    PORTS.step_by(BLOCK.into()).find_map(claim).expect("there are free ports")
+}
+
+/// The socket does not listen: a child that another test starts just now has a copy of it, and would block the port.
+fn is_free(port: u16) -> bool {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], port).into())).is_ok()
+}
+
+/// The first of so many consecutive free ports.
+fn consecutive_ports(count: u16) -> u16 {
+    let mut unused = UNUSED.lock().expect("there are free ports");
+    loop {
+        if unused.end - unused.start < count {
+            *unused = claim_block();
+        }
+        let first = unused.start;
+        unused.start += count;
+        if (first..unused.start).all(is_free) {
+            return first;
+        }
+    }
+}
 
 /// Free ports that no other test gets.
 pub(crate) fn ports(count: usize) -> Vec<u16> {
-    let mut given = GIVEN.lock().expect("there are free ports");
-    let mut ports = Vec::new();
-    while ports.len() < count {
-        let port = free_ports(1).expect("free ports")[0];
-        if given.insert(port) {
-            ports.push(port);
-        }
-    }
-    ports
+    (0..count).map(|_| consecutive_ports(1)).collect()
 }
 
-/// A free `--port-base` for `bramah dev`, which uses further ports after it.
+/// A free `--port-base` for `bramah dev`, which uses up to 21 further ports after it.
 pub(crate) fn port_base() -> u16 {
-    loop {
-        let base = ports(1)[0];
-        let further = [1, 10, 11, 20, 21].map(|offset| base + offset);
-        let mut given = GIVEN.lock().expect("there are free ports");
-        let is_free = |port: &u16| !given.contains(port) && TcpListener::bind(("127.0.0.1", *port)).is_ok();
-        if further.iter().all(is_free) {
-            given.extend(further);
-            return base;
-        }
-    }
+    consecutive_ports(22)
 }
 
 /// Addresses for a cell of this many replicas, on free ports.
@@ -197,7 +238,8 @@ impl Layout {
 /// A replica's process. It ends with its handle.
 pub(crate) struct Replica {
     child: Child,
-    log: Option<std::thread::JoinHandle<Vec<u8>>>,
+    log: Arc<Mutex<String>>,
+    reader: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Replica {
@@ -205,8 +247,29 @@ impl Replica {
     pub(crate) fn spawn(command: &mut Command) -> Self {
         let mut child =
             command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the binary starts");
-        let log = read_in_background(child.stderr.take().expect("it is piped"));
-        Self { child, log: Some(log) }
+        let pipe = BufReader::new(child.stderr.take().expect("it is piped"));
+        let log = Arc::new(Mutex::new(String::new()));
+        let read = Arc::clone(&log);
+        let reader = std::thread::spawn(move || {
+            for line in pipe.split(b'\n').map_while(Result::ok) {
+                let mut read = read.lock().expect("nobody panics with it");
+                read.push_str(&String::from_utf8_lossy(&line));
+                read.push('\n');
+            }
+        });
+        Self { child, log, reader: Some(reader) }
+    }
+
+    fn log(&self) -> String {
+        self.log.lock().expect("nobody panics with it").clone()
+    }
+
+    /// Waits until the log has this text, and returns the log. A line is written a moment after its event.
+    #[track_caller]
+    pub(crate) fn wait_for_log(&self, text: &str) -> String {
+        let log = look_until(|| self.log(), |log| log.contains(text));
+        assert!(log.contains(text), "{text:?} is not in: {log}");
+        log
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -238,8 +301,8 @@ impl Replica {
     /// Waits for its end by itself, and returns how it ended and what it had logged.
     pub(crate) fn wait(mut self) -> (ExitStatus, String) {
         let status = wait(&mut self.child, PATIENCE);
-        let log = self.log.take().expect("it is taken only here").join().expect("a reader that only reads");
-        (status, String::from_utf8_lossy(&log).into_owned())
+        self.reader.take().expect("it is taken only here").join().expect("a reader that only reads");
+        (status, self.log())
     }
 }
 
@@ -262,6 +325,10 @@ impl TestCell {
     pub(crate) fn start(replicas: usize) -> Self {
         let cell = Self::start_some(replicas, replicas);
         cell.wait_for_leader();
+        if replicas > 1 {
+            // A replica that was late may still be entering the cell, and has no vote until then.
+            cell.wait_until_well();
+        }
         cell
     }
 
@@ -301,6 +368,12 @@ impl TestCell {
             std::thread::sleep(Duration::from_millis(50));
         }
         panic!("no leader within {PATIENCE:?}");
+    }
+
+    /// Waits until all replicas take part and know a leader.
+    #[track_caller]
+    pub(crate) fn wait_until_well(&self) {
+        until_success(|| self.run(&["status", "--check"]));
     }
 
     /// Runs a command against this cell, with more time than usual: where many tests run, it may take long to elect a

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::support::{Layout, Replica, TestCell, assert_fails, json, run, stdout};
+use crate::support::{Layout, Replica, TestCell, assert_fails, json, run, stdout, until_success};
 
 /// A cell of one replica with certificates from `bramah cert`.
 struct SecureCell {
@@ -52,7 +52,7 @@ fn commands_connect_by_tls() {
     assert_eq!(status["replicas"][0]["warnings"], serde_json::json!([]), "{status}");
     assert_fails(&secure.cell.run(&["get", "/a"]), 1, &["this port speaks TLS only"]);
 
-    assert!(secure.run(&["ready"]).status.success());
+    until_success(|| secure.run(&["ready"]));
     let backup = secure.cell.folder.path().join("backup");
     json(&secure.run(&["--json", "snapshot", "save", backup.to_str().expect("a plain path")]));
     // The settings of the replica say how to ask it.

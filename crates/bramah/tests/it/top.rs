@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::locks::{Running, soon};
-use crate::support::{PATIENCE, TestCell, assert_fails, run, stdout};
+use crate::locks::Running;
+use crate::support::{TestCell, assert_fails, json, look_until, run, stdout, until_success};
 use crate::terminal::Terminal;
 
 #[test]
@@ -12,16 +12,17 @@ fn one_picture_is_printed_where_nobody_watches() {
     let mut holder = Running::start(&cell, &["lock", "/job", "--", "sh", "-c", "echo held; exec sleep 1000"]);
     assert_eq!(holder.says(), "held");
     let _waiter = Running::start(&cell, &["lock", "/job", "--", "true"]);
-    let top = |more: &[&str]| cell.run(&[&["top", "--interval", "200ms"][..], more].concat());
-    soon(PATIENCE, "the lock is listed", || {
-        let shown: Value = serde_json::from_str(&stdout(&top(&["--json"]))).expect("one object");
-        assert_eq!(
-            (&shown["leader"], &shown["replicas"][0]["role"]),
-            (&Value::from(1), &Value::from("leader"))
-        );
-        shown["locks"][0]["waiter_count"] == 1
-    });
-    let text = stdout(&top(&[]));
+    // A picture lacks the replica if its status takes more than a second.
+    let top =
+        |more: &[&str]| until_success(|| cell.run(&[&["top", "--interval", "200ms"][..], more].concat()));
+    let is_complete = |shown: &Value| {
+        shown["leader"] == 1
+            && shown["replicas"][0]["role"] == "leader"
+            && shown["locks"][0]["waiter_count"] == 1
+    };
+    let shown = look_until(|| json(&top(&["--json"])), is_complete);
+    assert!(is_complete(&shown), "{shown}");
+    let text = look_until(|| stdout(&top(&[])), |text| text.contains("leader is") && text.contains("/job"));
     assert!(text.starts_with("cell test: leader is replica 1"), "{text}");
     assert!(text.contains("/job  held by") && text.contains("  1 waiting: "), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 80) && !text.contains('\x1b'), "{text}");

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use bramah::demo::cell::free_ports;
 use bramah_server::{Member, Server, ServerConfig, ServerOptions, TraceOptions, Tuning};
 use tokio::net::TcpListener;
 
-use crate::support::bramah;
+use crate::support::{bramah, ports};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -17,8 +16,7 @@ async fn a_command_belongs_to_the_trace_that_the_environment_names() {
     let collector = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let endpoint = collector.local_addr().expect("it has an address").to_string();
     let folder = tempfile::tempdir().expect("a folder");
-    let addresses: Vec<String> =
-        free_ports(2).expect("free ports").iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    let addresses: Vec<String> = ports(2).iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let (peer_address, client_address) = (addresses[0].clone(), addresses[1].clone());
     let config = ServerConfig {
         cell: "test".to_owned(),
