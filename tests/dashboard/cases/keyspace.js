@@ -23,6 +23,8 @@ test("keys are found by prefix, page by page", async (t) => {
   await etcd("kv/txn", { success });
   await etcd("kv/put", put("/other", ""));
   await sees(page, "h1", "The keyspace has 61 keys.");
+  // The list is polled on its own. Without this key, it would look the same before and after the click.
+  await sees(page, "tbody", /^\/other/);
   await page.getByRole("link", { name: "pods/" }).first().click();
   await sees(page, "tbody", /^\/registry\/pods\/web-100/);
   await button(page, "Next").click();

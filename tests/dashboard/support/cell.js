@@ -14,14 +14,21 @@ import { DEADLINE_MS, eventually } from "./wait.js";
 const PROGRAM = resolve(process.env.BRAMAH_PROGRAM ?? assert.fail("set BRAMAH_PROGRAM to the path of bramah"));
 export const REPLICAS = [1, 2, 3];
 
-/** The first of six free ports, below those that the system gives to outgoing connections. */
+/** @param {number} port */
+async function listen(port) {
+  const server = createServer().listen(port, "127.0.0.1");
+  await once(server, "listening");
+  return server;
+}
+
+/**
+ * The first of six free ports, below those of the tests in Rust and of outgoing connections. This process keeps the
+ * seventh open, so that no other run takes the six while a replica is down.
+ */
 const freePorts = () => eventually(async () => {
-  const first = randomInt(22000, 22994);
-  for (let port = first; port < first + 6; port += 1) {
-    const server = createServer().listen(port, "127.0.0.1");
-    await once(server, "listening");
-    await once(server.close(), "close");
-  }
+  const first = 11000 + 10 * randomInt(100);
+  (await listen(first + 6)).unref();
+  for (let port = first; port < first + 6; port += 1) await once((await listen(port)).close(), "close");
   return first;
 });
 
