@@ -18,6 +18,9 @@ const LIMIT: Duration = Duration::from_secs(20 * 60);
 /// The same version as in `python/etcd3.txt`.
 const ETCD3: &str = "0.12.0";
 
+const ETCD3GW_LEFT_OUT: LeftOut =
+    &[("test_watch_unicode", "calls only a mock, and fails if the machine stalls for a second")];
+
 const STOPS_PROCESSES: &str = "stops processes that it finds by their name";
 
 const ETCD3_LEFT_OUT: LeftOut = &[
@@ -33,6 +36,9 @@ pub(super) fn etcd3gw(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let cluster = setting.cluster(1)?;
     let mut pytest = pytest(setting, &python);
     pytest.args(["--pyargs", "etcd3gw.tests.test_etcd3gw"]);
+    let others = Vec::from_iter(ETCD3GW_LEFT_OUT.iter().map(|(test, _)| format!("not {test}")));
+    pytest.arg("-k").arg(others.join(" and "));
+    tally.leave_out(ETCD3GW_LEFT_OUT);
     pytest.env("TOOZ_TEST_HTTP_URL", cluster.urls()).env("TOOZ_TEST_ETCD_PORT", port(cluster.address(0)));
     count(pytest, setting, &cluster, tally)
 }

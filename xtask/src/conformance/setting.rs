@@ -1,6 +1,7 @@
 //! What each suite is given, and how it gets the programs that it needs.
 
-use std::fs;
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -67,9 +68,14 @@ impl Setting {
             ));
         };
         let requirements = self.source(&format!("python/{name}.txt"));
-        let venv = self.cache()?.join("python").join(name);
-        let (python, installed) = (venv.join("bin/python"), venv.join("installed.txt"));
         let wanted = version + &fs::read_to_string(&requirements)?;
+        // All checkouts share the cache, and none may clear an environment that another one installs or uses.
+        let mut hasher = DefaultHasher::new();
+        hasher.write(wanted.as_bytes());
+        let venv = self.cache()?.join("python").join(format!("{name}-{:016x}", hasher.finish()));
+        let lock = File::create(self.cache()?.join(format!("python-{name}.lock")))?;
+        lock.lock().context("cannot lock the cache")?;
+        let (python, installed) = (venv.join("bin/python"), venv.join("installed.txt"));
         if !python.exists() || !fs::read_to_string(&installed).is_ok_and(|text| text == wanted) {
             eprintln!("xtask: installing the Python packages for {name}");
             let mut create = command("python3", &["-m", "venv", "--clear"]);
