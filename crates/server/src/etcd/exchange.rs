@@ -1,7 +1,6 @@
 //! The requests and the responses of one call, whether it came by gRPC or through the gateway.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,7 +13,8 @@ use futures_util::{Stream, StreamExt};
 use http_body::Body;
 use hyper::body::Incoming;
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::request_memory::Reservation;
 
 /// Maximum size of a request, as in etcd. gRPC accepts half a MiB more, so that the error is that of etcd.
 const MAX_REQUEST_BYTES: usize = 1536 << 10;
@@ -35,12 +35,7 @@ pub(crate) struct Requests(Source);
 
 enum Source {
     Complete(std::vec::IntoIter<Bytes>),
-    Arriving {
-        body: Incoming,
-        deframer: Deframer,
-        memory: Option<Arc<Semaphore>>,
-        reserved: Option<OwnedSemaphorePermit>,
-    },
+    Arriving { body: Incoming, deframer: Deframer, memory: Option<Reservation> },
 }
 
 /// The responses of a call, with the framing of gRPC.
@@ -62,12 +57,12 @@ impl Requests {
     }
 
     /// Those in the body of a gRPC call. A large one takes its bytes from `memory` while it is incomplete.
-    pub(super) fn arriving(method: Method, body: Incoming, memory: &Arc<Semaphore>) -> Requests {
+    pub(super) fn arriving(method: Method, body: Incoming, memory: Reservation) -> Requests {
         let (max_bytes, memory) = match method {
             Method::Watch | Method::LeaseKeepAlive => (OWN_BYTES, None),
-            _ => (MAX_MESSAGE_BYTES, Some(Arc::clone(memory))),
+            _ => (MAX_MESSAGE_BYTES, Some(memory)),
         };
-        Requests(Source::Arriving { body, deframer: Deframer::new(max_bytes), memory, reserved: None })
+        Requests(Source::Arriving { body, deframer: Deframer::new(max_bytes), memory })
     }
 
     /// The request of a call that has one.
@@ -83,13 +78,15 @@ impl Requests {
     }
 
     fn poll_request(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
-        let (body, deframer, memory, reserved) = match &mut self.0 {
+        let (body, deframer, memory) = match &mut self.0 {
             Source::Complete(requests) => return Poll::Ready(Ok(requests.next())),
-            Source::Arriving { body, deframer, memory, reserved } => (body, deframer, memory, reserved),
+            Source::Arriving { body, deframer, memory } => (body, deframer, memory),
         };
         loop {
             if let Some(request) = deframer.pop()? {
-                *reserved = None;
+                if let Some(memory) = memory {
+                    memory.release();
+                }
                 return Poll::Ready(Ok(Some(request)));
             }
             let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(context)) else {
@@ -101,12 +98,7 @@ impl Requests {
             if let Some(memory) = memory
                 && deframer.buffered() + piece.len() > OWN_BYTES
             {
-                let more = Arc::clone(memory).try_acquire_many_owned(piece.len() as u32);
-                let mut more = more.map_err(|_| Error::TooManyRequests)?;
-                if let Some(earlier) = reserved.take() {
-                    more.merge(earlier);
-                }
-                *reserved = Some(more);
+                memory.grow(piece.len())?;
             }
             deframer.push(piece);
         }
@@ -127,6 +119,7 @@ impl Stream for Requests {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::sync::Arc;
 
     use futures_util::FutureExt;
     use hyper::server::conn::http1;
@@ -137,9 +130,10 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::etcd::request_memory::RequestMemory;
 
     /// A put of this length, of which all but the last byte is sent, and the connection for that byte.
-    async fn nearly_complete(bytes: usize, memory: &Arc<Semaphore>) -> (Requests, DuplexStream) {
+    async fn nearly_complete(bytes: usize, memory: &Arc<RequestMemory>) -> (Requests, DuplexStream) {
         let ((server, mut client), (bodies, mut body)) = (duplex(2 * bytes), mpsc::unbounded_channel());
         let service = service_fn(move |request: http::Request<Incoming>| {
             bodies.send(request.into_body()).expect("the test waits");
@@ -149,6 +143,7 @@ mod tests {
         let head = format!("POST / HTTP/1.1\r\ncontent-length: {}\r\n\r\n\0", 5 + bytes);
         let sent = [head.as_bytes(), &(bytes as u32).to_be_bytes(), &vec![7; bytes - 1]].concat();
         client.write_all(&sent).await.expect("it is open");
+        let memory = memory.reservation(([127, 0, 0, 1], 1).into());
         (Requests::arriving(Method::Put, body.recv().await.expect("a request"), memory), client)
     }
 
@@ -159,26 +154,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_incomplete_requests_share_a_limit_and_small_ones_need_none_of_it() {
         const LARGE: usize = 1 << 20;
-        let memory = Arc::new(Semaphore::new(LARGE));
+        let memory = RequestMemory::new(2 * LARGE);
         let (mut first, mut client) = nearly_complete(LARGE, &memory).await;
         assert!(waits(&mut first).await);
         let (second, _client) = nearly_complete(LARGE, &memory).await;
         assert_eq!(second.only().await, Err(Error::TooManyRequests.into()));
-        let taken = memory.try_acquire_many(memory.available_permits() as u32);
-        let (mut small, _client) = nearly_complete(OWN_BYTES / 2, &memory).await;
+        let (mut small, _client) = nearly_complete(OWN_BYTES / 2, &RequestMemory::new(0)).await;
         assert!(waits(&mut small).await);
-        drop(taken);
         client.write_all(&[7]).await.expect("it is open");
         assert_eq!(first.only().await.map(|request| request.len()), Ok(LARGE));
-        assert_eq!(memory.available_permits(), LARGE);
+        assert!(memory.is_unused());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_request_that_stays_incomplete_fails_and_frees_its_memory() {
-        let memory = Arc::new(Semaphore::new(1 << 20));
+        let memory = RequestMemory::new(1 << 20);
         let (mut requests, _client) = nearly_complete(100_000, &memory).await;
-        assert!(waits(&mut requests).await && memory.available_permits() < 1 << 20);
+        assert!(waits(&mut requests).await && !memory.is_unused());
         assert_eq!(requests.only().await.map_err(|status| status.code), Err(Code::DeadlineExceeded));
-        assert_eq!(memory.available_permits(), 1 << 20);
+        assert!(memory.is_unused());
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn serve(
 ) -> Response<Body> {
     etcd.front.observer.note_grpc_call(Some(connection.remote));
     let (head, body) = request.into_parts();
-    let requests = Requests::arriving(method, body, &etcd.incomplete);
+    let requests = Requests::arriving(method, body, etcd.incomplete.reservation(connection.remote));
     let answer = etcd.call(method, &head.headers, Some(&connection), requests).await;
     let mut response = Response::new(Body::empty());
     // The map of the request has the room already.

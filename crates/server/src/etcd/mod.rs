@@ -9,6 +9,7 @@ mod caller;
 mod failures;
 mod audit;
 mod writer;
+mod request_memory;
 mod exchange;
 mod watch;
 mod keep_alives;

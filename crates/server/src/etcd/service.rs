@@ -20,6 +20,7 @@ use super::exchange::Answer;
 use super::failures;
 use super::keep_alives::KeepAlives;
 use super::lease_pacing::LeasePacing;
+use super::request_memory::RequestMemory;
 use super::watch::Hub;
 use super::write_delay::WriteDelay;
 use super::writer::{CALL_LIMIT, Writer};
@@ -55,7 +56,7 @@ pub(crate) struct Etcd {
     pub(super) hub: Arc<Hub>,
     pub(super) leadership: watch::Receiver<Leadership>,
     /// Limits the memory of requests that have not arrived completely.
-    pub(super) incomplete: Arc<Semaphore>,
+    pub(super) incomplete: Arc<RequestMemory>,
     /// Limits the memory of long responses that their clients have not taken yet.
     pub(super) unsent: Arc<Semaphore>,
     /// One password is hashed at a time, because that takes a core for a twentieth of a second.
@@ -76,7 +77,7 @@ impl Etcd {
             writer: Writer::new(front.cell.clone(), front.observer.clone(), sender),
             hub: Hub::new(front.cell.clone()),
             leadership: front.cell.leadership(),
-            incomplete: Arc::new(Semaphore::new(INCOMPLETE_BYTES)),
+            incomplete: RequestMemory::new(INCOMPLETE_BYTES),
             unsent: Arc::new(Semaphore::new(MAX_RESPONSE_BYTES)),
             hashing: Arc::new(Semaphore::new(1)),
             keep_alives: Arc::default(),
