@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{RwLock, broadcast, oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::error::Error;
 use crate::node::canonical;
@@ -25,10 +25,8 @@ use crate::session::settings::{Settings, check_deadline};
 use crate::session::task::{Opening, Session, TaskContext};
 use crate::session::view::SessionView;
 
-/// How long [`Client::close`] waits. This is a little longer than the session's task needs at most.
+/// How long [`Client::close`] waits for the session's task. This is a little longer than the task needs at most.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(2500);
-/// How long of this time it waits for background work.
-const FINISH_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// A client with a session in a cell. Clones are cheap and share the session. Any number of calls can run at the same
 /// time, under any executor: the tokio runtime in which the client was connected does their work, as long as it runs.
@@ -198,14 +196,16 @@ impl Client {
 
     /// Ends the session for all clones, and waits for that, 2.5 s at most. Earlier calls have a second to finish.
     /// Later calls fail with [`Error::Closed`].
+    ///
+    /// If an item is being taken from a [queue](Client::queue) or put back, it first waits for that, for the client's
+    /// deadline at most, so that the item is not lost.
     pub async fn close(self) {
         let closing = async {
-            let until = Instant::now() + CLOSE_TIMEOUT;
-            let _ = timeout(FINISH_TIMEOUT, self.shared.unfinished.write()).await;
+            let _ = timeout(self.deadline, self.shared.unfinished.write()).await;
             self.shared.queue.close();
             let mut done = self.shared.done.clone();
             // Nothing is ever sent. The task drops the sender when it ends.
-            let _ = timeout_at(until, done.changed()).await;
+            let _ = timeout(CLOSE_TIMEOUT, done.changed()).await;
         };
         self.runtime().run(closing).await;
     }
@@ -245,5 +245,28 @@ impl Client {
 impl std::fmt::Debug for Client {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Client").field("session", &self.session()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An election can delay the call that puts an item back into its queue.
+    #[tokio::test(start_paused = true)]
+    async fn close_waits_for_background_work_until_the_deadline() {
+        let deadline = Duration::from_secs(10);
+        for (work_takes, waits) in [(deadline / 2, deadline / 2), (deadline * 2, deadline)] {
+            let builder = Client::builder().addresses(["127.0.0.1:1"]).deadline(deadline);
+            let client = builder.without_session().await.expect("good settings");
+            let unfinished = Arc::clone(&client.shared.unfinished).read_owned().await;
+            tokio::spawn(async move {
+                tokio::time::sleep(work_takes).await;
+                drop(unfinished);
+            });
+            let began = Instant::now();
+            client.close().await;
+            assert_eq!(began.elapsed(), waits);
+        }
     }
 }
