@@ -19,7 +19,8 @@ const QUEUE: usize = 4 * 1024 * 1024;
 /// Listens beside the other workers on the same address. The kernel sends each source's datagrams to one of them.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<StdSocket> {
     let socket = Raw::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_reuse_port(true)?;
+    // With this option, the kernel might choose a port that another proxy has.
+    socket.set_reuse_port(address.port() != 0)?;
     socket.set_nonblocking(true)?;
     // The kernel reduces it to what the machine allows.
     socket.set_recv_buffer_size(QUEUE)?;
@@ -30,6 +31,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<StdSocket> {
         }
     }
     socket.bind(&address.into())?;
+    socket.set_reuse_port(true)?;
     Ok(socket.into())
 }
 
@@ -115,4 +117,23 @@ fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Source)>
 fn standard(address: SockaddrStorage) -> Option<SocketAddr> {
     let v4 = address.as_sockaddr_in().map(|&address| SocketAddr::V4(address.into()));
     v4.or_else(|| address.as_sockaddr_in6().map(|&address| SocketAddr::V6(address.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    /// Among this many random ports, about four would occur twice.
+    const PROXIES: usize = 500;
+
+    #[test]
+    fn a_chosen_port_is_shared_only_with_the_other_workers() {
+        let address = |socket: &StdSocket| socket.local_addr().expect("it is bound");
+        let first = |_| listen(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let sockets: Vec<_> = (0..PROXIES).map(first).collect();
+        assert_eq!(sockets.iter().map(address).collect::<HashSet<_>>().len(), PROXIES);
+        listen(address(&sockets[0])).expect("a second worker joins");
+    }
 }
