@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bramah_client::{Client, Error, Route};
 use bramah_server::{Member, Server, ServerConfig, Tuning};
+use tokio::net::TcpSocket;
 
 const INCREMENTS_A_NODE: i64 = 1_000;
 
@@ -14,7 +15,10 @@ const INCREMENTS_A_NODE: i64 = 1_000;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Each node gets the addresses of all, and a folder for its copy of the counter.
     let folder = tempfile::tempdir()?;
-    let members = [(1, free_ports()?), (2, free_ports()?), (3, free_ports()?)];
+    let mut reserved = Vec::new();
+    let mut address = || reserve_address(&mut reserved);
+    let mut member = || std::io::Result::Ok(Member { peer_address: address()?, client_address: address()? });
+    let members = [(1, member()?), (2, member()?), (3, member()?)];
     let mut nodes = Vec::new();
     for (id, own) in members.clone() {
         let node = Server::start(ServerConfig {
@@ -59,7 +63,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while visitors.get().await? < total / 2 {
         tokio::task::yield_now().await;
     }
-    let leader = client.status().await?.leader.ok_or("there is no leader")?.replica;
+    let leader = loop {
+        if let Some(leader) = client.status().await?.leader {
+            break leader.replica;
+        }
+    };
     nodes.remove(leader as usize - 1).kill().await;
     println!("node {leader} was the leader and died, after about {} of {total} increments", total / 2);
 
@@ -115,8 +123,12 @@ async fn campaign(addresses: Vec<String>, number: u64, elected: tokio::sync::mps
     }
 }
 
-/// Two unused ports: one for the other nodes, one for clients.
-fn free_ports() -> std::io::Result<Member> {
-    let free = || std::net::TcpListener::bind("127.0.0.1:0")?.local_addr();
-    Ok(Member { peer_address: free()?.to_string(), client_address: free()?.to_string() })
+/// An unused address. While its socket is in `reserved`, the system gives it to nobody else, but a node can listen there.
+fn reserve_address(reserved: &mut Vec<TcpSocket>) -> std::io::Result<String> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    let address = socket.local_addr()?;
+    reserved.push(socket);
+    Ok(address.to_string())
 }

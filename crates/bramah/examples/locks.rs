@@ -112,12 +112,13 @@ async fn print_session_events(client: Client) {
 async fn watching(client: &Client) -> Result<(), Error> {
     client.mkdir("/config").await?;
     client.set("/config/colour", "green").await?;
-    let told = tokio::time::timeout(Duration::from_millis(500), print_changes(client));
-    let (told, ()) = tokio::join!(told, async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let _ = client.set("/config/colour", "blue").await;
-    });
-    told.unwrap_or(Ok(()))
+    let mut watch = client.watch("/config/colour").await?;
+    client.set("/config/colour", "blue").await?;
+    if let WatchEvent::Happened(event) = watch.next().await? {
+        println!("{} {:?}", event.path, event.change);
+    }
+    // An application would follow the changes for as long as it runs.
+    tokio::time::timeout(Duration::from_millis(100), print_changes(client)).await.unwrap_or(Ok(()))
 }
 
 async fn print_changes(client: &Client) -> Result<(), Error> {

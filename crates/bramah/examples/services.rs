@@ -10,7 +10,7 @@ use bramah_client::discovery::grpc_health::HealthCheckRequest;
 use bramah_client::discovery::grpc_health::health_client::HealthClient;
 use bramah_client::discovery::{CallSettings, Follower, Instance, Snapshot};
 use bramah_client::{Client, Route};
-use bramah_server::{Member, Server, ServerConfig, Tuning};
+use bramah_server::TestCell;
 
 /// Number of measurements.
 const TIMES: usize = 1_000;
@@ -19,15 +19,15 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let folder = tempfile::tempdir()?;
-    let (nodes, addresses) = cell(folder.path()).await?;
+    let cell = TestCell::start(3).await?;
+    let addresses = cell.addresses();
     let client = Client::builder().addresses(addresses.clone()).route(Route::Fixed(0)).connect().await?;
     match std::env::args().nth(1).as_deref() {
         Some("--measure") => measure(&client, addresses).await?,
         _ => show(&client).await?,
     }
     client.close().await;
-    drop(nodes);
+    cell.stop().await;
     Ok(())
 }
 
@@ -89,36 +89,4 @@ async fn until(follower: &mut Follower, known: impl Fn(&Snapshot) -> bool) -> Re
         Ok(())
     };
     tokio::time::timeout(LIMIT, waiting).await.map_err(|_| "not within 30 s")?
-}
-
-async fn cell(folder: &std::path::Path) -> Result<(Vec<Server>, Vec<String>), Box<dyn std::error::Error>> {
-    let members = [(1, free_ports()?), (2, free_ports()?), (3, free_ports()?)];
-    let mut nodes = Vec::new();
-    for (id, own) in members.clone() {
-        let node = Server::start(ServerConfig {
-            cell: "example".into(),
-            replica: id,
-            data: folder.join(format!("node-{id}")),
-            clients_listen: own.client_address,
-            peers_listen: own.peer_address,
-            members: members.to_vec(),
-            bootstrap: true,
-            replace: false,
-            join: Vec::new(),
-            max_connections: 100,
-            token_key_file: None,
-            dns: None,
-            tuning: Tuning::default(),
-        });
-        nodes.push(node.await?);
-    }
-    Ok((nodes, members.map(|(_, member)| member.client_address).to_vec()))
-}
-
-fn free_ports() -> std::io::Result<Member> {
-    let listeners =
-        [std::net::TcpListener::bind("127.0.0.1:0")?, std::net::TcpListener::bind("127.0.0.1:0")?];
-    let [client_address, peer_address] =
-        listeners.map(|listener| listener.local_addr().map(|at| at.to_string()));
-    Ok(Member { client_address: client_address?, peer_address: peer_address? })
 }

@@ -116,8 +116,8 @@ impl TestCell {
             return Err(StartError::Config(format!("the test cell has no replica {replica}")));
         };
         if replica.server.is_none() {
-            replica.reserved.clear();
             replica.server = Some(Server::start(replica.config.clone()).await?);
+            replica.reserved.clear();
         }
         Ok(())
     }

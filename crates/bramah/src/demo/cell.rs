@@ -1,15 +1,14 @@
 //! Runs three replicas as processes on this machine, each of which can be killed and started again.
 
 use std::fs::{File, OpenOptions};
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bramah_client::{ClientBuilder, ReplicaStatus};
-use rand::RngExt;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 use crate::cli::ClientTls;
 use crate::command::cert::LocalFiles;
@@ -37,6 +36,7 @@ pub struct LocalCell {
     keep: bool,
     /// `None`: connections are in plain text.
     tls: Option<LocalFiles>,
+    _reserved_ports: Vec<TcpSocket>,
 }
 
 struct Replica {
@@ -109,7 +109,7 @@ impl LocalCell {
         let files = || LocalFiles::create(&folder.path().join("tls"), CELL);
         let tls = tls.then(files).transpose();
         let tls = tls.map_err(|failure| CellError::Certificates(failure.message))?;
-        let ports = free_ports(2 * REPLICAS as usize)?;
+        let (ports, sockets): (Vec<_>, _) = reserve_ports(2 * REPLICAS as usize)?.into_iter().unzip();
         let address = |port: u16| format!("127.0.0.1:{port}");
         let replicas = (1..=REPLICAS).zip(ports.chunks(2)).map(|(id, ports)| Replica {
             id,
@@ -123,6 +123,7 @@ impl LocalCell {
             folder: Some(folder),
             keep,
             tls,
+            _reserved_ports: sockets,
         })
     }
 
@@ -372,21 +373,43 @@ fn io(what: &str) -> impl FnOnce(std::io::Error) -> CellError {
     move |error| CellError::Io { what, error }
 }
 
-/// Different unused ports. They are below the range from which the kernel chooses ports for outgoing
-/// connections (32,768 and up by default), so that no connection uses the port of a killed replica before it
-/// starts again.
+/// Different unused ports.
+#[deprecated(note = "another program can take these ports; `LocalCell` reserves its own")]
 pub fn free_ports(count: usize) -> Result<Vec<u16>, CellError> {
+    Ok(reserve_ports(count)?.into_iter().map(|(port, _)| port).collect())
+}
+
+/// Different unused ports, each with a socket that keeps other demos from choosing it, but lets a replica listen. They are
+/// below the range from which the kernel chooses ports for outgoing connections (32,768 and up by default), so that no
+/// connection takes the port of a killed replica, even after the demo has ended.
+fn reserve_ports(count: usize) -> Result<Vec<(u16, TcpSocket)>, CellError> {
     const TRIES: usize = 1_000;
-    let mut random = rand::rng();
-    let mut ports = Vec::new();
-    for _ in 0..TRIES {
-        let port = random.random_range(12_000..32_000);
-        if !ports.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            ports.push(port);
-        }
-        if ports.len() == count {
-            return Ok(ports);
+    let candidates = (0..TRIES).map(|_| rand::random_range(12_000..32_000));
+    let reserved: Vec<_> =
+        candidates.filter_map(|port| Some((port, reserve(port).ok()?))).take(count).collect();
+    if reserved.len() < count {
+        return Err(io("find free ports on 127.0.0.1")(std::io::ErrorKind::AddrInUse.into()));
+    }
+    Ok(reserved)
+}
+
+fn reserve(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 0, 1], port).into())?;
+    // Only now, or it would have been bound beside another reservation.
+    socket.set_reuseaddr(true)?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserved_port_serves_a_replica_but_no_other_demo() {
+        for (port, _socket) in reserve_ports(2).expect("free ports") {
+            assert!(reserve(port).is_err());
+            std::net::TcpListener::bind(("127.0.0.1", port)).expect("a replica can listen");
         }
     }
-    Err(io("find free ports on 127.0.0.1")(std::io::ErrorKind::AddrInUse.into()))
 }
