@@ -360,12 +360,28 @@ mod tests {
         }
     }
 
+    /// Measures the workload, and again for longer if the machine was too busy for enough calls.
+    async fn measure(
+        workload: &str,
+        run: impl AsyncFn(&Fake, &Plan) -> Result<Measured, String>,
+        is_enough: impl Fn(&Measured) -> bool,
+    ) -> (Fake, Measured) {
+        for seconds in ["0.2", "2", "20"] {
+            let args = args(&["--workload", workload, "--seconds", seconds, "--warmup", "0"]);
+            let target = Fake::default();
+            let measured = run(&target, &Plan::new(&args)).await.expect("a run");
+            if is_enough(&measured) {
+                return (target, measured);
+            }
+        }
+        panic!("too few calls of {workload} were counted");
+    }
+
     #[tokio::test]
     async fn good_answers_are_timed_and_bad_ones_counted() {
-        let args = args(&["--workload", "increment", "--seconds", "0.3", "--warmup", "0"]);
-        let target = Fake::default();
-        let measured = run(std::slice::from_ref(&target), 4, &Plan::new(&args)).await.expect("a run");
-        assert!(measured.errors > 0 && measured.first_error.as_deref() == Some("tenth"));
+        let four = async |target: &Fake, plan: &Plan| run(std::slice::from_ref(target), 4, plan).await;
+        let (target, measured) = measure("increment", four, |measured| measured.errors > 0).await;
+        assert_eq!(measured.first_error.as_deref(), Some("tenth"));
         let answered = target.calls.load(Ordering::Relaxed);
         assert!(measured.latency.len() + measured.errors <= answered);
         assert!(measured.latency.len() + measured.errors + 8 >= answered, "all but the last calls count");
@@ -385,17 +401,17 @@ mod tests {
 
     #[tokio::test]
     async fn what_reaches_watchers_is_counted() {
-        let args = args(&["--workload", "watch", "--seconds", "0.2", "--warmup", "0"]);
-        let target = Fake::default();
-        let writer = std::future::ready(Ok(target.clone()));
-        let connections = [target.clone(), target.clone()];
-        let measured = run_watchers(&connections, 1_001, writer, &Plan::new(&args)).await.expect("a run");
+        let watch = async |target: &Fake, plan: &Plan| {
+            let writer = std::future::ready(Ok(target.clone()));
+            run_watchers(&[target.clone(), target.clone()], 1_001, writer, plan).await
+        };
+        let is_enough = |measured: &Measured| !measured.latency.is_empty() && measured.operations() > 1_001;
+        let (target, measured) = measure("watch", watch, is_enough).await;
         let shares: Vec<usize> = target.watching.lock().iter().map(|(watchers, _)| *watchers).collect();
         assert_eq!(shares, [501, 500]);
-        let writes = measured.latency.len();
-        assert!(writes > 0);
-        let of_first_and_last = 2 * 1_001;
-        assert!(measured.operations().abs_diff(writes * 1_001) <= of_first_and_last);
+        // Counting may begin late, and begin or end between the deliveries to the two connections.
+        assert!(matches!(measured.operations() % 1_001, 0 | 500 | 501));
+        assert!(measured.operations() <= (measured.latency.len() + 1) * 1_001);
     }
 
     #[tokio::test]

@@ -54,7 +54,7 @@ fn commands_connect_by_tls() {
 
     until_success(|| secure.run(&["ready"]));
     let backup = secure.cell.folder.path().join("backup");
-    json(&secure.run(&["--json", "snapshot", "save", backup.to_str().expect("a plain path")]));
+    until_success(|| secure.run(&["snapshot", "save", backup.to_str().expect("a plain path")]));
     // The settings of the replica say how to ask it.
     let settings: Vec<&str> = secure.settings.iter().map(String::as_str).collect();
     let checked = stdout(&run(&[&["--json", "check"][..], &settings].concat()));

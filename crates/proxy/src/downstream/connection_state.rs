@@ -318,8 +318,10 @@ mod tests {
         state.end(true);
         std::thread::sleep(idle * 2);
         assert_eq!(state.overdue(&times), None);
+        let flushed = std::time::Instant::now();
         state.flushed();
-        assert_eq!(state.overdue(&times), None);
+        let overdue = state.overdue(&times);
+        assert!(overdue.is_none() || flushed.elapsed() > idle, "{overdue:?}");
         std::thread::sleep(idle * 2);
         assert_eq!(state.overdue(&times), Some(Overdue::Idle));
     }

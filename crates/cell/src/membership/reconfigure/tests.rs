@@ -33,6 +33,8 @@ async fn start(folder: &tempfile::TempDir, replica: ReplicaId, join: Vec<String>
 /// A cell of one voter, which leads, and a learner 4 that does not run.
 async fn one_and_a_learner(folder: &tempfile::TempDir) -> Cell {
     let cell = start(folder, 1, Vec::new()).await;
+    let mut leadership = cell.leadership();
+    timeout(LIMIT, leadership.wait_for(|now| now.here)).await.expect("in time").map(drop).expect("it runs");
     let add = Change::Add { id: 4, member: member(4) };
     cell.change_members(add, Instant::now() + LIMIT).await.expect("it leads");
     cell

@@ -117,6 +117,10 @@ mod tests {
             }
             let both = async {
                 while queued.len() < 2 {
+                    // Like a client, ask again if the cell was too slow for the KeepAlive.
+                    if told.try_recv().is_ok_and(|out| matches!(*out, Outgoing::Lease(0))) {
+                        session.process(v1::SessionRequest { keep_alive: true, ..Default::default() });
+                    }
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
             };

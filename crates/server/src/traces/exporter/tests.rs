@@ -10,7 +10,7 @@ use bramah_cell::{Member, Tuning};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use futures_util::future::BoxFuture;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::body::Body;
@@ -149,12 +149,21 @@ async fn the_last_spans_are_sent_before_the_end() {
     assert_eq!(spans(next(&mut received).await).len(), 1);
 }
 
-fn address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("it has an address").to_string()
+/// An address that the kernel gives to nobody else while the socket is open, but on which a replica can listen.
+fn reserved_address() -> (String, TcpSocket) {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("every socket has this option");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    (socket.local_addr().expect("it has an address").to_string(), socket)
 }
 
 async fn three(folder: &Path, endpoint: &str) -> Vec<Server> {
+    let mut reserved = Vec::new();
+    let mut address = || {
+        let (address, socket) = reserved_address();
+        reserved.push(socket);
+        address
+    };
     let member = |id| (id, Member { peer_address: address(), client_address: address() });
     let members: Vec<_> = (1..=3).map(member).collect();
     let mut servers = Vec::new();
@@ -222,6 +231,10 @@ async fn a_call_through_a_follower_is_one_trace_up_to_its_application() {
             all.extend(spans(next(&mut received).await));
         }
         let ours = of_attempt(&all);
+        // A call that met a change of the leader was forwarded more than once.
+        if ours.iter().filter(|span| span.name == "forward").count() > 1 {
+            continue;
+        }
         let Some(forward) = named(&ours, "forward") else { continue };
         let call = named(&ours, "create_directory").expect("it was waited for");
         assert_eq!(&call.parent_span_id[..], &0x00f0_67aa_0ba9_02b7_u64.to_be_bytes()[..]);
