@@ -54,8 +54,9 @@ pub(crate) async fn change_members(
 fn is_worth_retrying(error: &ChangeError, deadline: Instant) -> bool {
     match error.cause() {
         ChangeError::NotLeader | ChangeError::Stopping => true,
-        // With less time left, the next try would end before its turn, and could not say so.
-        ChangeError::UnderWay => Instant::now() + TURN_LIMIT * 2 < deadline,
+        // With less time left, the next try would end before its turn, and could not say so. Within its turn a change
+        // waits only briefly for a new voter, whose progress the leader forgets if it asks to join once more.
+        ChangeError::UnderWay | ChangeError::NotCaughtUp { .. } => Instant::now() + TURN_LIMIT * 2 < deadline,
         _ => false,
     }
 }
@@ -120,4 +121,18 @@ fn was_sent(status: &Status) -> bool {
         cause = error.source();
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_may_catch_up_until_the_deadline_is_near() {
+        let behind = ChangeError::NotCaughtUp { id: 4, behind: 145 };
+        for error in [behind.clone(), behind.in_part()] {
+            assert!(is_worth_retrying(&error, Instant::now() + Duration::from_secs(27)));
+            assert!(!is_worth_retrying(&error, Instant::now() + TURN_LIMIT));
+        }
+    }
 }
