@@ -27,6 +27,8 @@ use crate::session::view::SessionView;
 
 /// How long [`Client::close`] waits for the session's task. This is a little longer than the task needs at most.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long it may wait for background work before that, even if the client's deadline is shorter.
+const MIN_FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client with a session in a cell. Clones are cheap and share the session. Any number of calls can run at the same
 /// time, under any executor: the tokio runtime in which the client was connected does their work, as long as it runs.
@@ -197,12 +199,15 @@ impl Client {
     /// Ends the session for all clones, and waits for that, 2.5 s at most. Earlier calls have a second to finish.
     /// Later calls fail with [`Error::Closed`].
     ///
-    /// If an item is being taken from a [queue](Client::queue) or put back, it first waits for that, for the client's
-    /// deadline at most, so that the item is not lost.
+    /// If an item is being taken from a [queue](Client::queue) or put back, it first waits for that, so that the item is
+    /// not lost. This adds up to the client's deadline, or a second if that is shorter.
     pub async fn close(self) {
         let closing = async {
-            let _ = timeout(self.deadline, self.shared.unfinished.write()).await;
+            let finished =
+                timeout(self.deadline.max(MIN_FINISH_TIMEOUT), self.shared.unfinished.write()).await;
             self.shared.queue.close();
+            // Only now, so that no further item is taken.
+            drop(finished);
             let mut done = self.shared.done.clone();
             // Nothing is ever sent. The task drops the sender when it ends.
             let _ = timeout(CLOSE_TIMEOUT, done.changed()).await;
@@ -255,8 +260,8 @@ mod tests {
     /// An election can delay the call that puts an item back into its queue.
     #[tokio::test(start_paused = true)]
     async fn close_waits_for_background_work_until_the_deadline() {
-        let deadline = Duration::from_secs(10);
-        for (work_takes, waits) in [(deadline / 2, deadline / 2), (deadline * 2, deadline)] {
+        for milliseconds in [[10_000, 5_000, 5_000], [10_000, 20_000, 10_000], [200, 5_000, 1_000]] {
+            let [deadline, work_takes, waits] = milliseconds.map(Duration::from_millis);
             let builder = Client::builder().addresses(["127.0.0.1:1"]).deadline(deadline);
             let client = builder.without_session().await.expect("good settings");
             let unfinished = Arc::clone(&client.shared.unfinished).read_owned().await;

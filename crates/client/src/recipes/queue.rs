@@ -74,7 +74,7 @@ impl Queue {
 
     /// Takes the first item. Waits for one without a time limit; clients get items in the order in which they asked.
     /// You can drop the future without losing an item: the client puts it back in the background, and
-    /// [`Client::close`] waits for that.
+    /// [`Client::close`] waits for that until the client's deadline.
     ///
     /// # Errors
     /// As [`Client::lock`] and [`Client::watch`]. If the error [may have been done](Error::may_have_been_done), an
