@@ -373,8 +373,7 @@ fn io(what: &str) -> impl FnOnce(std::io::Error) -> CellError {
     move |error| CellError::Io { what, error }
 }
 
-/// Different unused ports.
-#[deprecated(note = "another program can take these ports; `LocalCell` reserves its own")]
+/// Different unused ports. Another program can take them at any time.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, CellError> {
     Ok(reserve_ports(count)?.into_iter().map(|(port, _)| port).collect())
 }

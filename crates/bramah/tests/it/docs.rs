@@ -52,7 +52,13 @@ const SLEEPS: [(&str, &str, &str); 10] = [
 
 /// The shell functions for [`SLEEPS`].
 const WAITING: &str = r#"
-wait_until() { until "$@" >/dev/null 2>&1; do sleep 0.02; done; }
+wait_until() {
+    local end=$((SECONDS + 60))
+    until "$@" >/dev/null 2>&1; do
+        ((SECONDS < end)) || { echo "not within 60 s: $*"; return 1; }
+        sleep 0.02
+    done
+}
 is_watched() { curl -s "http://$BRAMAH_ADDRESSES/metrics" | grep -E '^bramah_watches(\{.*\})? [1-9]'; }
 "#;
 

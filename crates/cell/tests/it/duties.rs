@@ -36,10 +36,11 @@ async fn expire(trio: &Trio, cell: &Cell, session: SessionId) {
     loop {
         let command = Command::ExpireSession(ExpireSession { session, term: trio.leader().await.term });
         let outcome = propose(cell, Identity::Anonymous, command).await;
-        if !matches!(outcome, Err(Refusal::Deposed { .. })) {
+        if matches!(outcome, Ok(_) | Err(Refusal::SessionExpired { .. })) {
             return;
         }
-        assert!(Instant::now() < deadline, "the session does not end: {outcome:?}");
+        let is_deposed = matches!(outcome, Err(Refusal::Deposed { .. }));
+        assert!(is_deposed && Instant::now() < deadline, "the session does not end: {outcome:?}");
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::Duration;
 
 use bramah_proxy::{HashBy, Limits, Mode, PolicyKind, Settings, Stopped, Times, Upstreams};
@@ -13,11 +12,7 @@ use crate::support::*;
 const ENDLESS: Mode = Mode::Udp { responses: None };
 
 fn udp(mode: Mode) -> Settings {
-    // Linux may give the same free port to two UDP sockets with SO_REUSEPORT, so each proxy gets its own address.
-    static NEXT: AtomicU8 = AtomicU8::new(10);
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let listen = SocketAddr::from(([127, high, low, NEXT.fetch_add(1, Relaxed)], 0));
-    Settings { listen, mode, policy: PolicyKind::RoundRobin, outliers: None, ..Settings::default() }
+    Settings { mode, policy: PolicyKind::RoundRobin, outliers: None, ..Settings::default() }
 }
 
 async fn socket() -> UdpSocket {

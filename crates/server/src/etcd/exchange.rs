@@ -133,7 +133,11 @@ mod tests {
     use crate::etcd::request_memory::RequestMemory;
 
     /// A put of this length, of which all but the last byte is sent, and the connection for that byte.
-    async fn nearly_complete(bytes: usize, memory: &Arc<RequestMemory>) -> (Requests, DuplexStream) {
+    async fn nearly_complete(
+        bytes: usize,
+        memory: &Arc<RequestMemory>,
+        port: u16,
+    ) -> (Requests, DuplexStream) {
         let ((server, mut client), (bodies, mut body)) = (duplex(2 * bytes), mpsc::unbounded_channel());
         let service = service_fn(move |request: http::Request<Incoming>| {
             bodies.send(request.into_body()).expect("the test waits");
@@ -143,7 +147,7 @@ mod tests {
         let head = format!("POST / HTTP/1.1\r\ncontent-length: {}\r\n\r\n\0", 5 + bytes);
         let sent = [head.as_bytes(), &(bytes as u32).to_be_bytes(), &vec![7; bytes - 1]].concat();
         client.write_all(&sent).await.expect("it is open");
-        let memory = memory.reservation(([127, 0, 0, 1], 1).into());
+        let memory = memory.reservation(([127, 0, 0, 1], port).into());
         (Requests::arriving(Method::Put, body.recv().await.expect("a request"), memory), client)
     }
 
@@ -155,11 +159,11 @@ mod tests {
     async fn large_incomplete_requests_share_a_limit_and_small_ones_need_none_of_it() {
         const LARGE: usize = 1 << 20;
         let memory = RequestMemory::new(2 * LARGE);
-        let (mut first, mut client) = nearly_complete(LARGE, &memory).await;
+        let (mut first, mut client) = nearly_complete(LARGE, &memory, 1).await;
         assert!(waits(&mut first).await);
-        let (second, _client) = nearly_complete(LARGE, &memory).await;
+        let (second, _client) = nearly_complete(LARGE, &memory, 2).await;
         assert_eq!(second.only().await, Err(Error::TooManyRequests.into()));
-        let (mut small, _client) = nearly_complete(OWN_BYTES / 2, &RequestMemory::new(0)).await;
+        let (mut small, _client) = nearly_complete(OWN_BYTES / 2, &RequestMemory::new(0), 3).await;
         assert!(waits(&mut small).await);
         client.write_all(&[7]).await.expect("it is open");
         assert_eq!(first.only().await.map(|request| request.len()), Ok(LARGE));
@@ -169,7 +173,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_that_stays_incomplete_fails_and_frees_its_memory() {
         let memory = RequestMemory::new(1 << 20);
-        let (mut requests, _client) = nearly_complete(100_000, &memory).await;
+        let (mut requests, _client) = nearly_complete(100_000, &memory, 1).await;
         assert!(waits(&mut requests).await && !memory.is_unused());
         assert_eq!(requests.only().await.map_err(|status| status.code), Err(Code::DeadlineExceeded));
         assert!(memory.is_unused());

@@ -26,19 +26,24 @@ async fn each_acknowledged_change_has_a_record_without_its_contents() {
     let file = folder.path().join("audit.log");
     let server = start(config_in(folder.path()), &file).await;
     let address = server.client_address().to_string();
+    leader_among(&[&server]).await;
+    let began = std::time::Instant::now();
     let client = Client::builder().addresses([&address]).deadline(LIMIT).connect().await.expect("a session");
     client.set("/a", "the contents").await.expect("it is written");
     client.set("/a", "the contents").if_generation(99).await.expect_err("it has another generation");
     client.get("/a").await.expect("it is read");
     client.counter("/visits").increment(1).await.expect("it is counted");
     client.close().await;
+    let has_stalled = began.elapsed().as_millis() >= 100;
     server.stop().await;
 
     let text = std::fs::read_to_string(&file).expect("the file exists");
     assert!(!text.contains("the contents"), "{text}");
     let mut records = records(&file);
     // After a stall the client may send a call again, and each answer has its record.
-    records.dedup_by_key(|record| (record["operation"].clone(), record["call"].clone()));
+    if has_stalled {
+        records.dedup_by_key(|record| (record["operation"].clone(), record["call"].clone()));
+    }
     let told: Vec<_> = records.iter().map(|record| record["operation"].as_str().expect("a name")).collect();
     assert_eq!(told, ["open_session", "set_contents", "increment", "end_session"]);
     let set = &records[1];

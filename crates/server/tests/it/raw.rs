@@ -163,8 +163,9 @@ pub(crate) fn free_port() -> u16 {
         let port = (FIRST + next % COUNT) as u16;
         // The probe does not listen: a child process that inherits it for a moment must not block the port.
         let probe = TcpSocket::new_v4().expect("a socket");
-        probe.set_reuseaddr(true).expect("every socket has this option");
         if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
+            // Only now, or it would have been bound to a port that a demo has reserved.
+            probe.set_reuseaddr(true).expect("every socket has this option");
             return port;
         }
     }

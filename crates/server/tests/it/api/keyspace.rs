@@ -5,20 +5,15 @@ use serde_json::{Value, json};
 
 use super::client::Api;
 use crate::principals::{guarded, token};
-use crate::raw::alone;
-use crate::recipes::in_time;
+use crate::raw::{alone, eventually};
 
 /// A new cell refuses writes until it has the version for them, which may take longer than one call.
 async fn gateway(api: &Api, call: &str, request: Value) {
-    let asking = async {
-        loop {
-            let answer = api.send(&format!("POST /v3/{call}"), request.to_string().as_bytes()).await;
-            if !answer.json()["message"].to_string().contains("has no keyspace") {
-                return answer;
-            }
-        }
+    let ask = async || {
+        let answer = api.send(&format!("POST /v3/{call}"), request.to_string().as_bytes()).await;
+        (!answer.json()["message"].to_string().contains("has no keyspace")).then_some(answer)
     };
-    in_time(asking).await.ok();
+    eventually("the cell has a keyspace", ask).await.ok();
 }
 
 async fn put(api: &Api, key: &[u8], value: &[u8], lease: i64) {

@@ -21,8 +21,8 @@ use tonic::{Request, Response, Status};
 use super::calls::{knows, question};
 use super::cuttable::Cuttable;
 use super::registry::short_lived;
-use super::{addresses, here, in_time_for_expiry, patient, put};
-use crate::recipes::{cell, in_time};
+use super::{addresses, here, patient, put};
+use crate::recipes::{cell, in_long_time, in_time};
 
 /// What a server does, and what became of its calls.
 #[derive(Clone, Default)]
@@ -296,7 +296,7 @@ async fn calls_follow_an_instance_to_its_new_address() {
 async fn calls_go_on_without_the_cell() {
     let cell = cell().await;
     let (network, addresses) = (Cuttable::new(), addresses(&cell));
-    in_time_for_expiry(async {
+    in_long_time(async {
         let client = short_lived(&network, addresses).await;
         let servers = [Server::default(), Server::default(), Server::default()];
         for (id, server) in ["a", "b"].iter().zip(&servers) {

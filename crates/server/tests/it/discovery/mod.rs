@@ -13,7 +13,6 @@ use std::sync::Arc;
 use bramah_client::Client;
 use bramah_client::discovery::balance::TrySettings;
 use bramah_client::discovery::{CallSettings, Follower, Instance, Registered, Snapshot};
-use bramah_wire::limits::MAX_LEASE;
 
 use crate::raw::LIMIT;
 
@@ -31,11 +30,6 @@ fn patient() -> CallSettings {
         connect: LIMIT,
         ..default
     }
-}
-
-/// Bounds a test that waits for a session to expire. After a stall, the cell may extend any lease to the maximum.
-async fn in_time_for_expiry(test: impl Future<Output = ()>) {
-    tokio::time::timeout(MAX_LEASE + LIMIT, test).await.expect("in time");
 }
 
 fn here(port: u16) -> Instance {

@@ -9,9 +9,9 @@ use bramah_client::{Client, Error, Route};
 use tokio::task::JoinSet;
 
 use super::cuttable::Cuttable;
-use super::{addresses, here, ids, in_time_for_expiry, one, put, until};
+use super::{addresses, here, ids, one, put, until};
 use crate::raw::LIMIT;
-use crate::recipes::{cell, in_time};
+use crate::recipes::{cell, in_long_time, in_time};
 
 /// Guarantee R-1: what is registered is found, at any replica, with all that it says of itself; people may write it by hand.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -305,7 +305,7 @@ async fn a_removal_while_it_is_cut_off_is_heard_of() {
 async fn an_instance_leaves_with_its_session() {
     let cell = cell().await;
     let addresses = addresses(&cell);
-    in_time_for_expiry(async {
+    in_long_time(async {
         let mut follower = cell.clients[1].registry().follow("web").await.unwrap();
         // A process of its own, as far as anyone can see: nothing of it says goodbye.
         let process =
@@ -343,7 +343,7 @@ pub(crate) async fn short_lived(network: &Cuttable, addresses: Vec<String>) -> C
 async fn a_registration_does_not_come_back_over_its_successor() {
     let cell = cell().await;
     let (network, addresses) = (Cuttable::new(), addresses(&cell));
-    in_time_for_expiry(async {
+    in_long_time(async {
         let client = short_lived(&network, addresses).await;
         let mut elsewhere = cell.clients[1].registry().follow("web").await.unwrap();
         let registration = client.registry().register("web", "a", here(1)).await.unwrap();
@@ -369,7 +369,7 @@ async fn a_registration_does_not_come_back_over_its_successor() {
 async fn a_registration_comes_back_after_its_session_expired() {
     let cell = cell().await;
     let (network, addresses) = (Cuttable::new(), addresses(&cell));
-    in_time_for_expiry(async {
+    in_long_time(async {
         let client = short_lived(&network, addresses).await;
         let mut elsewhere = cell.clients[1].registry().follow("web").await.unwrap();
         let registration = client.registry().register("web", "a", here(1)).await.unwrap();

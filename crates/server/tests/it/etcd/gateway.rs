@@ -5,6 +5,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::raw::eventually;
 
 /// The body of a response in HTTP/1.0, which ends with its connection.
 struct Body(Lines<BufReader<TcpStream>>);
@@ -66,13 +67,10 @@ async fn without_a_leader_the_replica_says_so_to_those_who_ask_and_still_reads_l
     replicas[0].put("a", "").await;
     let (address, needs_leader) = (&cell.addresses()[0], "grpc-metadata-hasleader: true\r\n");
     // It is refused during a long election.
-    let mut watch = in_time(async {
-        loop {
-            let create = r#"{"create_request":{"key":"YQ=="}}"#;
-            if let (200, watch) = send(address, "POST /v3/watch", needs_leader, create).await {
-                return watch;
-            }
-        }
+    let mut watch = eventually("the watch begins", async || {
+        let create = r#"{"create_request":{"key":"YQ=="}}"#;
+        let (status, watch) = send(address, "POST /v3/watch", needs_leader, create).await;
+        (status == 200).then_some(watch)
     })
     .await;
     watch.next().await;
