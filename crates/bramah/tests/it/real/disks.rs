@@ -80,10 +80,22 @@ impl Disk {
     pub(crate) fn restore_power(&mut self) {
         must("umount", &[&text(&self.path)]);
         self.mounted = false;
+        self.leave_old_mount();
         self.mount_image().unwrap_or_else(|why| panic!("{why}"));
         // Its name may have been put on the disk along with a replica's files, but nothing asked for its contents.
         let survived = std::fs::read(self.unsynced()).is_ok_and(|contents| contents == ONLY_IN_MEMORY);
         assert!(!survived, "what was not synced has survived: the power was not cut");
+    }
+
+    /// A mount namespace that another test has made meanwhile keeps the file system that lost its power, and `mount` would
+    /// return that one again. A copy of the image gets a new one.
+    fn leave_old_mount(&self) {
+        let image = self.image.as_deref().expect("only an image's power can be cut");
+        if !must("losetup", &["--associated", &text(image)]).is_empty() {
+            let copy = image.with_extension("copy");
+            must("cp", &["--sparse=always", &text(image), &text(&copy)]);
+            std::fs::rename(copy, image).expect("they are in one folder");
+        }
     }
 
     fn unsynced(&self) -> PathBuf {
