@@ -61,7 +61,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // continue.
     let total = 3 * INCREMENTS_A_NODE;
     while visitors.get().await? < total / 2 {
-        tokio::task::yield_now().await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let leader = loop {
         if let Some(leader) = client.status().await?.leader {

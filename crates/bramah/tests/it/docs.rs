@@ -6,8 +6,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use crate::support::{BRAMAH, TestCell, finish};
+use crate::support::{BRAMAH, TestCell, finish, finish_within};
 
 const GUIDES: [&str; 11] = [
     "README.md",
@@ -285,7 +286,8 @@ fn example_tells(name: &str, lines: &[&str]) {
     let program = Path::new(BRAMAH).with_file_name("examples").join(name);
     let example =
         Command::new(program).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let output = finish(example.expect("cargo builds examples with tests"));
+    // Thousands of increments follow each other, and after a stall a lease may last a minute.
+    let output = finish_within(example.expect("cargo builds examples with tests"), Duration::from_secs(480));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let told = String::from_utf8_lossy(&output.stdout);
     for line in lines {
