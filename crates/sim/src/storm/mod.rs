@@ -73,6 +73,9 @@ const SAMPLE_MS: u64 = 200;
 const PAUSE_MS: (u64, u64) = (150, 2_500);
 /// A healthy cell writes to a counter and to a file within this time, in milliseconds.
 const WRITE_LIMIT_MS: u64 = 10_000;
+/// The syncs that these writes may wait for: two each for the first entry of a leader, the writes, and the opening and the
+/// end of the session.
+const WRITE_SYNCS: u64 = 10;
 /// When no session may exist any more. The calls under way take at most 6 s, and ending a session 2.5 s. A
 /// lease lasts 12 s from then or from the last election, of which there may be two, and the leader checks for
 /// its end every half second.
@@ -311,13 +314,14 @@ impl Storm {
         let application = Application { addresses, ..self.application(host, 0) };
         let done = Arc::new(AtomicBool::new(false));
         self.engine.start(host, client::check_writes(application, Arc::clone(&done)));
-        let limit = self.now_ms() + WRITE_LIMIT_MS;
+        // Between continents an election takes half of the limit, so the time of slow disks is added.
+        let limit_ms = WRITE_LIMIT_MS + if self.plan.far_apart { WRITE_SYNCS * self.sync_ms } else { 0 };
+        let limit = self.now_ms() + limit_ms;
         while !done.load(Ordering::Relaxed) && self.now_ms() < limit {
             self.run_for(50);
         }
         if !done.load(Ordering::Relaxed) {
-            self.watch
-                .report(format!("a cell that had recovered did not write {when}within {WRITE_LIMIT_MS} ms"));
+            self.watch.report(format!("a cell that had recovered did not write {when}within {limit_ms} ms"));
         }
     }
 
