@@ -67,6 +67,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         if let Some(leader) = client.status().await?.leader {
             break leader.replica;
         }
+        // A read waits for the next leader, and fails if there is none by the client's deadline.
+        visitors.get().await?;
     };
     nodes.remove(leader as usize - 1).kill().await;
     println!("node {leader} was the leader and died, after about {} of {total} increments", total / 2);

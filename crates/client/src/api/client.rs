@@ -200,7 +200,7 @@ impl Client {
     /// Later calls fail with [`Error::Closed`].
     ///
     /// If an item is being taken from a [queue](Client::queue) or put back, it first waits for that, so that the item is
-    /// not lost. This adds up to the client's deadline, or a second if that is shorter.
+    /// not lost. This wait ends after the client's deadline or after a second, whichever is longer.
     pub async fn close(self) {
         let closing = async {
             let finished =
