@@ -32,6 +32,23 @@ pub trait Transport: Send + Sync + 'static {
     /// Connects to `address`, a `host:port`. The caller must limit the time.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
+    /// Looks up the host of `address`, and returns an `ip:port` for each of its addresses, in the order in which
+    /// to try them. The default returns `address` itself. The caller must limit the time.
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        Box::pin(std::future::ready(Ok(vec![address.to_owned()])))
+    }
+
+    /// Connects to `resolved`, which [`Transport::resolve`] returned for `address`, without another look-up. The
+    /// caller must limit the time.
+    fn connect_resolved(
+        &self,
+        address: &str,
+        resolved: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        let _ = address;
+        self.connect(resolved)
+    }
+
     /// Starts to listen on `address`, a `host:port`; port 0 chooses a free port.
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
 }
@@ -92,6 +109,14 @@ impl Transport for Tcp {
             let stream = TcpStream::connect(&address).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn Stream>)
+        })
+    }
+
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        let address = address.to_owned();
+        Box::pin(async move {
+            let found = tokio::net::lookup_host(&address).await?;
+            Ok(found.map(|resolved| resolved.to_string()).collect())
         })
     }
 

@@ -43,13 +43,29 @@ impl TlsTransport {
 
 impl Transport for TlsTransport {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let Some(connector) = self.connector.clone() else { return self.inner.connect(address) };
-        let (inner, address) = (Arc::clone(&self.inner), address.to_owned());
+        self.connect_resolved(address, address)
+    }
+
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        self.inner.resolve(address)
+    }
+
+    fn connect_resolved(
+        &self,
+        address: &str,
+        resolved: &str,
+    ) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        let Some(connector) = self.connector.clone() else {
+            return self.inner.connect_resolved(address, resolved);
+        };
+        let inner = Arc::clone(&self.inner);
+        let (address, resolved) = (address.to_owned(), resolved.to_owned());
         Box::pin(async move {
-            let stream = inner.connect(&address).await?;
+            let stream = inner.connect_resolved(&address, &resolved).await?;
+            // The certificate must name the host, not the address that it resolved to.
             match connector.secure(&address, stream).await? {
                 Secured::Encrypted(stream) => Ok(stream),
-                Secured::ConnectInPlainText => inner.connect(&address).await,
+                Secured::ConnectInPlainText => inner.connect_resolved(&address, &resolved).await,
             }
         })
     }
