@@ -29,7 +29,7 @@ use crate::error::ProposeError;
 use crate::events::{EventStream, Follower};
 use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
-use crate::peers::{PeerReport, Reports};
+use crate::peers::{LinkStatus, PeerReport, Reports};
 use crate::raft::{AppliedState, Leadership, LongEntries};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -314,8 +314,18 @@ impl Cell {
     }
 
     /// Asks another member for what it answers to [`Cell::report_requests`].
-    pub async fn report_of(&self, id: ReplicaId, member: &Member, deadline: Instant) -> PeerReport {
-        self.inner.reports.of(&self.inner.replica.network, id, member, deadline).await
+    pub async fn report_of(&self, id: ReplicaId, _member: &Member, deadline: Instant) -> PeerReport {
+        Reports::of(&self.inner.replica.network, id, deadline).await
+    }
+
+    /// The state of this replica's link to each other member.
+    pub fn links(&self) -> Vec<LinkStatus> {
+        self.inner.replica.network.links.all().iter().map(|link| link.status()).collect()
+    }
+
+    /// Why this replica knows no leader, with the links at fault. `None` while it knows one.
+    pub fn why_no_leader(&self) -> Option<String> {
+        self.inner.replica.elections.why_no_leader()
     }
 
     /// The times and sizes with which this replica runs.

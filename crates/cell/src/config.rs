@@ -52,16 +52,15 @@ pub struct CellConfig {
     pub tuning: Tuning,
 }
 
-/// Times and sizes. The defaults suit replicas that are at most a millisecond apart.
+/// Times and sizes. The timeouts of elections are minimums: they grow with the round trips of each link.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     /// How often the leader sends heartbeats.
     pub heartbeat: Duration,
-    /// A follower stands for election when it has heard nothing for a random time between this and
-    /// `election_max`.
+    /// A follower votes for nobody else for this long after a heartbeat.
     pub election_min: Duration,
-    /// See `election_min`. This is also the leader's lease: a replica votes for nobody else for this long
-    /// after a heartbeat.
+    /// The first follower stands for election after a silence halfway between `election_min` and this. A leader stops
+    /// claiming to lead when no majority has answered for this long.
     pub election_max: Duration,
     /// A snapshot is written after this many bytes of log, or after as many as the last snapshot takes, if
     /// that is more.

@@ -22,6 +22,7 @@ mod raft;
 pub mod backup;
 mod status;
 mod peers;
+mod election;
 mod caches;
 mod requests;
 mod replica;
@@ -45,7 +46,7 @@ pub use events::{
 };
 pub use keyspace_feed::{KeyspaceFeed, KeyspaceNews};
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
-pub use peers::PeerReport;
+pub use peers::{LinkStatus, PeerReport};
 pub use raft::{Leadership, LongEntries};
 pub use requests::leases::is_announcement;
 pub use requests::{Barrier, Done, LeaseRenewal, Outcomes, Requests, Submission};

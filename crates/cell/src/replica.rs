@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::clock::CellTime;
 use crate::config::{CellConfig, World};
 use crate::consensus::{Members, ReplicaId};
+use crate::election::Elections;
 use crate::error::ProposeError;
 use crate::peers::{LeaderTransfer, PeerNetwork};
 use crate::raft::{CellRaft, Leadership, StateMachine};
@@ -37,6 +38,7 @@ pub(crate) struct Replica {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) time: Arc<Mutex<CellTime>>,
     pub(crate) network: PeerNetwork,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) leader_transfer: LeaderTransfer,
     pub(crate) members: watch::Sender<Members>,
     /// Turns true when this replica ends.

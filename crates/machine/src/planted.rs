@@ -104,10 +104,16 @@ pub enum Bug {
     CacheLeaseCutShort,
     /// The clock of a cache stands still while its machine is suspended.
     SleepNotCounted,
+    /// The answer to a heartbeat counts only within one heartbeat interval, and a leader never resigns.
+    LateAnswerIgnored,
+    /// Each pre-vote waits for a new look-up and a new connection.
+    VoteWaitsForLookup,
+    /// A link stays with whichever replica of the cell answers at the member's address.
+    StrangerKept,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 49] = [
+pub const ALL: [(Bug, &str); 52] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -157,6 +163,9 @@ pub const ALL: [(Bug, &str); 49] = [
     (Bug::CachesForgotten, "caches-forgotten"),
     (Bug::CacheLeaseCutShort, "cache-lease-cut-short"),
     (Bug::SleepNotCounted, "sleep-not-counted"),
+    (Bug::LateAnswerIgnored, "late-answer-ignored"),
+    (Bug::VoteWaitsForLookup, "vote-waits-for-lookup"),
+    (Bug::StrangerKept, "stranger-kept"),
 ];
 
 #[cfg(feature = "planted")]

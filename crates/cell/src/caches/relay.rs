@@ -1,8 +1,7 @@
-//! Carries the messages of caches between a follower and the leader, in lists, on a connection of their own: an
-//! acknowledgement must not wait behind the writes that wait for it. The connection is made for the first message.
+//! Carries the messages of caches between a follower and the leader, in lists, on the lane for sessions: an
+//! acknowledgement must not wait behind the writes that wait for it. The stream is opened for the first message.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bramah_machine::SessionId;
 use bramah_wire::v1::peer_caches_client::PeerCachesClient;
@@ -14,11 +13,9 @@ use tonic::{Status, Streaming};
 
 use super::links::{CacheLinks, Incoming, Route};
 use super::queue::{Receiver, queue};
-use crate::peers::{PeerNetwork, channel};
+use crate::consensus::ReplicaId;
+use crate::peers::{Lane, PeerNetwork};
 use crate::raft::Leadership;
-
-/// How long the leader may take to accept the stream.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
 /// The follower's end.
 pub(crate) struct Relay {
@@ -33,28 +30,26 @@ impl Relay {
     pub(crate) async fn run(mut self) {
         while let Some(first) = self.outgoing.next_batch().await {
             let mut leadership = self.leadership.clone();
-            let Leadership { leader: Some((id, member)), here: false, .. } = leadership.borrow().clone()
-            else {
+            let Leadership { leader: Some((id, _)), here: false, .. } = leadership.borrow().clone() else {
                 first.into_iter().for_each(|relayed| self.links.refuse(relayed));
                 continue;
             };
-            let address = self.network.addresses.peer_address(id, &member);
             let is_other = |now: &Leadership| now.leader.as_ref().is_none_or(|(leader, _)| *leader != id);
             tokio::select! {
                 biased;
                 _ = leadership.wait_for(is_other) => {}
-                ended = self.carry(&address, first) => {
-                    tracing::debug!(leader = %address, ?ended, "the stream of caches to the leader ended");
+                ended = self.carry(id, first) => {
+                    tracing::debug!(leader = id, ?ended, "the stream of caches to the leader ended");
                 }
             }
             self.links.reset_epochs_with(id);
         }
     }
 
-    async fn carry(&mut self, address: &str, first: Vec<RelayedCacheRequest>) -> Result<(), Status> {
+    async fn carry(&mut self, leader: ReplicaId, first: Vec<RelayedCacheRequest>) -> Result<(), Status> {
         let Self { links, outgoing, network, .. } = self;
         let (messages, outbound) = mpsc::channel(4);
-        let mut client = PeerCachesClient::new(channel(&network.transport, address)?);
+        let mut client = PeerCachesClient::new(network.channel(leader, Lane::Sessions).await?);
         let sending = async {
             let mut next = Some(first);
             while let Some(requests) = next
@@ -65,10 +60,8 @@ impl Relay {
             Ok(())
         };
         let receiving = async {
-            let opened =
-                tokio::time::timeout(CONNECT_LIMIT, client.relay(ReceiverStream::new(outbound))).await;
-            let opened = opened.map_err(|_| Status::deadline_exceeded("the leader does not answer"))?;
-            let mut replies = opened?.into_inner();
+            let opening = client.relay(ReceiverStream::new(outbound));
+            let mut replies = network.answer_of(leader, opening).await?.into_inner();
             while let Some(message) = replies.message().await? {
                 message.replies.into_iter().for_each(|reply| links.deliver(reply));
             }

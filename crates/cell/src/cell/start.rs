@@ -16,13 +16,14 @@ use tokio::time::Instant;
 use super::tasks::Tasks;
 use super::{Cell, Inner};
 use crate::caches::{CacheLinks, Relay};
-use crate::clock::{CellTime, LastTime};
+use crate::clock::CellTime;
 use crate::config::{CellConfig, World};
+use crate::election::Elections;
 use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
 use crate::peer_service::PeerService;
-use crate::peers::{LeaderTransfer, PeerAddresses, PeerNetwork};
+use crate::peers::{LeaderTransfer, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork};
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_history};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -154,18 +155,27 @@ async fn build(
         log.entry_syncs().turn_on();
         machine.applications().turn_on();
     }
+    let addresses = PeerAddresses::new(&config.members, &config.join);
+    let local = Local {
+        cell: config.cell.clone(),
+        cell_id,
+        replica: config.replica,
+        peer_address: addresses.configured(config.replica).unwrap_or_default().peer_address,
+        transport: Arc::clone(&world.transport),
+        tuning: config.tuning.clone(),
+    };
     let network = PeerNetwork {
         cell_id,
         replica: config.replica,
-        transport: Arc::clone(&world.transport),
+        links: Arc::new(Links::new(local)),
+        resigned: Arc::default(),
         disk: Arc::clone(&world.disk),
         snapshots: snapshots.clone(),
-        addresses: PeerAddresses::new(&config.members, &config.join),
+        addresses,
         reached: log.reached(),
         log: log.clone(),
     };
-    // `membership` allows it, once this replica has forgotten nothing and does not run on a copied folder.
-    let settings = Config { enable_elect: false, ..raft_config(&config)? };
+    let settings = raft_config(&config)?;
     let raft: CellRaft =
         Raft::new(config.replica, Arc::new(settings), network.clone(), log.clone(), state_machine)
             .await
@@ -174,6 +184,7 @@ async fn build(
     let (publish, leadership) = watch::channel(Leadership { role: "follower", ..Leadership::default() });
     let replica = Arc::new(Replica {
         time: Arc::new(Mutex::new(CellTime::new(world.clock.clone()))),
+        elections: Arc::new(Elections::new(raft.clone(), network.clone(), config.tuning.clone())),
         leader_transfer: LeaderTransfer { raft: raft.clone(), log: log.clone(), network: network.clone() },
         config,
         world,
@@ -191,7 +202,6 @@ async fn build(
     let (caches, incoming, outgoing) = CacheLinks::new(replica.id());
     let cell = services(&replica, snapshots, Participation::new(entrance, experienced), peer_address, caches);
     let caches = || Arc::clone(&cell.caches);
-    let last_heard = Arc::new(LastTime::default());
     let (return_to, returned) = mpsc::unbounded_channel();
     let forwarders = Forwarders::new(replica.network.clone(), return_to, spans.clone());
     let tasks = Tasks {
@@ -236,12 +246,11 @@ async fn build(
         },
         barriers_asked,
         leadership: publish,
-        last_heard: Arc::clone(&last_heard),
         peer_service: PeerService {
             cell: replica.config.cell.clone(),
             raft: replica.raft.clone(),
             intake: replica.intake.clone(),
-            last_heard,
+            elections: Arc::clone(&replica.elections),
             network: replica.network.clone(),
             participation: Arc::clone(&cell.participation),
             reconfiguration: Arc::clone(&cell.reconfiguration),
@@ -294,13 +303,19 @@ fn services(
 fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
     let ms = |duration: Duration| duration.as_millis() as u64;
     let tuning = &config.tuning;
+    // `election` decides when to send a heartbeat and when to elect. To openraft, the heartbeat interval is then only
+    // the timeout of a call, and the election timeouts are those of votes and read indexes. All outlast any link.
+    let call_limit = tuning.election_max + MAX_ALLOWANCE;
+    let vote_limit = call_limit * 5 / 4 + tuning.heartbeat;
     Config {
         cluster_name: config.cell.clone(),
-        heartbeat_interval: ms(tuning.heartbeat),
+        enable_tick: false,
+        enable_elect: false,
+        heartbeat_interval: ms(call_limit),
         // A member that has just acknowledged entries needs no heartbeat.
         heartbeat_min_interval: Some(ms(tuning.heartbeat * 3 / 4)),
-        election_timeout_min: ms(tuning.election_min),
-        election_timeout_max: ms(tuning.election_max),
+        election_timeout_min: ms(vote_limit),
+        election_timeout_max: ms(vote_limit) + 1,
         max_payload_entries: 64,
         // `upkeep::log_compaction` decides when to write a snapshot and to purge the log. It counts bytes,
         // and openraft could only count entries.
@@ -313,8 +328,6 @@ fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
         // A member that lost entries which it had acknowledged gets them again at once. Until then one
         // replica less has them.
         allow_log_reversion: Some(true),
-        // A replica that was cut off must not depose a healthy leader when it comes back (thesis §9.6).
-        enable_pre_vote: Some(true),
         ..Config::default()
     }
     .validate()

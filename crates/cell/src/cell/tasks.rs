@@ -7,11 +7,12 @@ use tokio::sync::{mpsc, watch};
 
 use super::Inner;
 use crate::caches::Relay;
-use crate::clock::LastTime;
+use crate::election::{follow_leadership, hand_over_to_better_links, stand_for_election};
 use crate::leader::{close_handles, end_lock_delays, expire_sessions};
 use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
 use crate::peer_service::{PeerService, serve};
-use crate::raft::{Leadership, drive_ticks, follow_leadership};
+use crate::raft::Leadership;
+use crate::replica::Replica;
 use crate::requests::{BarrierRequest, Proposer, ReadIndexes};
 use crate::storage::data_folder::Entrance;
 use crate::upkeep::{beat, compact_log, compare_states, forget_confirmed_answers, stop_if_wrong, watch_disk};
@@ -23,7 +24,6 @@ pub(super) struct Tasks {
     pub(super) relay: Relay,
     pub(super) barriers_asked: mpsc::UnboundedReceiver<BarrierRequest>,
     pub(super) leadership: watch::Sender<Leadership>,
-    pub(super) last_heard: Arc<LastTime>,
     pub(super) peer_service: PeerService,
     /// How this replica comes to take part in its cell, if it does not yet.
     pub(super) entrance: Option<Entrance>,
@@ -34,13 +34,17 @@ impl Tasks {
     pub(super) fn spawn(self, cell: &Inner, listener: Box<dyn Listener>) {
         let replica = || Arc::clone(&cell.replica);
         let stop = || cell.replica.stop.subscribe();
-        let tuning = &cell.replica.config.tuning;
-        let (lease, max_connections) = (tuning.election_max, tuning.max_peer_connections);
+        let Replica { raft, network, leader_transfer, leadership, config, .. } = &*cell.replica;
+        let max_connections = config.tuning.max_peer_connections;
+        let elections = || Arc::clone(&cell.replica.elections);
 
-        // These two end with openraft.
-        let raft = cell.replica.raft.clone();
-        tokio::spawn(drive_ticks(raft.clone(), Arc::clone(&self.last_heard), tuning.clone()));
-        tokio::spawn(follow_leadership(raft, self.last_heard, lease, self.leadership));
+        let links = Arc::clone(&network.links).run(raft.clone(), network.addresses.clone());
+        tokio::spawn(until_stop(stop(), links));
+        // This one ends with openraft.
+        tokio::spawn(follow_leadership(elections(), self.leadership));
+        tokio::spawn(until_stop(stop(), stand_for_election(elections())));
+        let placement = hand_over_to_better_links(elections(), leader_transfer.clone(), leadership.clone());
+        tokio::spawn(until_stop(stop(), placement));
         // The proposer and the service for peers still have something to do when the replica stops.
         tokio::spawn(self.proposer.run());
         tokio::spawn(until_stop(stop(), self.read_indexes.run(self.barriers_asked)));

@@ -6,14 +6,9 @@
 //! stand for election as long as the original answers at the address that the cell has for this number, nor
 //! before it has looked for the original.
 
-use tonic::Code;
-
 use super::participation::Participation;
 use crate::peers::who_is_at;
 use crate::replica::Replica;
-
-/// How often the original is asked before its silence counts. On a busy machine one answer may be late.
-const TRIES: u32 = 4;
 
 /// The address that the cell has for this replica, if the settings have another one. The log knows it even
 /// if the entry has not been applied again since the start.
@@ -35,17 +30,8 @@ async fn find_original(replica: &Replica, participation: &Participation) -> Opti
     // knows.
     let number = rand::random::<u64>().max(1);
     participation.set_attempt(number);
-    let mut is_original = false;
-    for _ in 0..TRIES {
-        match who_is_at(&replica.network, &replica.config.cell, &address).await {
-            Err(status) if status.code() == Code::DeadlineExceeded => {}
-            answer => {
-                is_original =
-                    answer.is_ok_and(|reply| reply.replica == replica.id() && reply.attempt != number);
-                break;
-            }
-        }
-    }
+    let answer = who_is_at(&replica.network, &replica.config.cell, &address).await;
+    let is_original = answer.is_ok_and(|reply| reply.replica == replica.id() && reply.attempt != number);
     participation.set_attempt(0);
     is_original.then_some(address)
 }
@@ -64,6 +50,6 @@ pub(super) async fn stand_aside_for_original(replica: &Replica, participation: &
              the other"
         );
     }
-    replica.raft.runtime_config().elect(found.is_none());
+    replica.elections.allow(found.is_none());
     participation.set_original(found);
 }

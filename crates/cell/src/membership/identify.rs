@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::{CellConfig, World};
 use crate::error::StartError;
-use crate::peers::{self, is_wrong_port};
+use crate::peers::{self, UNLINKED_LIMIT, is_wrong_port};
 use crate::storage::data_folder::{DataFolder, Entrance, FolderError, Owner};
 use crate::storage::disk;
 
 /// How long a replica that joins, or is replaced, looks for a member of its cell.
 const JOIN_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a member may take to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+/// How long the start of a founder waits for a member to say that the cell exists.
+const FOUNDER_LIMIT: Duration = Duration::from_secs(1);
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -58,7 +58,8 @@ pub(crate) async fn identify(
 /// are asked again before the cell is established.
 async fn existing_cell(config: &CellConfig, world: &World) -> Result<Option<u64>, StartError> {
     let others = config.members.iter().filter(|(id, _)| *id != config.replica);
-    let answers = join_all(others.map(|(_, member)| ask(config, world, &member.peer_address))).await;
+    let answers =
+        join_all(others.map(|(_, member)| ask(config, world, &member.peer_address, FOUNDER_LIMIT))).await;
     let Some(reply) = answers.into_iter().flatten().find(|reply| !reply.new && !reply.knows_nothing) else {
         return Ok(None);
     };
@@ -88,7 +89,7 @@ async fn learn(config: &CellConfig, world: &World, joins: bool) -> Result<u64, S
     loop {
         let mut wrong = Vec::new();
         for address in &addresses {
-            let reply = match ask(config, world, address).await {
+            let reply = match ask(config, world, address, UNLINKED_LIMIT).await {
                 Ok(reply) => reply,
                 Err(status) => {
                     wrong.extend(is_wrong_port(&status).then(|| status.message().to_owned()));
@@ -117,13 +118,14 @@ async fn ask(
     config: &CellConfig,
     world: &World,
     address: &str,
+    limit: Duration,
 ) -> Result<bramah_wire::v1::IntroduceReply, tonic::Status> {
     let request = IntroduceRequest {
         cell: config.cell.clone(),
         replica: config.replica,
         ..IntroduceRequest::default()
     };
-    peers::introduce(&world.transport, address, request, ANSWER_LIMIT).await.inspect_err(|status| {
+    peers::introduce(&world.transport, address, request, limit).await.inspect_err(|status| {
         tracing::info!(address, status = status.message(), "no member of the cell answers there");
     })
 }

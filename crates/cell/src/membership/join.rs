@@ -57,7 +57,7 @@ use super::participation::{Part, Participation};
 use super::reconfigure::{CATCH_UP_LIMIT, CHANGE_LIMIT};
 use super::versions::supported;
 use crate::consensus::ReplicaId;
-use crate::peers::{self, PeerNetwork, is_wrong_port, who_is_at};
+use crate::peers::{PeerNetwork, is_wrong_port, who_is_at};
 use crate::replica::Replica;
 use crate::storage::data_folder::Entrance;
 use crate::storage::disk;
@@ -70,9 +70,6 @@ const ESTABLISH_PAUSE: Duration = Duration::from_millis(50);
 
 /// How many election timeouts a replica that is to be the whole cell listens for other members.
 const ELECTIONS_OF_SILENCE: u32 = 3;
-
-/// How long a member may take to say who it is.
-const INTRODUCE_LIMIT: Duration = Duration::from_millis(500);
 
 /// How often the log says that the other members don't help.
 const LOG_EVERY: Duration = Duration::from_secs(5);
@@ -103,7 +100,7 @@ pub(crate) async fn enter_cell(replica: Arc<Replica>, participation: Arc<Partici
         sleep(LOG_EVERY).await;
     }
     participation.set(Part::Full);
-    replica.raft.runtime_config().elect(true);
+    replica.elections.allow(true);
     tracing::info!(?entrance, "this replica now takes part in its cell");
 }
 
@@ -253,8 +250,9 @@ async fn introduce(
         cell_id: replica.network.cell_id,
         replica: replica.id(),
         new: participation.is_establishing() && !participation.has_taken_part(&replica.raft),
+        ..IntroduceRequest::default()
     };
-    peers::introduce(&replica.network.transport, address, request, INTRODUCE_LIMIT).await
+    replica.network.introduce(address, request).await
 }
 
 /// Whether any other member knows that this replica was removed.
@@ -383,8 +381,8 @@ async fn ask(
     let request = ReadmitRequest { cell_id, replica: replica.id(), phase: phase.into(), attempt };
     // The member needs less, unless it hangs.
     let limit = CHANGE_LIMIT * 4 + CATCH_UP_LIMIT;
-    let mut client = replica.network.client(address)?;
-    let answer = timeout(limit, client.readmit(request)).await;
+    let answer =
+        timeout(limit, async { replica.network.client_at(address).await?.readmit(request).await }).await;
     // From now on the member must not act on this request any more.
     participation.set_attempt(0);
     Ok(answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner())

@@ -37,10 +37,6 @@ pub(crate) async fn reconcile(
         stand_aside_for_original(&replica, &participation).await;
     }
     loop {
-        {
-            let metrics = metrics.borrow_watched();
-            replica.network.addresses.set_agreed(metrics.membership_config.membership().nodes());
-        }
         replica.publish_members();
         if let Ok(Err(_)) = timeout(TICK, metrics.changed()).await {
             return;

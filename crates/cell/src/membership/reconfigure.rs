@@ -118,7 +118,7 @@ impl Reconfiguration {
         let known = self.membership().map_err(refusal)?.get_node(&id).cloned();
         let lost = || self.away(id).or_else(|| self.addresses.configured(id));
         let member = known.or_else(lost).ok_or_else(|| no_member(id))?;
-        Ok(self.addresses.peer_address(id, &member))
+        Ok(self.leader_transfer.network.address_of(id, &member))
     }
 
     /// The address of a member that a leader took out in order to add it again with an empty log.

@@ -9,7 +9,8 @@ use tonic::Status;
 
 use super::change::{Change, ChangeError};
 use super::reconfigure::{Reconfiguration, TURN_LIMIT};
-use crate::consensus::{Member, ReplicaId};
+use crate::consensus::ReplicaId;
+use crate::peers::Lane;
 use crate::replica::Replica;
 
 /// The pause before the next try.
@@ -71,7 +72,7 @@ async fn try_change(
     match leadership.leader {
         _ if replica.is_stopping() => Err(ChangeError::Stopping),
         Some(_) if leadership.here => reconfiguration.make(change, deadline).await,
-        Some((id, member)) => ask_leader(replica, id, &member, change, deadline).await,
+        Some((id, _)) => ask_leader(replica, id, change, deadline).await,
         None => Err(ChangeError::NotLeader),
     }
 }
@@ -79,7 +80,6 @@ async fn try_change(
 async fn ask_leader(
     replica: &Replica,
     id: ReplicaId,
-    member: &Member,
     change: &Change,
     deadline: Instant,
 ) -> Result<(), ChangeError> {
@@ -91,8 +91,7 @@ async fn ask_leader(
         change: postcard::to_stdvec(change).map_err(|error| refused(&error))?.into(),
         deadline_ms: left.as_millis() as u32,
     };
-    let address = network.addresses.peer_address(id, member);
-    let mut client = network.client(&address).map_err(|status| refused(&status))?;
+    let mut client = network.client(id, Lane::Sessions).await.map_err(|_| ChangeError::NotLeader)?;
     match client.change(request).await.map(tonic::Response::into_inner) {
         Ok(ChangeReply { failure, .. }) if failure.is_empty() => Ok(()),
         Ok(ChangeReply { failure, in_part }) => {
@@ -101,7 +100,6 @@ async fn ask_leader(
         }
         // The leader is lost, and the next one may be asked for the same change.
         Err(status) => {
-            network.addresses.mark_failed(id, &address);
             tracing::debug!(leader = id, %status, "the leader did not answer a change of members");
             Err(match was_sent(&status) {
                 true => ChangeError::NotLeader.in_part(),

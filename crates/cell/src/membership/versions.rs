@@ -90,7 +90,7 @@ impl Versions {
         members: BTreeMap<ReplicaId, Member>,
     ) -> BTreeMap<ReplicaId, Option<u32>> {
         let asked = members.into_iter().map(|(id, member)| async move {
-            let address = self.network.addresses.peer_address(id, &member);
+            let address = self.network.address_of(id, &member);
             (id, self.ask(id, &address).await.ok())
         });
         join_all(asked).await.into_iter().collect()

@@ -5,9 +5,11 @@ mod append;
 mod forwarded;
 #[cfg(test)]
 mod fuzz;
+mod listener;
 mod votes;
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +37,14 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::append::{check_space, end_when_disk_is_full, without_repeats};
 use self::forwarded::answer_forwarded;
+use self::listener::{MAX_SILENT, PeerListener};
 use self::votes::{follow, is_ready_to_vote};
 use crate::caches::{CacheLinks, answer_relayed};
-use crate::clock::LastTime;
 use crate::consensus::{ReplicaId, TypeConfig};
+use crate::election::Elections;
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
-use crate::peers::{PeerNetwork, Reports};
+use crate::peers::{Link, PeerNetwork, Reports};
 use crate::raft::CellRaft;
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
@@ -51,6 +54,12 @@ use crate::upkeep::{DiskHealth, StateDigests};
 /// How often a silent connection is asked whether it still works, and how long the answer may take.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
+/// Larger than the window of one stream, so that a stream that is not read cannot block the others of its lane.
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+
+/// How many calls of a connection may be cancelled before they are read. They pile up while this replica stalls.
+const MAX_CANCELLED_CALLS: usize = 1_024;
+
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Answers the other replicas.
@@ -59,7 +68,7 @@ pub(crate) struct PeerService {
     pub(crate) cell: String,
     pub(crate) raft: CellRaft,
     pub(crate) intake: Intake,
-    pub(crate) last_heard: Arc<LastTime>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) network: PeerNetwork,
     pub(crate) participation: Arc<Participation>,
     pub(crate) reconfiguration: Arc<Reconfiguration>,
@@ -82,14 +91,17 @@ pub(crate) async fn serve(
     let service = PeerServer::from_arc(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let incoming = transport::incoming(Box::new(PeerListener::new(listener)), max_connections + MAX_SILENT);
     let served = tonic::transport::Server::builder()
         // Otherwise the connection of a peer whose host vanished would count as open for ever.
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_CALLS))
         .add_service(service)
         .add_service(reports)
         .add_service(caches)
-        .serve_with_incoming_shutdown(transport::incoming(listener, max_connections), async move {
+        .serve_with_incoming_shutdown(incoming, async move {
             let _ = stop.wait_for(|stop| *stop).await;
         })
         .await;
@@ -184,9 +196,9 @@ impl PeerApi for PeerService {
         &self,
         request: Request<Streaming<PeerMessage>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.participation.check_following()?;
         let (cell_id, replica) = (self.network.cell_id, self.network.replica);
-        let (last_heard, participation) = (Arc::clone(&self.last_heard), Arc::clone(&self.participation));
+        let elections = Arc::clone(&self.elections);
+        let participation = Arc::clone(&self.participation);
         let log = self.network.log.clone();
         let (refuse, refusal) = oneshot::channel();
         let mut refuse = Some(refuse);
@@ -198,7 +210,7 @@ impl PeerApi for PeerService {
                 check_replica(replica, message.to)?;
                 let rpc: AppendEntriesRequest<TypeConfig> = decode(&message.body)?;
                 participation.check_leader(&rpc.vote)?;
-                last_heard.now();
+                elections.hear(&rpc.vote, message.resigned);
                 check_space(&log, &rpc)?;
                 Ok(rpc)
             })
@@ -206,9 +218,9 @@ impl PeerApi for PeerService {
             .take_while(move |rpc: &Result<_, Status>| {
                 let Err(status) = rpc else { return std::future::ready(true) };
                 match status.code() {
-                    // This happens ten times a second while the disk is full, and the log has already said
-                    // that it is.
-                    Code::ResourceExhausted => {
+                    // These recur ten times a second while the disk is full or this replica waits to be let in,
+                    // and the log has already said so.
+                    Code::ResourceExhausted | Code::Unavailable => {
                         tracing::debug!(%status, "the stream of log entries from a peer ended")
                     }
                     code => {
@@ -237,7 +249,7 @@ impl PeerApi for PeerService {
         self.check_receiver(message.cell_id, message.to)?;
         let rpc: AppendEntriesRequest<TypeConfig> = decode(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
-        self.last_heard.now();
+        self.elections.hear(&rpc.vote, message.resigned);
         self.reply(&follow(&self.raft, &self.network.log, rpc).await?)
     }
 
@@ -246,7 +258,7 @@ impl PeerApi for PeerService {
         self.check_receiver(message.cell_id, message.to)?;
         let rpc = decode(&message.body)?;
         self.check_candidate(&rpc)?;
-        self.reply(&self.raft.vote(rpc).await.map_err(internal)?)
+        self.reply(&self.elections.vote(rpc).await.map_err(internal)?)
     }
 
     async fn pre_vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
@@ -259,7 +271,7 @@ impl PeerApi for PeerService {
             let not_yet = !is_ready_to_vote(log, &vote).await?;
             return Ok(Response::new(PeerMessage { cell_id, not_yet, ..PeerMessage::default() }));
         }
-        let answer = self.raft.pre_vote(rpc).await.map_err(internal)?;
+        let answer = self.elections.pre_vote(&rpc).await.map_err(internal)?;
         let not_yet = answer.vote_granted && !is_ready_to_vote(log, &vote).await?;
         Ok(Response::new(PeerMessage { not_yet, ..message_of(cell_id, &answer)? }))
     }
@@ -342,6 +354,7 @@ impl PeerApi for PeerService {
         &self,
         request: Request<IntroduceRequest>,
     ) -> Result<Response<IntroduceReply>, Status> {
+        let caller = request.remote_addr();
         let request = request.into_inner();
         if request.cell != self.cell {
             let message = format!("this replica belongs to the cell {}, not to {}", self.cell, request.cell);
@@ -349,6 +362,9 @@ impl PeerApi for PeerService {
         }
         if request.cell_id != 0 {
             self.check(request.cell_id)?;
+        }
+        if request.probe {
+            return Ok(Response::new(self.answer_probe(&request, caller)));
         }
         let (participation, reconfiguration) = (&self.participation, &self.reconfiguration);
         if request.new && request.replica != self.network.replica {
@@ -372,6 +388,7 @@ impl PeerApi for PeerService {
             entering: !participation.is_full(),
             attempt: participation.attempt(),
             newest_version: reconfiguration.versions().newest(),
+            ..IntroduceReply::default()
         }))
     }
 
@@ -415,6 +432,23 @@ impl PeerApi for PeerService {
 }
 
 impl PeerService {
+    fn answer_probe(&self, request: &IntroduceRequest, caller: Option<SocketAddr>) -> IntroduceReply {
+        let PeerNetwork { cell_id, replica, links, log, .. } = &self.network;
+        if let Ok(link) = links.to(request.replica) {
+            link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
+        }
+        let may_lead = self.elections.may_stand() && self.disk_health.report().is_none();
+        let majority_cost = links.of_majority(Link::cost).filter(|_| may_lead);
+        IntroduceReply {
+            cell_id: *cell_id,
+            replica: *replica,
+            leads: self.elections.leads(),
+            sync_us: Some(log.longest_sync().as_micros() as u64),
+            majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
+            ..IntroduceReply::default()
+        }
+    }
+
     /// Receives a snapshot, and returns it once all of it is on the disk.
     async fn receive(
         &self,

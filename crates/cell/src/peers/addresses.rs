@@ -1,17 +1,14 @@
 //! Where the other replicas listen: the addresses that the cell has agreed on, and those in this replica's
 //! settings.
 //!
-//! openraft keeps a connection when the address of a member changes, so each connection asks here where the
-//! member is now. If a member does not answer at the agreed address, this replica tries the one in its
-//! settings. This helps after all replicas were moved at once, when none could tell the others. Each message
-//! names the replica that it is for, so a wrong address does no harm.
+//! If a member does not answer at the agreed address, its link also tries the one in the settings. This helps after
+//! all replicas were moved at once, when none could tell the others. A link checks who answers, so a wrong address
+//! does no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::consensus::{Member, ReplicaId};
 
@@ -28,15 +25,7 @@ struct Table {
     configured: BTreeMap<ReplicaId, Member>,
     /// Peers' addresses of replicas whose numbers are not known.
     seeds: Vec<String>,
-    /// Members that are tried at the address in the settings.
-    moved: BTreeSet<ReplicaId>,
-    /// Since when each silent member has not answered at the address that is tried.
-    silent_since: BTreeMap<ReplicaId, Instant>,
 }
-
-/// A member that has not answered for this long is tried at its other address. One late answer proves
-/// nothing, and making a connection takes time.
-const SILENCE_LIMIT: Duration = Duration::from_secs(1);
 
 impl PeerAddresses {
     /// What the settings say: members, and addresses of some of the cell's replicas.
@@ -48,46 +37,20 @@ impl PeerAddresses {
 
     /// The members as the newest entry in this replica's log has them.
     pub(crate) fn set_agreed<'a>(&self, nodes: impl Iterator<Item = (&'a ReplicaId, &'a Member)>) {
-        let agreed = nodes.map(|(id, member)| (*id, member.clone())).collect();
-        let mut table = self.0.lock();
-        if table.agreed != agreed {
-            table.agreed = agreed;
-            table.moved.clear();
-            table.silent_since.clear();
-        }
+        self.0.lock().agreed = nodes.map(|(id, member)| (*id, member.clone())).collect();
     }
 
-    /// Where to reach a member's peers' port now; `given` if nothing else is known of it.
-    pub(crate) fn peer_address(&self, id: ReplicaId, given: &Member) -> String {
+    /// The peer addresses of each other member: the agreed one, and the one in the settings if it differs.
+    pub(super) fn to_dial(&self, own: ReplicaId) -> BTreeMap<ReplicaId, Vec<String>> {
         let table = self.0.lock();
-        let agreed = table.agreed.get(&id).unwrap_or(given);
-        let member = match table.moved.contains(&id) {
-            true => table.configured.get(&id).unwrap_or(agreed),
-            false => agreed,
+        let members = if table.agreed.is_empty() { &table.configured } else { &table.agreed };
+        let others = members.iter().filter(|(id, member)| **id != own && !member.is_leaving());
+        let addresses = |(id, member): (&ReplicaId, &Member)| {
+            let configured =
+                table.configured.get(id).filter(|other| other.peer_address != member.peer_address);
+            (*id, [member].into_iter().chain(configured).map(|member| member.peer_address.clone()).collect())
         };
-        member.peer_address.clone()
-    }
-
-    /// Notes that a member has answered.
-    pub(crate) fn mark_answered(&self, id: ReplicaId) {
-        self.0.lock().silent_since.remove(&id);
-    }
-
-    /// Notes that a member does not answer at this address. After a while it is tried at its other one, if it
-    /// has one.
-    pub(crate) fn mark_failed(&self, id: ReplicaId, address: &str) {
-        let mut table = self.0.lock();
-        let now = Instant::now();
-        if now - *table.silent_since.entry(id).or_insert(now) < SILENCE_LIMIT {
-            return;
-        }
-        table.silent_since.remove(&id);
-        let agreed = table.agreed.get(&id).is_some_and(|member| member.peer_address == address);
-        let differs = table.configured.get(&id).is_some_and(|member| member.peer_address != address);
-        match agreed && differs {
-            true => table.moved.insert(id),
-            false => table.moved.remove(&id),
-        };
+        others.map(addresses).collect()
     }
 
     /// What the settings say of a member.
@@ -142,28 +105,13 @@ mod tests {
 
     /// Guarantee G-7: a member that does not answer where the cell says it is, is looked for where the
     /// settings say.
-    #[tokio::test(start_paused = true)]
-    async fn both_addresses_are_tried_in_turns() {
+    #[test]
+    fn the_agreed_address_is_dialed_first_and_then_the_configured_one() {
         let peers = PeerAddresses::new(&[(1, member(1)), (2, member(20))], &["c:3".to_owned()]);
-        assert_eq!(peers.peer_address(2, &member(9)), "a:9", "nothing is agreed on");
+        assert_eq!(peers.to_dial(1), [(2, vec!["a:20".to_owned()])].into(), "nothing is agreed on");
         peers.set_agreed([(1, member(1)), (2, member(2))].iter().map(|(id, member)| (id, member)));
-        assert_eq!(peers.peer_address(2, &member(9)), "a:2");
-        let silent = async |id, address: &str| {
-            peers.mark_failed(id, address);
-            tokio::time::sleep(SILENCE_LIMIT).await;
-            peers.mark_failed(id, address);
-        };
-        silent(2, "a:2").await;
-        assert_eq!(peers.peer_address(2, &member(9)), "a:20");
-        silent(2, "a:20").await;
-        assert_eq!(peers.peer_address(2, &member(9)), "a:2");
-        peers.mark_failed(2, "a:2");
-        tokio::time::sleep(SILENCE_LIMIT).await;
-        peers.mark_answered(2);
-        peers.mark_failed(2, "a:2");
-        assert_eq!(peers.peer_address(2, &member(9)), "a:2", "it was late once and answered since");
-        silent(1, "a:1").await;
-        assert_eq!(peers.peer_address(1, &member(9)), "a:1", "there is no other address");
+        assert_eq!(peers.to_dial(1), [(2, vec!["a:2".to_owned(), "a:20".to_owned()])].into());
+        assert_eq!(peers.to_dial(2), [(1, vec!["a:1".to_owned()])].into());
         assert_eq!(peers.others(1), ["a:2", "a:20", "c:3"].map(str::to_owned).into());
         assert_eq!(peers.describe(), "1 (a:1), 2 (a:2)");
     }

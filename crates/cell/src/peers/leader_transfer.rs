@@ -41,17 +41,17 @@ impl LeaderTransfer {
         }
     }
 
-    /// `limit`, and the time that the disk needs for the syncs.
+    /// `limit`, and the time that the disk needs for the syncs and the links for their round trips.
     pub(crate) fn with_syncs(&self, limit: Duration) -> Duration {
-        limit + self.log.longest_sync().min(LONGEST_SYNC) * SYNCS
+        let links = self.network.links.of_majority(|link| link.is_up().then(|| link.allowance()));
+        limit + self.log.longest_sync().min(LONGEST_SYNC) * SYNCS + links.unwrap_or_default()
     }
 
     /// Waits until a majority can vote for the successor at once. Until then this replica goes on leading.
     async fn prepare(&self, successor: ReplicaId) {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
-        let others = membership.voter_ids().filter(|id| *id != metrics.id);
-        let others: Vec<_> = others.filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect();
+        let others: Vec<_> = membership.voter_ids().filter(|id| *id != metrics.id).collect();
         let vote = Vote::new(metrics.vote.leader_id.term + 1, successor);
         let is_enough =
             |ready: &BTreeSet<ReplicaId>| ready.contains(&successor) && is_majority(membership, ready);

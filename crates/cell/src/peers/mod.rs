@@ -1,15 +1,29 @@
-//! Calls to the other replicas of the cell, by gRPC. `peer_service` answers them.
+//! Calls to the other replicas of the cell, by gRPC, and the links that carry them. `peer_service` answers them.
 
 pub(crate) mod codec;
 mod addresses;
+mod round_trips;
+mod socket;
+mod connection;
+mod link;
+mod resolver;
+mod dialer;
+mod keeper;
+mod links;
 mod network;
 mod introduction;
 mod leader_transfer;
 mod reports;
 
 pub(crate) use addresses::PeerAddresses;
-pub(crate) use introduction::{introduce, is_wrong_port, who_is_at};
+pub(crate) use connection::Local;
+pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, who_is_at};
 pub(crate) use leader_transfer::LeaderTransfer;
-pub(crate) use network::{PeerNetwork, channel};
+pub use link::LinkStatus;
+pub(crate) use link::{Lane, Link};
+pub(crate) use links::Links;
+pub(crate) use network::PeerNetwork;
 pub use reports::PeerReport;
 pub(crate) use reports::Reports;
+pub(crate) use round_trips::MAX_ALLOWANCE;
+pub(crate) use socket::SocketHandle;

@@ -1,5 +1,4 @@
-//! The connections over which openraft reaches the other members: one for the log, one for heartbeats and
-//! votes, and one for snapshots, so that none of them waits for another.
+//! The calls that openraft makes to the other members. They travel on the [links](super::links).
 
 mod commit_piggyback;
 mod snapshots;
@@ -8,9 +7,10 @@ mod votes;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_wire::transport::{self, Timeouts, Transport};
+use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::PeerMessage;
 use bramah_wire::v1::peer_client::PeerClient;
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, network::Backoff};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -34,6 +35,8 @@ use self::commit_piggyback::piggyback_commits;
 use self::snapshots::DamageCheck;
 use super::addresses::PeerAddresses;
 use super::codec::{MAX_MESSAGE_BYTES, encode};
+use super::link::Lane;
+use super::links::Links;
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::disk::Disk;
 use crate::storage::log::{Log, LogProgress};
@@ -45,19 +48,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a whole snapshot may take on its way before it is begun again where it stopped.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(600);
 
-/// A peer that is silent for 2 s is gone: what was sent to it is sent again on a new connection.
-const TIMEOUTS: Timeouts = Timeouts {
-    connect: Duration::from_millis(500),
-    keep_alive_interval: Duration::from_secs(1),
-    keep_alive_timeout: Duration::from_secs(2),
-};
-
-/// Makes a connection to each member.
+/// Makes calls to the other members.
 #[derive(Clone)]
 pub(crate) struct PeerNetwork {
     pub(crate) cell_id: u64,
     pub(crate) replica: ReplicaId,
-    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) links: Arc<Links>,
+    /// Whether this replica has resigned as the leader. Its messages then say so.
+    pub(crate) resigned: Arc<AtomicBool>,
     /// Holds the snapshots that are sent.
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) snapshots: SnapshotStore,
@@ -69,36 +67,53 @@ pub(crate) struct PeerNetwork {
 }
 
 impl PeerNetwork {
-    /// A connection that is made at the first call and again after it broke.
-    pub(crate) fn client(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
-        client(&self.transport, address)
+    /// The connection to a member for a lane.
+    ///
+    /// # Errors
+    /// Why the link is down.
+    pub(crate) async fn channel(&self, member: ReplicaId, lane: Lane) -> Result<Channel, Status> {
+        self.links.to(member)?.channel(lane).await
+    }
+
+    /// The same as [`PeerNetwork::channel`], as a client of the peer service.
+    pub(crate) async fn client(&self, member: ReplicaId, lane: Lane) -> Result<PeerClient<Channel>, Status> {
+        self.channel(member, lane).await.map(client)
+    }
+
+    /// Waits for a member to answer a call that it answers at once, such as the opening of a stream.
+    pub(crate) async fn answer_of<T>(
+        &self,
+        member: ReplicaId,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let answer = timeout(self.links.to(member)?.answer_limit(), call).await;
+        answer.map_err(|_| Status::deadline_exceeded("there was no answer"))?
+    }
+
+    /// The peer address at which a member was last found; that of `given` if there is no link to it.
+    pub(crate) fn address_of(&self, member: ReplicaId, given: &Member) -> String {
+        self.links.to(member).map_or_else(|_| given.peer_address.clone(), |link| link.address())
+    }
+
+    fn message(&self, to: ReplicaId, body: Bytes) -> PeerMessage {
+        let resigned = self.resigned.load(Ordering::Relaxed);
+        PeerMessage { cell_id: self.cell_id, body, to, resigned, ..PeerMessage::default() }
     }
 }
 
-/// A connection that is made at the first call and again after it broke.
-pub(super) fn client(transport: &Arc<dyn Transport>, address: &str) -> Result<PeerClient<Channel>, Status> {
-    Ok(PeerClient::new(channel(transport, address)?)
+pub(super) fn client(channel: Channel) -> PeerClient<Channel> {
+    PeerClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES))
-}
-
-pub(crate) fn channel(transport: &Arc<dyn Transport>, address: &str) -> Result<Channel, Status> {
-    transport::channel_lazy(Arc::clone(transport), address, TIMEOUTS)
-        .map_err(|error| Status::unavailable(format!("{address}: {error}")))
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: ReplicaId, node: &Member) -> Peer {
-        let (address, node) = (self.addresses.peer_address(target, node), node.clone());
-        let client = self.client(&address);
+    async fn new_client(&mut self, target: ReplicaId, _: &Member) -> Peer {
         Peer {
             network: self.clone(),
             target,
-            node,
-            address,
-            client,
             acknowledged: None,
             only_heartbeats: false,
             damage_check: DamageCheck::default(),
@@ -110,18 +125,13 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// One connection to one member.
+/// The calls of one task of openraft to one member.
 pub(crate) struct Peer {
     network: PeerNetwork,
     target: ReplicaId,
-    node: Member,
-    /// Where `client` connects to.
-    address: String,
-    /// An error if the member's address can't be one.
-    client: Result<PeerClient<Channel>, Status>,
     /// The newest entry that the member said it has.
     acknowledged: Option<u64>,
-    /// This connection is for heartbeats, whose call a member answers whatever its disk does.
+    /// This is for heartbeats, whose call a member answers whatever its disk does.
     only_heartbeats: bool,
     damage_check: DamageCheck,
 }
@@ -130,69 +140,40 @@ pub(crate) struct Peer {
 enum PeerCall {
     Heartbeat,
     Vote,
-    PreVote,
     TransferLeader,
 }
 
 impl Peer {
-    /// The connection to the member's current address. openraft keeps the same `Peer` when an address
-    /// changes.
-    fn client(&mut self) -> Result<&mut PeerClient<Channel>, Status> {
-        let address = self.network.addresses.peer_address(self.target, &self.node);
-        if address != self.address {
-            self.client = self.network.client(&address);
-            self.address = address;
-        }
-        self.client.as_mut().map_err(|status| status.clone())
-    }
-
-    fn failed(&self) {
-        self.network.addresses.mark_failed(self.target, &self.address);
-    }
-
-    fn log(&self) -> &Log {
-        &self.network.log
-    }
-
+    /// Makes a call on the control lane. openraft limits its time.
     async fn call<R: DeserializeOwned>(
-        &mut self,
+        &self,
         what: PeerCall,
         body: Result<Bytes, io::Error>,
-        limit: Duration,
     ) -> Result<R, RPCError<TypeConfig>> {
-        self.call_for_vote(what, body, limit).await.map(|(answer, _)| answer)
+        let body = body.map_err(|e| network(&e))?;
+        let answer = self.exchange(what, body).await.map_err(|status| unreachable(&status))?;
+        decode(&answer.body).map_err(|e| network(&e))
     }
 
-    /// Also returns whether the member asks to be asked again, because its vote is not on its disk yet.
-    async fn call_for_vote<R: DeserializeOwned>(
-        &mut self,
-        what: PeerCall,
-        body: Result<Bytes, io::Error>,
-        limit: Duration,
-    ) -> Result<(R, bool), RPCError<TypeConfig>> {
-        let (cell_id, to) = (self.network.cell_id, self.target);
-        let body = body.map_err(|e| network(&e))?;
-        let mut request = tonic::Request::new(PeerMessage { cell_id, body, to, ..PeerMessage::default() });
-        request.set_timeout(limit);
-        let client = self.client().map_err(|status| unreachable(&status))?;
-        let answer = async {
-            match what {
-                PeerCall::Heartbeat => client.heartbeat(request).await,
-                PeerCall::Vote => client.vote(request).await,
-                PeerCall::PreVote => client.pre_vote(request).await,
-                PeerCall::TransferLeader => client.transfer_leader(request).await,
+    async fn exchange(&self, what: PeerCall, body: Bytes) -> Result<PeerMessage, Status> {
+        let link = self.network.links.to(self.target)?;
+        let mut client = client(link.channel(Lane::Control).await?);
+        let message = self.network.message(self.target, body);
+        let answer = match what {
+            PeerCall::Heartbeat if planted::is(Bug::LateAnswerIgnored) => {
+                let answer = timeout(link.local.tuning.heartbeat, client.heartbeat(message)).await;
+                answer.map_err(|_| Status::deadline_exceeded("late"))??
             }
+            PeerCall::Heartbeat => {
+                let began = Instant::now();
+                let answer = client.heartbeat(message).await?;
+                link.record_round_trip(began.elapsed());
+                answer
+            }
+            PeerCall::Vote => client.vote(message).await?,
+            PeerCall::TransferLeader => client.transfer_leader(message).await?,
         };
-        let answered = tokio::time::timeout(limit, answer)
-            .await
-            .map_err(|elapsed| RPCError::Unreachable(Unreachable::new(&elapsed)))
-            .and_then(|answered| answered.map_err(|status| unreachable(&status)));
-        match &answered {
-            Ok(_) => self.network.addresses.mark_answered(self.target),
-            Err(_) => self.failed(),
-        }
-        let answer = answered?.into_inner();
-        Ok((decode(&answer.body).map_err(|e| network(&e))?, answer.not_yet))
+        Ok(answer.into_inner())
     }
 }
 
@@ -234,10 +215,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft gives up after that.
-        self.call(PeerCall::Heartbeat, encode(&rpc), option.hard_ttl()).await
+        self.call(PeerCall::Heartbeat, encode(&rpc)).await
     }
 
     fn stream_append<'s, S>(
@@ -257,39 +237,29 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         if self.only_heartbeats {
             return stream_append_sequential(self, input, option);
         }
-        let (cell_id, to) = (self.network.cell_id, self.target);
+        let target = self.target;
+        let sender = self.network.clone();
         let answered = watch::Sender::new(0);
         let messages = piggyback_commits(input, self.network.reached.clone(), answered.subscribe());
         let outbound = messages.filter_map(move |rpc| {
             // Entries were encoded once before they were appended here, so this can't fail for their shape;
             // should it fail all the same, the stream falls silent and is begun again.
-            let message =
-                encode(&rpc).map(|body| PeerMessage { cell_id, body, to, ..PeerMessage::default() }).ok();
-            std::future::ready(message)
+            std::future::ready(encode(&rpc).map(|body| sender.message(target, body)).ok())
         });
         Box::pin(async move {
-            let opened = match self.client() {
-                Ok(client) => match tokio::time::timeout(option.soft_ttl(), client.append(outbound)).await {
-                    Ok(opened) => opened.map_err(|status| unreachable(&status)),
-                    Err(elapsed) => Err(RPCError::Unreachable(Unreachable::new(&elapsed))),
-                },
-                // Such as a member that is leaving, which has no address any more.
-                Err(status) => Err(unreachable(&status)),
-            };
+            let opening = async { self.network.client(target, Lane::Data).await?.append(outbound).await };
+            let opened = self.network.answer_of(target, opening).await.map_err(|status| unreachable(&status));
             let inbound = match opened {
                 Ok(response) => response.into_inner(),
                 Err(error) => {
-                    self.failed();
                     // openraft itself pauses only when a connection asks for the first message.
                     tokio::time::sleep(RETRY_PAUSE).await;
                     return Err(error);
                 }
             };
-            let (target, addresses) = (self.target, &self.network.addresses);
             let acknowledged = &mut self.acknowledged;
             let answers = inbound.map(move |message| match message {
                 Ok(message) => {
-                    addresses.mark_answered(target);
                     let answer: StreamAppendResult<TypeConfig> =
                         decode(&message.body).map_err(|e| network(&e))?;
                     if let Ok(Some(has)) = &answer {
@@ -307,25 +277,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::Vote, encode(&rpc), option.soft_ttl()).await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_before_vote(&rpc, option.soft_ttl()).await
+        self.call(PeerCall::Vote, encode(&rpc)).await
     }
 
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::TransferLeader, encode(&rpc), option.soft_ttl()).await
+        self.call(PeerCall::TransferLeader, encode(&rpc)).await
     }
 
     async fn full_snapshot(
@@ -337,7 +299,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = tokio::time::timeout(SNAPSHOT_DEADLINE, self.send_snapshot(vote, snapshot.snapshot)) => match sent {
+            sent = timeout(SNAPSHOT_DEADLINE, self.send_snapshot(vote, snapshot.snapshot)) => match sent {
                 Ok(sent) => sent.map_err(|status| StreamingError::Unreachable(Unreachable::new(&status))),
                 Err(elapsed) => Err(StreamingError::Unreachable(Unreachable::new(&elapsed))),
             },

@@ -1,7 +1,5 @@
 //! Reports of replicas about themselves. The user of the cell writes them, and this crate only carries them.
 
-use std::collections::BTreeMap;
-
 use bramah_wire::v1::PeerMessage;
 use bramah_wire::v1::peer_reports_client::PeerReportsClient;
 use bytes::Bytes;
@@ -9,10 +7,10 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
-use tonic::transport::Channel;
 
-use super::network::{PeerNetwork, channel};
-use crate::consensus::{Member, ReplicaId};
+use super::link::Lane;
+use super::network::PeerNetwork;
+use crate::consensus::ReplicaId;
 
 /// Maximum number of requests that wait for the report of this replica.
 const MAX_WAITING: usize = 64;
@@ -32,8 +30,6 @@ pub enum PeerReport {
 #[derive(Default)]
 pub(crate) struct Reports {
     requests: Mutex<Option<mpsc::Sender<oneshot::Sender<Bytes>>>>,
-    /// Connections to the members that answered last time.
-    connections: Mutex<BTreeMap<ReplicaId, Channel>>,
 }
 
 impl Reports {
@@ -50,24 +46,15 @@ impl Reports {
         answered.await.ok()
     }
 
-    pub(crate) async fn of(
-        &self,
-        network: &PeerNetwork,
-        id: ReplicaId,
-        member: &Member,
-        deadline: Instant,
-    ) -> PeerReport {
-        let kept = self.connections.lock().remove(&id);
-        let connect = || channel(&network.transport, &network.addresses.peer_address(id, member)).ok();
-        let Some(connection) = kept.or_else(connect) else { return PeerReport::Unreachable };
+    pub(crate) async fn of(network: &PeerNetwork, id: ReplicaId, deadline: Instant) -> PeerReport {
+        let Ok(Ok(channel)) = timeout_at(deadline, network.channel(id, Lane::Sessions)).await else {
+            return PeerReport::Unreachable;
+        };
         let request = PeerMessage { cell_id: network.cell_id, to: id, ..PeerMessage::default() };
-        let report =
-            match timeout_at(deadline, PeerReportsClient::new(connection.clone()).report(request)).await {
-                Ok(Ok(reply)) => PeerReport::Given(reply.into_inner().body),
-                Ok(Err(status)) if status.code() == Code::Unimplemented => PeerReport::Unsupported,
-                _ => return PeerReport::Unreachable,
-            };
-        self.connections.lock().insert(id, connection);
-        report
+        match timeout_at(deadline, PeerReportsClient::new(channel).report(request)).await {
+            Ok(Ok(reply)) => PeerReport::Given(reply.into_inner().body),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => PeerReport::Unsupported,
+            _ => PeerReport::Unreachable,
+        }
     }
 }

@@ -7,13 +7,11 @@ mod state_machine;
 mod snapshot_codec;
 mod adapter;
 mod leadership;
-mod ticks;
 mod first_entry;
 
 pub(crate) use adapter::{CellRaft, StateMachineAdapter};
 pub(crate) use first_entry::{begin_log, has_history};
 pub use leadership::Leadership;
-pub(crate) use leadership::{follow_leadership, is_majority, most_advanced};
+pub(crate) use leadership::{is_majority, most_advanced, role};
 pub use long_entries::LongEntries;
 pub(crate) use state_machine::{AppliedState, StateMachine};
-pub(crate) use ticks::drive_ticks;

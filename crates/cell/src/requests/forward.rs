@@ -2,6 +2,7 @@
 //! lists both ways. `peer_service::forwarded` is the leader's end.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,20 +10,20 @@ use bramah_machine::{Outcome, SessionId, decode_outcomes};
 use bramah_wire::v1::{self, ForwardReply, ForwardRequest, ForwardedBatch, ForwardedOutcomes};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
-use tonic::{Code, Status};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
 
 use super::barrier::Barrier;
 use super::deadline_timer::DeadlineTimer;
 use super::submission::Submission;
-use crate::consensus::{Member, ReplicaId};
+use crate::consensus::ReplicaId;
 use crate::error::ProposeError;
 use crate::peers::codec::decode;
-use crate::peers::{PeerAddresses, PeerNetwork};
+use crate::peers::{Lane, PeerAddresses, PeerNetwork};
 use crate::spans::{OpenSpan, SpanRecorder};
 
-/// How long the leader may take to accept the stream.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+/// How often a stream that the leader has not accepted yet checks whether the requests should go elsewhere.
+const LEAVE_CHECK: Duration = Duration::from_millis(10);
 
 /// The shortest time between two searches for overdue requests.
 const TICK: Duration = Duration::from_millis(100);
@@ -35,27 +36,15 @@ enum Forwarded {
     Barrier(Vec<SessionId>, oneshot::Sender<Result<Barrier, ProposeError>>),
 }
 
-/// What a stream carries. Each lane has a connection of its own, so that the messages that keep sessions
-/// alive never wait behind megabytes of writes (guarantee S-2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
-    /// Requests.
-    Writes,
-    /// Read indexes and leases.
-    Barriers,
-}
-
 /// The streams to the leader. New ones are made when the leader changes and when a stream breaks.
 #[derive(Clone)]
 pub(crate) struct Forwarders {
     network: PeerNetwork,
     returned: mpsc::UnboundedSender<Vec<Submission>>,
     spans: SpanRecorder,
-    lanes: Arc<[Mutex<Option<Current>>; 2]>,
+    /// One stream for writes, and one for read indexes and leases.
+    streams: Arc<Mutex<Vec<(ReplicaId, Lane, Forwarder)>>>,
 }
-
-/// The stream of one lane, and to whom it goes.
-type Current = (ReplicaId, Member, Forwarder);
 
 impl Forwarders {
     /// `returned` receives the requests that were not executed, or may safely be proposed again.
@@ -64,47 +53,36 @@ impl Forwarders {
         returned: mpsc::UnboundedSender<Vec<Submission>>,
         spans: SpanRecorder,
     ) -> Self {
-        Self { network, returned, spans, lanes: Arc::default() }
+        Self { network, returned, spans, streams: Arc::default() }
     }
 
     /// The stream to this leader. Called on the runtime of consensus.
-    pub(crate) fn to(&self, leader: ReplicaId, member: &Member, lane: Lane) -> Forwarder {
-        let mut current = self.lanes[lane as usize].lock();
-        if let Some((id, at, forwarder)) = &*current
-            && (*id, at) == (leader, member)
-            && !forwarder.outbox.is_closed()
-        {
+    pub(crate) fn to(&self, leader: ReplicaId, lane: Lane) -> Forwarder {
+        let mut streams = self.streams.lock();
+        streams.retain(|(id, _, forwarder)| *id == leader && !forwarder.outbox.is_closed());
+        if let Some((.., forwarder)) = streams.iter().find(|(_, on, _)| *on == lane) {
             return forwarder.clone();
         }
         let (outbox, inbox) = mpsc::unbounded_channel();
         let forwarder = Forwarder { outbox };
-        let address = self.network.addresses.peer_address(leader, member);
-        tokio::spawn(self.clone().run(leader, address, inbox));
-        *current = Some((leader, member.clone(), forwarder.clone()));
+        tokio::spawn(self.clone().run(leader, lane, inbox));
+        streams.push((leader, lane, forwarder.clone()));
         forwarder
     }
 
     /// Ends the streams to every replica but this one. The requests on them come back.
     pub(crate) fn leave_unless(&self, leader: Option<ReplicaId>) {
-        for lane in &*self.lanes {
-            drop(lane.lock().take_if(|(id, ..)| Some(*id) != leader));
-        }
+        self.streams.lock().retain(|(id, ..)| Some(*id) == leader);
     }
 
-    async fn run(self, leader: ReplicaId, address: String, mut inbox: mpsc::UnboundedReceiver<Forwarded>) {
+    async fn run(self, leader: ReplicaId, lane: Lane, mut inbox: mpsc::UnboundedReceiver<Forwarded>) {
         let mut stream = Unanswered {
             addresses: self.network.addresses.clone(),
             spans: self.spans.clone(),
             ..Unanswered::default()
         };
-        let ended = self.carry(&address, &mut inbox, &mut stream).await;
-        if let Err(status) = ended {
-            // A replica that says that it does not lead was found at the right address.
-            if status.code() != Code::FailedPrecondition {
-                self.network.addresses.mark_failed(leader, &address);
-            }
-            let (code, status) = (status.code(), status.message());
-            tracing::info!(leader = %address, ?code, status, "the stream to the leader ended");
+        if let Err(status) = self.carry(leader, lane, &mut inbox, &mut stream).await {
+            tracing::info!(leader, code = ?status.code(), status = status.message(), "the stream to the leader ended");
         }
         // From here on nobody can add anything, and what is in the channel goes back.
         inbox.close();
@@ -123,17 +101,22 @@ impl Forwarders {
 
     async fn carry(
         &self,
-        address: &str,
+        leader: ReplicaId,
+        lane: Lane,
         inbox: &mut mpsc::UnboundedReceiver<Forwarded>,
         stream: &mut Unanswered,
     ) -> Result<(), Status> {
         let (messages, outbound) = mpsc::channel(16);
-        let mut client = self.network.client(address)?;
         let outbound = tokio_stream::wrappers::ReceiverStream::new(outbound);
-        let mut replies = tokio::time::timeout(CONNECT_LIMIT, client.forward(outbound))
-            .await
-            .map_err(|_| Status::deadline_exceeded("the leader does not answer"))??
-            .into_inner();
+        let opening = async { self.network.client(leader, lane).await?.forward(outbound).await };
+        let mut opening = pin!(self.network.answer_of(leader, opening));
+        let mut replies = loop {
+            match timeout(LEAVE_CHECK, &mut opening).await {
+                Ok(opened) => break opened?.into_inner(),
+                Err(_) if inbox.is_closed() => return Ok(()),
+                Err(_) => {}
+            }
+        };
         let mut gathered = Vec::new();
         loop {
             tokio::select! {

@@ -19,13 +19,13 @@ use tokio::time::Instant;
 use super::batch_scheduler::{BatchScheduler, InFlight};
 use super::cache_gate::{CacheGate, LeaderId, Passed};
 use super::deadline_timer::DeadlineTimer;
-use super::forward::{Forwarders, Lane};
+use super::forward::Forwarders;
 use super::submission::Submission;
 use super::traced::EntrySpans;
 use crate::clock::CellTime;
 use crate::consensus::EncodedBatch;
 use crate::error::ProposeError;
-use crate::peers::PeerAddresses;
+use crate::peers::{Lane, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
 use crate::storage::log::{Log, Space};
@@ -144,6 +144,8 @@ impl Proposer {
                 Ok(()) = self.leadership.changed() => {
                     self.time.lock().set_leading(self.leadership.borrow().here);
                     self.leave_old_leader();
+                    // The pause was for the previous leader.
+                    self.pause_until = Instant::now();
                 }
                 () = self.scheduler.wait_until_due() => {}
                 () = self.gate.work() => {}
@@ -199,12 +201,12 @@ impl Proposer {
             self.propose();
         } else {
             self.refuse_unless_leading();
-            if let Some((id, member)) = leadership.leader
+            if let Some((id, _)) = leadership.leader
                 && Instant::now() >= self.pause_until
                 && !self.waiting.is_empty()
             {
                 let submissions = self.waiting.take().into();
-                if let Err(submissions) = self.forwarders.to(id, &member, Lane::Writes).submit(submissions) {
+                if let Err(submissions) = self.forwarders.to(id, Lane::Data).submit(submissions) {
                     self.requeue(submissions);
                 }
             }

@@ -12,11 +12,11 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
-use super::forward::{Forwarders, Lane};
+use super::forward::Forwarders;
 use super::intake::BarrierRequest;
 use super::leases::{Extended, Leases};
 use crate::error::ProposeError;
-use crate::peers::PeerAddresses;
+use crate::peers::{Lane, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 
 /// How many read indexes may be under way at once. Requests that come meanwhile share the next one.
@@ -91,8 +91,8 @@ impl ReadIndexes {
                 let keep_alives = requests.iter().filter(|request| !request.sessions_alive.is_empty());
                 let oldest = keep_alives.map(|request| request.asked).min();
                 self.confirm_here(leadership.term, sessions, oldest).await
-            } else if let Some((id, member)) = leadership.leader {
-                let barrier = self.forwarders.to(id, &member, Lane::Barriers).barrier(sessions).await?;
+            } else if let Some((id, _)) = leadership.leader {
+                let barrier = self.forwarders.to(id, Lane::Sessions).barrier(sessions).await?;
                 self.wait_applied(barrier.index).await;
                 Ok(barrier)
             } else {

@@ -15,10 +15,11 @@ use futures_util::future::join_all;
 use openraft::Membership;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::consensus::{Member, ReplicaId};
+use crate::peers::Lane;
 use crate::raft::{is_majority, most_advanced};
 use crate::replica::Replica;
 use crate::storage::log::{Log, Space};
@@ -35,9 +36,6 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
 
 /// The pause after no better replica was found.
 const ASK_PAUSE: Duration = Duration::from_secs(1);
-
-/// How long another replica may take to report on its disk.
-const ASK_LIMIT: Duration = Duration::from_millis(500);
 
 /// The log warns if a sync takes this long.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
@@ -188,21 +186,21 @@ async fn well_voters(
     membership: &Membership<ReplicaId, Member>,
     sync: Option<Duration>,
 ) -> BTreeSet<ReplicaId> {
-    let others = membership.voter_ids().filter(|id| *id != replica.id());
-    let others = others.filter_map(|id| Some((id, membership.get_node(&id)?)));
+    let others =
+        membership.voter_ids().filter(|id| replica.network.links.to(*id).is_ok_and(|link| link.is_up()));
     let is_faster = |theirs: Option<u64>| {
         sync.zip(theirs).is_none_or(|(ours, theirs)| Duration::from_micros(theirs) * 2 < ours)
     };
-    let asked = others.map(|(id, member)| async move {
-        let answer = timeout(ASK_LIMIT, ask(replica, id, member)).await;
-        matches!(answer, Ok(Ok(reply)) if reply.ailment.is_empty() && is_faster(reply.sync_us)).then_some(id)
+    let asked = others.map(|id| async move {
+        let answer = replica.network.answer_of(id, ask(replica, id)).await;
+        matches!(answer, Ok(reply) if reply.ailment.is_empty() && is_faster(reply.sync_us)).then_some(id)
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-async fn ask(replica: &Replica, id: ReplicaId, member: &Member) -> Result<HealthReply, Status> {
+async fn ask(replica: &Replica, id: ReplicaId) -> Result<HealthReply, Status> {
     let network = &replica.network;
-    let mut client = network.client(&network.addresses.peer_address(id, member))?;
+    let mut client = network.client(id, Lane::Control).await?;
     let reply = client.health(HealthRequest { cell_id: network.cell_id, to: id }).await?;
     Ok(reply.into_inner())
 }

@@ -20,7 +20,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::consensus::{Member, ReplicaId};
+use crate::consensus::ReplicaId;
+use crate::peers::Lane;
 use crate::raft::StateMachine;
 use crate::replica::Replica;
 use crate::status::Digest;
@@ -139,8 +140,8 @@ fn last_log_index(replica: &Replica) -> u64 {
 
 /// The digests of the members that have one for the entry `index`.
 async fn collect(replica: &Replica, own: &StateDigests, index: u64) -> BTreeMap<ReplicaId, u64> {
-    let others = members(replica).into_iter().filter(|(id, _)| *id != replica.id());
-    let asked = others.map(|(id, member)| async move { (id, ask(replica, id, &member, index).await) });
+    let others = members(replica).into_iter().filter(|id| *id != replica.id());
+    let asked = others.map(|id| async move { (id, ask(replica, id, index).await) });
     let own = async { own.digest_at(index, OWN_WAIT).await.transpose().ok_or(()) };
     // Without its own digest this replica need not wait for the others.
     let Ok((own, others)) = try_join(own, join_all(asked).map(Ok)).await else { return BTreeMap::new() };
@@ -158,15 +159,15 @@ async fn collect(replica: &Replica, own: &StateDigests, index: u64) -> BTreeMap<
     digests
 }
 
-fn members(replica: &Replica) -> BTreeMap<ReplicaId, Member> {
+fn members(replica: &Replica) -> Vec<ReplicaId> {
     let view = replica.machine.view();
     let nodes = view.membership.membership().nodes();
-    nodes.filter(|(_, member)| !member.is_leaving()).map(|(id, member)| (*id, member.clone())).collect()
+    nodes.filter(|(_, member)| !member.is_leaving()).map(|(id, _)| *id).collect()
 }
 
-async fn ask(replica: &Replica, id: ReplicaId, member: &Member, index: u64) -> Result<Option<u64>, Status> {
+async fn ask(replica: &Replica, id: ReplicaId, index: u64) -> Result<Option<u64>, Status> {
     let network = &replica.network;
-    let mut client = network.client(&network.addresses.peer_address(id, member))?;
+    let mut client = network.client(id, Lane::Sessions).await?;
     let wait_ms = WAIT.as_millis() as u32;
     let request = DigestRequest { cell_id: network.cell_id, to: id, index, wait_ms, version: DIGEST_VERSION };
     let answer = timeout(WAIT * 2, client.digest(request)).await;
@@ -181,7 +182,7 @@ async fn report_differences(
     digests: &BTreeMap<ReplicaId, u64>,
 ) -> bool {
     let members = members(replica);
-    let is_whole = members.keys().all(|id| digests.contains_key(id));
+    let is_whole = members.iter().all(|id| digests.contains_key(id));
     let metrics = replica.raft.metrics();
     let voters = metrics.borrow_watched().membership_config.membership().voter_ids().collect();
     match compare(digests, &voters) {
@@ -206,12 +207,12 @@ async fn report_differences(
                 ?wrong,
                 "the state of these replicas is wrong: asking them to stop"
             );
-            let wrong = wrong.into_iter().filter_map(|id| Some((id, members.get(&id)?, *digests.get(&id)?)));
-            join_all(wrong.map(|(id, member, digest)| {
+            let wrong = wrong.into_iter().filter_map(|id| Some((id, *digests.get(&id)?)));
+            join_all(wrong.map(|(id, digest)| {
                 let (agree, answered) = (agree as u32, digests.len() as u32);
                 let cell_id = replica.network.cell_id;
                 let report = DifferRequest { cell_id, to: id, index, digest, majority, agree, answered };
-                tell(replica, own, id, member, report)
+                tell(replica, own, id, report)
             }))
             .await;
             false
@@ -219,14 +220,14 @@ async fn report_differences(
     }
 }
 
-async fn tell(replica: &Replica, own: &StateDigests, id: ReplicaId, member: &Member, report: DifferRequest) {
+async fn tell(replica: &Replica, own: &StateDigests, id: ReplicaId, report: DifferRequest) {
     if id == replica.id() {
         own.report_wrong(report);
         return;
     }
     let telling = async {
         let network = &replica.network;
-        let mut client = network.client(&network.addresses.peer_address(id, member))?;
+        let mut client = network.client(id, Lane::Sessions).await?;
         client.differ(report).await
     };
     if let Ok(Err(status)) = timeout(TELL_LIMIT, telling).await {

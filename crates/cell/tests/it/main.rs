@@ -1,5 +1,6 @@
 //! Tests of the cell from outside.
 
+mod availability;
 mod backups;
 mod comparison;
 mod cut;
@@ -9,7 +10,9 @@ mod forwarding;
 mod founding;
 mod fuzz;
 mod health;
+mod links;
 mod membership;
+mod paused;
 mod released;
 mod repair;
 mod replication;

@@ -72,10 +72,13 @@ fn free_ports(count: usize, claims: &mut Vec<UdpSocket>) -> Vec<u16> {
     ports
 }
 
-/// For tests that count elections: a follower waits for its leader's lease and then for an election timeout, together
-/// 2.1 to 2.6 s, so that a busy machine causes none.
+/// For tests that count elections: a follower waits for 2 s, so that a busy machine causes none.
 pub(crate) fn patient(tuning: Tuning) -> Tuning {
-    Tuning { election_min: Duration::from_millis(800), election_max: Duration::from_millis(1_300), ..tuning }
+    Tuning {
+        election_min: Duration::from_millis(1_800),
+        election_max: Duration::from_millis(2_200),
+        ..tuning
+    }
 }
 
 /// For tests in which the election timeout or the leader's lease alone must outlast a stall, as during a hand-over.

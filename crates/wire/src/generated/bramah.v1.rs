@@ -2139,6 +2139,9 @@ pub struct PeerMessage {
     /// In the answer to PreVote: the vote is not on the disk yet. Ask again.
     #[prost(bool, tag = "5")]
     pub not_yet: bool,
+    /// With Append and Heartbeat: the leader has no majority, or commits nothing. The receiver should elect another.
+    #[prost(bool, tag = "6")]
+    pub resigned: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffsetRequest {
@@ -2264,6 +2267,12 @@ pub struct IntroduceRequest {
     /// The sender is a member of a new cell and has not taken part in anything.
     #[prost(bool, tag = "4")]
     pub new: bool,
+    /// The sender checks its link. The answer needs only `cell_id`, `replica` and the fields for probes.
+    #[prost(bool, tag = "5")]
+    pub probe: bool,
+    /// With `probe`: the sender's peer address according to its own settings.
+    #[prost(string, tag = "6")]
+    pub peer_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceReply {
@@ -2292,6 +2301,15 @@ pub struct IntroduceReply {
     /// The newest version of the cell that the answering replica supports. The first programs say nothing, and support 1.
     #[prost(uint32, tag = "9")]
     pub newest_version: u32,
+    /// For probes: the answering replica claims to lead.
+    #[prost(bool, tag = "10")]
+    pub leads: bool,
+    /// For probes: as in HealthReply.
+    #[prost(uint64, optional, tag = "11")]
+    pub sync_us: ::core::option::Option<u64>,
+    /// For probes: the round trip to its nearest majority, in microseconds. Missing: it is not fit to lead.
+    #[prost(uint64, optional, tag = "12")]
+    pub majority_cost_us: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

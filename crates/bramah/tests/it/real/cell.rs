@@ -154,7 +154,7 @@ impl RealCell {
         command.args(["--digest-interval", "1s"]).args(options);
         if self.patient {
             // The leader's lease and then an election timeout: 2.1 to 2.6 s.
-            command.args(["--election-min", "800ms", "--election-max", "1300ms", "--slow-disk", "0s"]);
+            command.args(["--election-min", "1800ms", "--election-max", "2200ms", "--slow-disk", "0s"]);
         }
         if let Some(library) = &self.faults {
             command.env("LD_PRELOAD", library);

@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 use super::Peer;
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::peers::codec::{SNAPSHOT_CHUNK_BYTES, decode, encode, internal};
+use crate::peers::link::Lane;
 use crate::storage::disk::{self, Disk};
 use crate::storage::snapshots::SnapshotFile;
 
@@ -84,7 +85,7 @@ impl Peer {
         file: SnapshotFile,
     ) -> Result<SnapshotResponse<TypeConfig>, Status> {
         let (cell_id, to, disk) = (self.network.cell_id, self.target, Arc::clone(&self.network.disk));
-        let client = self.client()?;
+        let mut client = self.network.client(to, Lane::Data).await?;
         let vote = encode(&vote).map_err(internal)?;
         let meta = encode(file.meta()).map_err(internal)?;
         let mut question = tonic::Request::new(SnapshotOffsetRequest {

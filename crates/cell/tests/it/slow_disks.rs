@@ -1,23 +1,17 @@
 //! A cell works on any disk that syncs within half a second: it elects, keeps its sessions and answers reads, beside steady
 //! writes. Time and disks are simulated, and each disk takes as long as the test says.
 
-mod wires;
-
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bramah_cell::disk::simulated::{NoFaults, SimulatedDisk, Tasks};
-use bramah_cell::{Cell, CellConfig, Change, Member, ReplicaId, WallClock, World};
+use bramah_cell::{Cell, Change};
 use bramah_machine::{Answer, Command, Identity, OpenSession, Request, SessionId, SetContents};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::wires::{Plug, Wires};
-use crate::trio::{increment, path, small};
-
-const MS: Duration = Duration::from_millis(1);
+use crate::paused::{LIMIT, MS, PausedCell, config, member, start, until, write};
+use crate::trio::{increment, path};
 
 /// Sync times up to the limit that the documentation names.
 const SYNCS: [Duration; 5] = [
@@ -31,100 +25,11 @@ const SYNCS: [Duration; 5] = [
 /// What the front gives a KeepAlive.
 const KEEP_ALIVE_LIMIT: Duration = MS.saturating_mul(800);
 
-/// How long anything may take that a test waits for.
-const LIMIT: Duration = Duration::from_secs(30);
-
-struct Replica {
-    id: ReplicaId,
-    cell: Cell,
-    plug: Arc<Plug>,
-    /// How long a sync takes, in milliseconds.
-    sync_ms: Arc<AtomicU64>,
-}
-
-fn member(id: ReplicaId) -> Member {
-    let address = |port| format!("127.0.0.1:{}", port + id);
-    Member { peer_address: address(7_000), client_address: address(8_000) }
-}
-
-/// Starts a replica of a cell that begins with `founders`, or lives if this one is not among them.
-fn start(wires: &Wires, id: ReplicaId, founders: u64, sync: Duration) -> JoinHandle<Replica> {
-    let sync_ms = Arc::new(AtomicU64::new(sync.as_millis() as u64));
-    let (felt, plug) = (Arc::clone(&sync_ms), wires.plug());
-    let latency = move |_: &str| Duration::from_millis(felt.load(Ordering::Relaxed));
-    let disk = SimulatedDisk::new(Arc::new(NoFaults), Arc::new(Tasks::new(Arc::new(latency))));
-    let founds = id <= founders;
-    let config = CellConfig {
-        cell: "test".to_owned(),
-        replica: id,
-        data: PathBuf::from("/data"),
-        members: (1..=founders).filter(|_| founds).map(|id| (id, member(id))).collect(),
-        bootstrap: founds,
-        replace: false,
-        join: (1..=founders).filter(|_| !founds).map(|id| member(id).peer_address).collect(),
-        peers_listen: member(id).peer_address,
-        tuning: small(),
-    };
-    let world = World {
-        disk: disk.shared(),
-        transport: Arc::clone(&plug) as _,
-        clock: WallClock::from_fn(|| 1_700_000_000_000),
-    };
-    tokio::spawn(async move {
-        let cell = Cell::start(config, world).await.expect("it starts");
-        Replica { id, cell, plug, sync_ms }
-    })
-}
-
-struct Slow {
-    wires: Wires,
-    replicas: Vec<Replica>,
-}
-
-impl Slow {
-    /// A new cell, each of whose disks takes so long.
-    async fn start(syncs: &[Duration]) -> Slow {
-        let mut slow = Slow { wires: Wires::default(), replicas: Vec::new() };
-        let starting = (1..).zip(syncs).map(|(id, sync)| start(&slow.wires, id, syncs.len() as u64, *sync));
-        for replica in starting.collect::<Vec<_>>() {
-            slow.replicas.push(replica.await.expect("no panic"));
-        }
-        until("it is founded", || slow.replicas.iter().all(|r| r.cell.status().trouble.is_empty())).await;
-        slow.leader().await;
-        slow
-    }
-
-    /// Waits until all agree on a leader that runs, and gives back where it is.
-    async fn leader(&self) -> usize {
-        let leader = || {
-            let seen: Vec<_> = self.replicas.iter().map(|r| r.cell.leadership().borrow().clone()).collect();
-            let agreed = seen
-                .windows(2)
-                .all(|pair| (pair[0].term, &pair[0].leader) == (pair[1].term, &pair[1].leader));
-            seen.iter().position(|now| now.here).filter(|_| agreed)
-        };
-        until("there is a leader", || leader().is_some()).await;
-        leader().expect("there is one")
-    }
-
-    fn term(&self) -> u64 {
-        self.replicas.iter().map(|r| r.cell.leadership().borrow().term).max().unwrap_or(0)
-    }
-
+impl PausedCell {
     fn set_sync(&self, sync: Duration) {
         for replica in &self.replicas {
             replica.sync_ms.store(sync.as_millis() as u64, Ordering::Relaxed);
         }
-    }
-
-    /// The leader's process dies. Gives back how long it takes until somebody else has had a write done.
-    async fn crash_the_leader(&mut self) -> Duration {
-        let leader = self.replicas.remove(self.leader().await);
-        let began = Instant::now();
-        leader.plug.cut.send_replace(true);
-        leader.cell.kill().await;
-        write(&self.replicas[0].cell).await;
-        began.elapsed()
     }
 
     /// The leader stops in good order.
@@ -190,19 +95,6 @@ impl Drop for Writers {
     }
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
-        sleep(MS).await;
-    }
-}
-
-async fn write(cell: &Cell) {
-    let written = cell.propose(&increment(Identity::Key(b"once".to_vec()), 1), Instant::now() + LIMIT).await;
-    written.expect("a majority runs").expect("it is added");
-}
-
 async fn open_session(cell: &Cell) -> SessionId {
     let open = OpenSession { lease_ms: 12_000, client: "healthy".to_owned(), secret: [7; 16] };
     let request = Request { identity: Identity::Anonymous, command: Command::OpenSession(open) };
@@ -222,7 +114,7 @@ fn patience(sync: Duration) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn a_cell_that_writes_reads_and_elects() {
     for sync in SYNCS {
-        let mut slow = Slow::start(&[sync; 3]).await;
+        let mut slow = PausedCell::start(&[sync; 3]).await;
         let sessions = [open_session(&slow.replicas[0].cell).await];
         let writers = slow.write_steadily();
         slow.serves(&sessions, Duration::from_secs(20), &format!("{sync:?} a sync")).await;
@@ -240,7 +132,7 @@ async fn a_cell_that_writes_reads_and_elects() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_hands_over_on_slow_disks() {
     for sync in SYNCS {
-        let mut slow = Slow::start(&[sync; 3]).await;
+        let mut slow = PausedCell::start(&[sync; 3]).await;
         let _writers = slow.write_steadily();
         sleep(Duration::from_secs(3)).await;
         let served = slow.stop_the_leader().await;
@@ -253,7 +145,7 @@ async fn a_leader_hands_over_on_slow_disks() {
 #[tokio::test(start_paused = true)]
 async fn one_slow_disk_is_enough_to_elect() {
     for sync in SYNCS {
-        let mut slow = Slow::start(&[MS, MS, sync]).await;
+        let mut slow = PausedCell::start(&[MS, MS, sync]).await;
         let sessions = [open_session(&slow.replicas[0].cell).await];
         let writers = slow.write_steadily();
         slow.serves(&sessions, Duration::from_secs(5), &format!("one with {sync:?}")).await;
@@ -267,7 +159,7 @@ async fn one_slow_disk_is_enough_to_elect() {
 /// Guarantee G-8: disks that become slow and fast again while the cell runs.
 #[tokio::test(start_paused = true)]
 async fn disks_become_slow_and_fast_again() {
-    let mut slow = Slow::start(&[MS; 5]).await;
+    let mut slow = PausedCell::start(&[MS; 5]).await;
     let sessions = [open_session(&slow.replicas[0].cell).await];
     let writers = slow.write_steadily();
     for sync in [MS * 500, MS, MS * 300, MS * 40, MS * 500, MS] {
@@ -289,7 +181,7 @@ async fn disks_become_slow_and_fast_again() {
 #[tokio::test(start_paused = true)]
 async fn the_leader_is_replaced_on_slow_disks() {
     for sync in SYNCS {
-        let mut slow = Slow::start(&[sync; 3]).await;
+        let mut slow = PausedCell::start(&[sync; 3]).await;
         let _writers = slow.write_steadily();
         let contents = vec![7; 100_000].into();
         let file = SetContents { path: path("/file"), contents, if_generation: None, parents: false };
@@ -300,7 +192,7 @@ async fn the_leader_is_replaced_on_slow_disks() {
         }
         until("the log is purged", || slow.replicas.iter().all(|r| r.cell.status().purged_index > 0)).await;
         let old = slow.replicas.remove(slow.leader().await);
-        slow.replicas.push(start(&slow.wires, 4, 3, sync).await.expect("no panic"));
+        slow.replicas.push(start(&slow.wires, config(4, 3), sync).await.expect("no panic"));
         let change = Change::Replace { old: old.id, new: 4, member: Some(member(4)) };
         let asked = Instant::now();
         let replaced = slow.replicas[0].cell.change_members(change, asked + LIMIT * 2).await;
@@ -315,7 +207,7 @@ async fn the_leader_is_replaced_on_slow_disks() {
 #[tokio::test(start_paused = true)]
 async fn a_stopping_leader_finishes_on_slow_disks() {
     for sync in SYNCS {
-        let mut slow = Slow::start(&[sync; 3]).await;
+        let mut slow = PausedCell::start(&[sync; 3]).await;
         let leader = slow.replicas.remove(slow.leader().await);
         let call = |number| {
             let cell = leader.cell.clone();

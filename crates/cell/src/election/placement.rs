@@ -1,0 +1,76 @@
+//! A leader whose links are much worse than another voter's hands over to that voter (guarantee G-13). Every write
+//! and read waits for the leader's round trip to a majority.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::state::Elections;
+use crate::consensus::ReplicaId;
+use crate::peers::LeaderTransfer;
+use crate::raft::Leadership;
+
+/// The pause between two comparisons.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// In how many comparisons in a row a voter must be better.
+const COMPARISONS: u32 = 8;
+
+/// A cost is much worse than another if it exceeds this multiple of it by [`MARGIN`].
+const FACTOR: u32 = 3;
+
+/// Differences below this are not worth an election.
+const MARGIN: Duration = Duration::from_millis(30);
+
+/// How many entries the successor may lack.
+const MAX_LAG: u64 = 1_000;
+
+/// Runs for as long as it is polled.
+pub(crate) async fn hand_over_to_better_links(
+    elections: Arc<Elections>,
+    transfer: LeaderTransfer,
+    mut leadership: watch::Receiver<Leadership>,
+) {
+    let mut streak = 0;
+    while leadership.wait_for(|leadership| leadership.here).await.is_ok() {
+        sleep(INTERVAL).await;
+        let better = elections.better_voter().filter(|_| elections.leads());
+        streak = if better.is_some() { streak + 1 } else { 0 };
+        if let Some((successor, theirs, ours)) = better.filter(|_| streak >= COMPARISONS) {
+            tracing::warn!(
+                successor,
+                own_ms = ours.as_millis() as u64,
+                successor_ms = theirs.as_millis() as u64,
+                "another replica reaches a majority much faster than this leader: handing over leadership"
+            );
+            transfer.hand_over_to(successor).await;
+            streak = 0;
+        }
+    }
+}
+
+impl Elections {
+    /// The voter that would lead much better, with its cost and this replica's.
+    fn better_voter(&self) -> Option<(ReplicaId, Duration, Duration)> {
+        let ours = self.network.links.of_majority(|link| link.cost()).filter(|ours| *ours > MARGIN)?;
+        let own_sync = self.network.log.longest_sync();
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let has_caught_up = |id: &ReplicaId| {
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
+            matched.is_some_and(|matched| Some(matched.index + MAX_LAG) >= metrics.last_log_index)
+        };
+        let voters = self.network.links.to_voters().into_iter();
+        let fit = voters.filter(|(id, link)| link.is_up() && has_caught_up(id)).filter_map(|(id, link)| {
+            let condition = link.condition();
+            // A slower disk would take back what the links gain, and make that replica hand over in turn.
+            let penalty = condition.sync?.saturating_sub(own_sync);
+            let theirs = condition.majority_cost?;
+            (ours > theirs.saturating_mul(FACTOR).saturating_add(MARGIN).saturating_add(penalty))
+                .then_some((theirs, id))
+        });
+        fit.min().map(|(theirs, id)| (id, theirs, ours))
+    }
+}

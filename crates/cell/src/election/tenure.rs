@@ -1,0 +1,118 @@
+//! The failure detector of a leader: whether it has a majority, and commits what it proposes.
+//!
+//! openraft cannot step down by itself, and keeps sending heartbeats that hold the followers back. So a leader
+//! *resigns*: it marks its messages, and its followers take that as the signal to elect another. It keeps
+//! replicating, and resumes if it recovers before anybody else is elected.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bramah_machine::planted::{self, Bug};
+use openraft::type_config::alias::LeaderIdOf;
+use openraft::{Instant as _, RaftMetrics};
+use tokio::time::Instant;
+
+use crate::config::Tuning;
+use crate::consensus::{ReplicaId, TypeConfig};
+use crate::peers::PeerNetwork;
+use crate::raft::is_majority;
+
+/// How long entries may wait without any commit, besides the time for the links and the disks.
+const COMMIT_LIMIT: Duration = Duration::from_secs(2);
+
+/// How many syncs a commit may have to wait for.
+const SYNCS: u32 = 4;
+
+/// The longest sync that is allowed for, because a disk may hang. It is assumed for a member that does not say.
+const LONGEST_SYNC: Duration = Duration::from_secs(1);
+
+/// One term of this replica as the leader.
+pub(super) struct Tenure {
+    pub(super) leader: LeaderIdOf<TypeConfig>,
+    began: Instant,
+    checked: Instant,
+    committed: Option<u64>,
+    /// These count only the time in which this replica ran. After a stall of its own, the answers are already there.
+    without_majority: Duration,
+    without_commit: Duration,
+}
+
+/// Why a leader does not claim to lead.
+pub(super) struct Doubt {
+    pub(super) reason: String,
+    /// Whether it tells its followers to elect another.
+    pub(super) resigns: bool,
+}
+
+impl Tenure {
+    pub(super) fn begin(leader: LeaderIdOf<TypeConfig>) -> Self {
+        let now = Instant::now();
+        let zero = Duration::ZERO;
+        Self {
+            leader,
+            began: now,
+            checked: now,
+            committed: None,
+            without_majority: zero,
+            without_commit: zero,
+        }
+    }
+
+    /// Call this with each heartbeat.
+    pub(super) fn check(
+        &mut self,
+        raft: &RaftMetrics<TypeConfig>,
+        network: &PeerNetwork,
+        tuning: &Tuning,
+    ) -> Option<Doubt> {
+        let now = Instant::now();
+        let ran = (now - std::mem::replace(&mut self.checked, now)).min(tuning.heartbeat * 2);
+        let committed = raft.local_committed.map(|log_id| log_id.index);
+        let is_stuck = committed == self.committed && raft.last_log_index > committed;
+        self.committed = committed;
+        self.without_commit = if is_stuck { self.without_commit + ran } else { Duration::ZERO };
+
+        let membership = raft.membership_config.membership();
+        let answering: BTreeSet<ReplicaId> =
+            membership.voter_ids().filter(|id| self.answers(*id, raft, network, tuning)).collect();
+        if !is_majority(membership, &answering) {
+            self.without_majority += ran;
+            // The entries only begin to be late when the majority is back.
+            self.without_commit = self.without_commit.min(COMMIT_LIMIT / 2);
+            let resigns = self.without_majority > tuning.election_max && !planted::is(Bug::LateAnswerIgnored);
+            return Some(Doubt { reason: "no majority answers its heartbeats".to_owned(), resigns });
+        }
+        self.without_majority = Duration::ZERO;
+        let is_late =
+            self.without_commit > COMMIT_LIMIT && self.without_commit > commit_limit(network, tuning);
+        is_late.then(|| Doubt {
+            reason: "it commits nothing although its heartbeats are answered: the network may drop large \
+                     packets, or the disks of a majority may be full or hang"
+                .to_owned(),
+            resigns: true,
+        })
+    }
+
+    /// Whether a voter has acknowledged something that this leader sent recently.
+    fn answers(
+        &self,
+        id: ReplicaId,
+        raft: &RaftMetrics<TypeConfig>,
+        network: &PeerNetwork,
+        tuning: &Tuning,
+    ) -> bool {
+        let sent = raft.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(&id)?);
+        let age = sent.map_or(Duration::MAX, |sent| sent.elapsed()).min(self.began.elapsed());
+        let allowance = || network.links.to(id).map(|link| link.allowance()).unwrap_or_default();
+        id == raft.id || age < tuning.election_max || age < tuning.election_max + allowance()
+    }
+}
+
+fn commit_limit(network: &PeerNetwork, tuning: &Tuning) -> Duration {
+    let voters = network.links.to_voters();
+    let links = || voters.iter().map(|(_, link)| link).filter(|link| link.is_up());
+    let syncs = links().map(|link| link.condition().sync.unwrap_or(LONGEST_SYNC));
+    let sync = syncs.fold(network.log.longest_sync(), Duration::max).min(LONGEST_SYNC);
+    let allowance = links().map(|link| link.allowance()).max().unwrap_or_default();
+    COMMIT_LIMIT.max(tuning.election_max * 2) + allowance * 2 + sync * SYNCS
+}

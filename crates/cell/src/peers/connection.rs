@@ -1,0 +1,180 @@
+//! One connection to a member. It carries no call until the other end has proved to be that member, and it never
+//! reconnects by itself.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_machine::planted::{self, Bug};
+use bramah_wire::transport::{self, Listener, Stream, Timeouts, Transport};
+use bramah_wire::v1::peer_client::PeerClient;
+use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::round_trips::MAX_ALLOWANCE;
+use super::socket::SocketHandle;
+use crate::config::Tuning;
+use crate::consensus::ReplicaId;
+
+/// The timeout for the TCP and TLS handshakes and the first probe together. Nothing waits for it, because further
+/// attempts start meanwhile.
+const OPEN_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long a member may take to answer a call, before the allowance for its link is added.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+
+/// What all connections of a replica share.
+pub(crate) struct Local {
+    pub(crate) cell: String,
+    pub(crate) cell_id: u64,
+    pub(crate) replica: ReplicaId,
+    /// The peer address of this replica in its settings; empty if they name none.
+    pub(crate) peer_address: String,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) tuning: Tuning,
+}
+
+impl Local {
+    /// The timeout for a call on a link without delay.
+    pub(super) fn answer_limit(&self) -> Duration {
+        ANSWER_LIMIT.max(self.tuning.election_max)
+    }
+}
+
+/// Where to connect.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    /// The peer address of the member, which may have a host name.
+    pub(super) address: String,
+    /// One of the socket addresses behind it.
+    pub(super) resolved: String,
+}
+
+/// Why there is no connection.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the connection was refused")]
+    Refused,
+    #[error("there was no answer within {} ms", .0.as_millis())]
+    Silent(Duration),
+    /// Another replica, a replica of another cell, or no replica at all. The status is what it answered.
+    #[error("{}", describe_stranger(.0))]
+    Stranger(Status),
+    #[error("{0}")]
+    Other(String),
+}
+
+fn describe_stranger(status: &Status) -> String {
+    match status.code() {
+        Code::Unimplemented => "the address is not a peer port of Bramah".to_owned(),
+        _ => format!("another replica answers there: {}", status.message()),
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::ConnectionRefused => Failure::Refused,
+            _ => Failure::Other(error.to_string()),
+        }
+    }
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) {
+            return Failure::Stranger(status);
+        }
+        // tonic's own message is only "transport error".
+        let causes = std::iter::successors(std::error::Error::source(&status), |error| error.source());
+        let cause = causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string);
+        Failure::Other(format!("the connection broke: {cause}"))
+    }
+}
+
+/// The answer to a probe.
+pub(super) struct Probed {
+    pub(super) reply: IntroduceReply,
+    pub(super) round_trip: Duration,
+}
+
+/// A connection whose other end is the expected member. Dropping it ends all calls on it.
+pub(super) struct Connection {
+    pub(super) channel: Channel,
+    member: ReplicaId,
+    socket: Arc<SocketHandle>,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        local: &Local,
+        member: ReplicaId,
+        target: &Target,
+    ) -> Result<(Connection, Probed), Failure> {
+        let opening = async {
+            let stream = local.transport.connect_resolved(&target.address, &target.resolved).await?;
+            let (stream, socket) = SocketHandle::attach(stream);
+            let timeouts = Timeouts {
+                connect: OPEN_LIMIT,
+                keep_alive_interval: ANSWER_LIMIT,
+                keep_alive_timeout: local.answer_limit() + MAX_ALLOWANCE,
+            };
+            let once = Arc::new(Once(Mutex::new(Some(stream))));
+            let channel = transport::channel(once, &target.address, timeouts).await;
+            let channel = channel.map_err(|error| Status::from_error(error.into()))?;
+            let connection = Connection { channel, member, socket };
+            let probed = connection.probe(local, OPEN_LIMIT).await?;
+            Ok((connection, probed))
+        };
+        timeout(OPEN_LIMIT, opening).await.unwrap_or(Err(Failure::Silent(OPEN_LIMIT)))
+    }
+
+    /// Asks the other end who it is. Replicas of every release answer this call, without their disks.
+    pub(super) async fn probe(&self, local: &Local, limit: Duration) -> Result<Probed, Failure> {
+        let request = IntroduceRequest {
+            cell: local.cell.clone(),
+            cell_id: local.cell_id,
+            replica: local.replica,
+            new: false,
+            probe: true,
+            peer_address: local.peer_address.clone(),
+        };
+        let began = Instant::now();
+        let answer = timeout(limit, PeerClient::new(self.channel.clone()).introduce(request)).await;
+        let reply = answer.map_err(|_| Failure::Silent(limit))??.into_inner();
+        if reply.replica != self.member && !planted::is(Bug::StrangerKept) {
+            let message = format!("this is replica {}, not replica {}", reply.replica, self.member);
+            return Err(Failure::Stranger(Status::failed_precondition(message)));
+        }
+        Ok(Probed { reply, round_trip: began.elapsed() })
+    }
+
+    /// Waits until the connection has broken.
+    pub(super) async fn closed(&self) {
+        self.socket.closed().await;
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.socket.close();
+    }
+}
+
+/// Gives tonic one stream. A second connection of tonic's own could lead to another replica.
+struct Once(Mutex<Option<Box<dyn Stream>>>);
+
+impl Transport for Once {
+    fn connect(&self, _: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        std::future::ready(self.0.lock().take().ok_or_else(|| io::ErrorKind::NotConnected.into())).boxed()
+    }
+
+    fn listen(&self, _: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
+        std::future::ready(Err(io::ErrorKind::Unsupported.into())).boxed()
+    }
+}

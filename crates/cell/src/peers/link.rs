@@ -1,0 +1,286 @@
+//! The link to one member, as the rest of the cell sees it: its connections, its state and its round trips.
+//! [`keeper`](super::keeper) keeps it connected.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::connection::{Failure, Local, Probed, Target};
+use super::round_trips::RoundTrips;
+use crate::consensus::ReplicaId;
+
+/// How long a call waits for a link that is down, in case it is about to come up.
+const CONNECT_WAIT: Duration = Duration::from_millis(500);
+
+/// The connections of a link. They are separate so that large messages never delay urgent ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Probes, heartbeats and votes, which are all small.
+    Control,
+    /// Entries and snapshots from a leader, or forwarded writes to it.
+    Data,
+    /// Read indexes, leases, the messages of caches, and occasional calls. These never wait behind megabytes of
+    /// writes (guarantee S-2).
+    Sessions,
+}
+
+/// The state of this replica's link to another member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LinkStatus {
+    /// The other member.
+    pub replica: ReplicaId,
+    /// Its peer address.
+    pub address: String,
+    /// Why the link is down; `None` while it is up.
+    pub problem: Option<String>,
+    /// Why the latest look-up of the host name gave no address. The link uses the last good address meanwhile.
+    pub lookup_problem: Option<String>,
+    /// How long the link has been up, or down.
+    pub since: Duration,
+    /// The mean round-trip time of the last seconds; `None` if there was no answer.
+    pub round_trip: Option<Duration>,
+    /// The slowest round trip of the last minute.
+    pub slowest_round_trip: Duration,
+    /// How often the link has come up.
+    pub connects: u64,
+}
+
+/// What a member said in its answer to the latest probe. A replica of an earlier release says none of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Condition {
+    /// When it last said that it leads.
+    pub(crate) led_at: Option<Instant>,
+    /// Its longest recent disk sync.
+    pub(crate) sync: Option<Duration>,
+    /// The cost of its links to a majority, if it is fit to lead.
+    pub(crate) majority_cost: Option<Duration>,
+}
+
+/// An interruption of a link.
+#[derive(Clone, Debug)]
+pub(crate) struct Outage {
+    pub(crate) since: Instant,
+    /// The link was up before, and the same port refuses connections now: the member's process has ended.
+    pub(crate) refused: bool,
+    pub(crate) problem: String,
+    /// The answer of whoever is at the address in place of the member.
+    stranger: Option<Status>,
+}
+
+struct State {
+    address: String,
+    channels: [Option<Channel>; 3],
+    /// Since when the link is up, or why it is not.
+    up: Result<Instant, Outage>,
+    connects: u64,
+}
+
+/// The link to one member.
+pub(crate) struct Link {
+    pub(super) local: Arc<Local>,
+    pub(super) member: ReplicaId,
+    state: watch::Sender<State>,
+    round_trips: Mutex<RoundTrips>,
+    condition: Mutex<Condition>,
+    pub(super) lookup_problem: Mutex<Option<String>>,
+    /// The member's peer address, with the IP address from which the member last called.
+    pub(super) caller: Mutex<Option<Target>>,
+    /// Asks for a probe now, or for an attempt to connect if the link is down.
+    pub(super) hurry: Notify,
+    /// Shared by all links. Notified when one comes up, goes down, or is refused.
+    changes: Arc<Notify>,
+}
+
+/// For the users of the link.
+impl Link {
+    /// The connection for a lane. Waits for the outcome of the next attempt if the link is down.
+    ///
+    /// # Errors
+    /// Why the link is down. Nothing was sent then.
+    pub(crate) async fn channel(&self, lane: Lane) -> Result<Channel, Status> {
+        let mut state = self.state.subscribe();
+        if let Some(channel) = &state.borrow_and_update().channels[lane as usize] {
+            return Ok(channel.clone());
+        }
+        let settled = async {
+            while state.changed().await.is_ok() {
+                let now = state.borrow_and_update();
+                if now.up.is_err() || now.channels[lane as usize].is_some() {
+                    return;
+                }
+            }
+        };
+        let _ = timeout(CONNECT_WAIT + self.allowance(), settled).await;
+        let state = self.state.borrow();
+        state.channels[lane as usize].clone().ok_or_else(|| match &state.up {
+            Err(Outage { stranger: Some(status), .. }) => status.clone(),
+            Err(outage) => Status::unavailable(outage.problem.clone()),
+            Ok(_) => Status::unavailable("the connection is being made again"),
+        })
+    }
+
+    /// The timeout for a call that the member answers at once.
+    pub(crate) fn answer_limit(&self) -> Duration {
+        self.local.answer_limit() + self.allowance()
+    }
+
+    /// How much longer than configured to wait for the member, because the link is slow or loses packets.
+    pub(crate) fn allowance(&self) -> Duration {
+        self.round_trips.lock().allowance(&self.local.tuning)
+    }
+
+    /// How bad the link is, for choosing a leader. `None` while it is down.
+    pub(crate) fn cost(&self) -> Option<Duration> {
+        self.round_trips.lock().cost().filter(|_| self.is_up())
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.state.borrow().up.is_ok()
+    }
+
+    /// Waits until the link is down.
+    pub(super) async fn down(&self) {
+        let _ = self.state.subscribe().wait_for(|state| state.up.is_err()).await;
+    }
+
+    /// `None` while the link is up.
+    pub(crate) fn outage(&self) -> Option<Outage> {
+        self.state.borrow().up.clone().err()
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        *self.condition.lock()
+    }
+
+    /// The peer address at which the member was last found, or is expected.
+    pub(crate) fn address(&self) -> String {
+        self.state.borrow().address.clone()
+    }
+
+    /// Probes the member now, so that [`Link::condition`] is soon current.
+    pub(crate) fn probe_now(&self) {
+        self.hurry.notify_one();
+    }
+
+    pub(crate) fn record_round_trip(&self, round_trip: Duration) {
+        self.round_trips.lock().record(round_trip);
+    }
+
+    /// Records that a heartbeat of the member arrived this late.
+    pub(crate) fn record_delay(&self, delay: Duration) {
+        self.round_trips.lock().record_delay(delay);
+    }
+
+    /// Notes a probe from the member, which says that `address` is its peer address. If that has a host name,
+    /// `from` is a way to reach the member without DNS.
+    pub(crate) fn note_probe(&self, address: &str, from: Option<IpAddr>) {
+        let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        if let Some((ip, port)) = from.zip(port).filter(|_| address.parse::<SocketAddr>().is_err()) {
+            let resolved = SocketAddr::new(ip.to_canonical(), port).to_string();
+            *self.caller.lock() = Some(Target { address: address.to_owned(), resolved });
+        }
+        if !self.is_up() {
+            self.hurry.notify_one();
+        }
+    }
+
+    pub(crate) fn status(&self) -> LinkStatus {
+        let state = self.state.borrow();
+        let round_trips = self.round_trips.lock();
+        LinkStatus {
+            replica: self.member,
+            address: state.address.clone(),
+            problem: state.up.as_ref().err().map(|outage| outage.problem.clone()),
+            lookup_problem: self.lookup_problem.lock().clone(),
+            since: state.up.as_ref().map_or_else(|outage| outage.since.elapsed(), Instant::elapsed),
+            round_trip: round_trips.mean(),
+            slowest_round_trip: round_trips.slowest(),
+            connects: state.connects,
+        }
+    }
+}
+
+/// For the task that keeps the link connected.
+impl Link {
+    pub(super) fn new(local: Arc<Local>, member: ReplicaId, changes: Arc<Notify>) -> Self {
+        let up = Err(Outage::begin(String::new()));
+        let state = State { address: String::new(), channels: Default::default(), up, connects: 0 };
+        Self {
+            local,
+            member,
+            state: watch::Sender::new(state),
+            round_trips: Mutex::default(),
+            condition: Mutex::default(),
+            lookup_problem: Mutex::default(),
+            caller: Mutex::default(),
+            hurry: Notify::new(),
+            changes,
+        }
+    }
+
+    /// Starts over, because the member is expected at this address now.
+    pub(super) fn expect_at(&self, address: &str) {
+        self.state.send_modify(|state| address.clone_into(&mut state.address));
+        *self.lookup_problem.lock() = None;
+        self.set_down("it has not answered yet".to_owned());
+    }
+
+    pub(super) fn set_up(&self, address: &str, control: Channel) {
+        self.state.send_modify(|state| {
+            address.clone_into(&mut state.address);
+            state.channels[Lane::Control as usize] = Some(control);
+            state.up = Ok(Instant::now());
+            state.connects += 1;
+        });
+        self.changes.notify_one();
+    }
+
+    pub(super) fn set_channel(&self, lane: Lane, channel: Option<Channel>) {
+        self.state.send_modify(|state| state.channels[lane as usize] = channel);
+    }
+
+    pub(super) fn set_down(&self, problem: String) {
+        self.state.send_modify(|state| {
+            state.channels = Default::default();
+            state.up = Err(Outage::begin(problem));
+        });
+        self.changes.notify_one();
+    }
+
+    /// Records why the link stays down. `refused` is as in [`Outage::refused`].
+    pub(super) fn set_failed(&self, problem: String, failure: Option<&Failure>, refused: bool) {
+        self.state.send_modify(|state| {
+            let Err(outage) = &mut state.up else { return };
+            if outage.refused != refused {
+                self.changes.notify_one();
+            }
+            let stranger = match failure {
+                Some(Failure::Stranger(status)) => Some(status.clone()),
+                _ => None,
+            };
+            *outage = Outage { since: outage.since, refused, problem, stranger };
+        });
+    }
+
+    pub(super) fn record_probe(&self, Probed { reply, round_trip }: &Probed) {
+        self.record_round_trip(*round_trip);
+        *self.condition.lock() = Condition {
+            led_at: reply.leads.then(Instant::now),
+            sync: reply.sync_us.map(Duration::from_micros),
+            majority_cost: reply.majority_cost_us.map(Duration::from_micros),
+        };
+    }
+}
+
+impl Outage {
+    fn begin(problem: String) -> Self {
+        Self { since: Instant::now(), refused: false, problem, stranger: None }
+    }
+}

@@ -1,0 +1,114 @@
+//! The links to all other members, which follow the membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinSet};
+use tonic::Status;
+
+use super::addresses::PeerAddresses;
+use super::connection::Local;
+use super::keeper::keep_connected;
+use super::link::Link;
+use crate::consensus::ReplicaId;
+use crate::raft::CellRaft;
+
+/// One link for each other member.
+pub(crate) struct Links {
+    pub(super) local: Arc<Local>,
+    links: Mutex<BTreeMap<ReplicaId, Arc<Link>>>,
+    /// Two sets during a joint change of the members.
+    voter_sets: Mutex<Vec<BTreeSet<ReplicaId>>>,
+    changes: Arc<Notify>,
+}
+
+/// The task of a link, and the addresses that it tries.
+type Keepers = BTreeMap<ReplicaId, (Vec<String>, AbortHandle)>;
+
+impl Links {
+    pub(crate) fn new(local: Local) -> Self {
+        Self {
+            local: Arc::new(local),
+            links: Mutex::default(),
+            voter_sets: Mutex::default(),
+            changes: Arc::default(),
+        }
+    }
+
+    /// # Errors
+    /// If the replica is no member, as far as this one knows, or is leaving.
+    pub(crate) fn to(&self, member: ReplicaId) -> Result<Arc<Link>, Status> {
+        let link = self.links.lock().get(&member).cloned();
+        link.ok_or_else(|| Status::unavailable(format!("replica {member} has no address")))
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
+        self.links.lock().values().cloned().collect()
+    }
+
+    /// The links to the other voters.
+    pub(crate) fn to_voters(&self) -> Vec<(ReplicaId, Arc<Link>)> {
+        let voters: BTreeSet<ReplicaId> = self.voter_sets.lock().iter().flatten().copied().collect();
+        voters.into_iter().filter_map(|id| Some((id, self.to(id).ok()?))).collect()
+    }
+
+    /// The value of the worst link that the best majority needs. `None` if too few links have a value.
+    pub(crate) fn of_majority(&self, value: impl Fn(&Link) -> Option<Duration>) -> Option<Duration> {
+        let voter_sets = self.voter_sets.lock().clone();
+        let of_voter = |id: &ReplicaId| match *id == self.local.replica {
+            true => Some(Duration::ZERO),
+            false => value(&*self.to(*id).ok()?),
+        };
+        voter_sets.iter().try_fold(Duration::ZERO, |worst, voters| {
+            let mut values: Vec<Duration> = voters.iter().filter_map(of_voter).collect();
+            values.sort();
+            Some(worst.max(*values.get(voters.len() / 2)?))
+        })
+    }
+
+    /// Waits until a link has come up, gone down or been refused. Only one task may wait for this.
+    pub(crate) async fn changed(&self) {
+        self.changes.notified().await;
+    }
+
+    /// Keeps a link to each member until openraft stops. All connections close when the future is dropped.
+    pub(crate) async fn run(self: Arc<Self>, raft: CellRaft, addresses: PeerAddresses) {
+        let mut metrics = raft.server_metrics();
+        let mut tasks = JoinSet::new();
+        let mut keepers = Keepers::new();
+        loop {
+            let stored = Arc::clone(&metrics.borrow_and_update().membership_config);
+            addresses.set_agreed(stored.membership().nodes());
+            self.voter_sets.lock().clone_from(stored.membership().get_joint_config());
+            self.keep(addresses.to_dial(self.local.replica), &mut keepers, &mut tasks);
+            tokio::select! {
+                changed = metrics.changed() => if changed.is_err() { return },
+                Some(ended) = tasks.join_next() => {
+                    if let Err(error) = ended && error.is_panic() {
+                        tracing::error!(%error, "the task of a peer link failed; starting it again");
+                        keepers.retain(|_, (_, task)| task.id() != error.id());
+                    }
+                }
+            }
+        }
+    }
+
+    fn keep(&self, wanted: BTreeMap<ReplicaId, Vec<String>>, keepers: &mut Keepers, tasks: &mut JoinSet<()>) {
+        let outdated = keepers.extract_if(.., |id, (addresses, _)| wanted.get(id) != Some(addresses));
+        outdated.for_each(|(_, (_, task))| task.abort());
+        let mut links = self.links.lock();
+        links.retain(|id, _| wanted.contains_key(id));
+        for (id, addresses) in wanted {
+            keepers.entry(id).or_insert_with(|| {
+                let new = || Arc::new(Link::new(Arc::clone(&self.local), id, Arc::clone(&self.changes)));
+                let link = links.entry(id).or_insert_with(new);
+                link.expect_at(&addresses[0]);
+                (addresses.clone(), tasks.spawn(keep_connected(Arc::clone(link), addresses)))
+            });
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! A connected majority serves, with the default timeouts (guarantees G-6 and G-13).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bramah_cell::ReplicaId;
+use bramah_machine::{Command, Identity, Request, SetContents};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::paused::{LIMIT, MS, Path, PausedCell, Replica, Wires, until, write};
+use crate::trio::path;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A cell that has settled, with its leader first.
+async fn settled(replicas: usize) -> PausedCell {
+    let mut cell = PausedCell::start(&vec![MS; replicas]).await;
+    write(&cell.replicas[0].cell).await;
+    sleep(SECOND * 2).await;
+    let leader = cell.leader().await;
+    cell.replicas.swap(0, leader);
+    cell
+}
+
+fn ids<const N: usize>(cell: &PausedCell) -> [ReplicaId; N] {
+    std::array::from_fn(|position| cell.replicas[position].id)
+}
+
+fn delayed(delay: Duration) -> Path {
+    Path { delay, ..Path::default() }
+}
+
+/// Each of these replicas answers a write and a read within `limit`.
+async fn serve_within(replicas: &[Replica], limit: Duration) {
+    for replica in replicas {
+        let served = async {
+            write(&replica.cell).await;
+            replica.cell.read_barrier(Instant::now() + LIMIT).await.expect("a majority runs");
+        };
+        let served = timeout(limit, served).await;
+        assert!(served.is_ok(), "replica {}: {:?}", replica.id, replica.cell.why_no_leader());
+    }
+}
+
+async fn keep_serving(replicas: &[Replica], limit: Duration, so_long: Duration) {
+    let end = Instant::now() + so_long;
+    while Instant::now() < end {
+        serve_within(replicas, limit).await;
+        sleep(MS * 500).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_leader_is_replaced_without_a_timeout() {
+    for replicas in [3, 5] {
+        let mut cell = settled(replicas).await;
+        let term = cell.term();
+        let served = cell.crash_the_leader().await;
+        assert!(served < MS * 50, "{replicas} replicas: {served:?}");
+        assert_eq!(cell.term(), term + 1, "one election is enough");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_leader_is_replaced_after_one_timeout_and_stops_claiming_to_lead() {
+    let cell = settled(3).await;
+    let [leader, one, other] = ids(&cell);
+    cell.wires.block(leader, one);
+    cell.wires.block(leader, other);
+    let began = Instant::now();
+    write(&cell.replicas[1].cell).await;
+    assert!(began.elapsed() < MS * 250, "{:?}", began.elapsed());
+    tokio::time::sleep_until(began + MS * 310).await;
+    assert_eq!(cell.replicas[0].leader(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_on_slow_links_serves_and_then_hands_over() {
+    for delay in [MS * 70, MS * 300, SECOND * 5] {
+        let cell = settled(3).await;
+        let [leader, one, other] = ids(&cell);
+        cell.wires.set(one, leader, delayed(delay));
+        cell.wires.set(other, leader, delayed(delay));
+        keep_serving(&cell.replicas[1..], SECOND, SECOND * 25).await;
+        serve_within(&cell.replicas[1..], MS * 20).await;
+        assert_ne!(cell.replicas[1].leader(), Some(leader), "{delay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cell_between_continents_elects_once_and_fails_over() {
+    let wires = Wires::default();
+    for (from, to) in (1..=3).flat_map(|from| (1..=3).map(move |to| (from, to))) {
+        wires.set(from, to, delayed(MS * 150));
+    }
+    let mut cell = PausedCell::start_on(wires, &[MS; 3]).await;
+    write(&cell.replicas[0].cell).await;
+    let term = cell.term();
+    keep_serving(&cell.replicas, SECOND * 3, SECOND * 30).await;
+    assert_eq!(cell.term(), term);
+    let served = cell.crash_the_leader().await;
+    assert!(served < SECOND * 3, "{served:?}");
+}
+
+/// The replica that the leader still reaches is needed for the new majority, or else must learn that it is cut off.
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_minority_lets_its_followers_go() {
+    let mut cell = settled(5).await;
+    let [leader, bridge, one, other, dead] = ids(&cell);
+    for (near, far) in [leader, bridge].into_iter().flat_map(|near| [one, other, dead].map(|far| (near, far)))
+    {
+        cell.wires.block(near, far);
+    }
+    sleep(SECOND).await;
+    assert_eq!(cell.replicas[1].leader(), None, "it still hears the old leader");
+    cell.wires.heal();
+    cell.leader().await;
+
+    cell = settled(5).await;
+    let [leader, _, one, other, _] = ids(&cell);
+    cell.replicas.remove(4).kill().await;
+    cell.wires.block(leader, one);
+    cell.wires.block(leader, other);
+    keep_serving(&cell.replicas[1..], SECOND * 2, SECOND * 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_gets_its_majority_back_resumes() {
+    let mut cell = settled(3).await;
+    let [leader, one, _] = ids(&cell);
+    cell.replicas.remove(2).kill().await;
+    // Its follower lacks an entry and so cannot be elected. Once it has the entry, its disk delays its vote.
+    cell.replicas[1].sync_ms.store(200, Ordering::Relaxed);
+    cell.wires.set(leader, one, Path { largest: Some(1_000), ..Path::default() });
+    let term = cell.term();
+    assert!(cell.replicas[0].cell.propose(&large_write(), Instant::now() + SECOND * 5).await.is_err());
+    assert_eq!((cell.replicas[0].leader(), cell.replicas[1].leader()), (None, None));
+    cell.wires.heal();
+    serve_within(&cell.replicas, SECOND * 2).await;
+    assert_eq!(cell.term(), term);
+}
+
+fn large_write() -> Request {
+    let file = SetContents {
+        path: path("/file"),
+        contents: vec![7; 5_000].into(),
+        if_generation: None,
+        parents: false,
+    };
+    Request { identity: Identity::Anonymous, command: Command::SetContents(file) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_commits_nothing_is_replaced() {
+    let cell = settled(3).await;
+    let [leader, one, other] = ids(&cell);
+    for follower in [one, other] {
+        cell.wires.set(leader, follower, Path { largest: Some(1_000), ..Path::default() });
+    }
+    assert!(cell.replicas[0].cell.propose(&large_write(), Instant::now() + MS * 100).await.is_err());
+    keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_follower_that_has_lost_the_leader_deposes_nobody() {
+    let cell = settled(3).await;
+    let [leader, _, other] = ids(&cell);
+    let term = cell.term();
+    cell.wires.block(leader, other);
+    keep_serving(&cell.replicas[..2], MS * 20, SECOND * 10).await;
+    let why = cell.replicas[2].cell.why_no_leader().expect("it has none");
+    assert!(why.contains("refuses its vote"), "{why}");
+    cell.wires.heal();
+    serve_within(&cell.replicas, SECOND * 2).await;
+    assert_eq!(cell.term(), term);
+}
+
+/// A firewall that rejects new connections breaks nothing that is already connected.
+#[tokio::test(start_paused = true)]
+async fn refusals_alone_cause_no_election() {
+    let cell = settled(3).await;
+    let [leader, one, other] = ids(&cell);
+    let term = cell.term();
+    for follower in [one, other] {
+        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
+    }
+    keep_serving(&cell.replicas, MS * 20, SECOND * 10).await;
+    assert_eq!(cell.term(), term);
+}
+
+/// The followers hear the leader, but could forward nothing to it.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_its_followers_cannot_connect_to_is_replaced() {
+    let cell = settled(3).await;
+    let [leader, one, other] = ids(&cell);
+    for follower in [one, other] {
+        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
+        cell.wires.reset(follower, leader);
+    }
+    keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 5).await;
+    until("another replica leads", || cell.replicas[1].leader().is_some_and(|id| id != leader)).await;
+}
