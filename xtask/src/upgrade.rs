@@ -12,7 +12,7 @@ use crate::processes::{self, Process};
 use crate::workspace;
 
 /// The commit of the last release, which must be updated with each release.
-const RELEASED: &str = "d9361a8";
+const RELEASED: &str = "35e534df";
 
 /// Timeout of a build, and of the test.
 const LIMIT: Duration = Duration::from_secs(60 * 60);

@@ -170,13 +170,13 @@ pub const SETTINGS: &[Setting] = &[
         key: "election_min",
         kind: Kind::Duration,
         default: Default::Value("150ms"),
-        help: "A follower that gets no heartbeat waits for a random time between this value and `election_max` before it starts an election",
+        help: "A follower votes for no other replica for this long after a heartbeat. It starts an election after a silence halfway between this value and `election_max`. Both timeouts grow by themselves on slow or lossy links",
     },
     Setting {
         key: "election_max",
         kind: Kind::Duration,
         default: Default::Value("250ms"),
-        help: "See `election_min`. The range between the two makes it unlikely that two followers start an election at the same time",
+        help: "A leader stops claiming to lead when no majority has answered for this long. A failed election is repeated after a random time between `election_min` and this value",
     },
     Setting {
         key: "slow_disk",

@@ -1,6 +1,5 @@
 //! A connected majority serves, with the default timeouts (guarantees G-6 and G-13).
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bramah_cell::ReplicaId;
@@ -124,26 +123,27 @@ async fn a_leader_with_a_minority_lets_its_followers_go() {
     keep_serving(&cell.replicas[1..], SECOND * 2, SECOND * 10).await;
 }
 
+/// Its only follower lacks an entry throughout, and so cannot be elected.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_gets_its_majority_back_resumes() {
+async fn a_leader_that_commits_again_resumes() {
     let mut cell = settled(3).await;
     let [leader, one, _] = ids(&cell);
     cell.replicas.remove(2).kill().await;
-    // Its follower lacks an entry and so cannot be elected. Once it has the entry, its disk delays its vote.
-    cell.replicas[1].sync_ms.store(200, Ordering::Relaxed);
-    cell.wires.set(leader, one, Path { largest: Some(1_000), ..Path::default() });
-    let term = cell.term();
-    assert!(cell.replicas[0].cell.propose(&large_write(), Instant::now() + SECOND * 5).await.is_err());
-    assert_eq!((cell.replicas[0].leader(), cell.replicas[1].leader()), (None, None));
-    cell.wires.heal();
-    serve_within(&cell.replicas, SECOND * 2).await;
-    assert_eq!(cell.term(), term);
+    let limit_to = |bytes| cell.wires.set(leader, one, Path { largest: Some(bytes), ..Path::default() });
+    let named = || (cell.replicas[0].leader(), cell.replicas[1].leader());
+    limit_to(1_000);
+    for bytes in [2_000, 10_000] {
+        assert!(cell.replicas[0].cell.propose(&large_write(bytes), Instant::now() + MS * 100).await.is_err());
+    }
+    until("it resigns", || named() == (None, None)).await;
+    limit_to(5_000);
+    until("it resumes", || named() == (Some(leader), Some(leader))).await;
 }
 
-fn large_write() -> Request {
+fn large_write(bytes: usize) -> Request {
     let file = SetContents {
         path: path("/file"),
-        contents: vec![7; 5_000].into(),
+        contents: vec![7; bytes].into(),
         if_generation: None,
         parents: false,
     };
@@ -157,7 +157,7 @@ async fn a_leader_that_commits_nothing_is_replaced() {
     for follower in [one, other] {
         cell.wires.set(leader, follower, Path { largest: Some(1_000), ..Path::default() });
     }
-    assert!(cell.replicas[0].cell.propose(&large_write(), Instant::now() + MS * 100).await.is_err());
+    assert!(cell.replicas[0].cell.propose(&large_write(5_000), Instant::now() + MS * 100).await.is_err());
     keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 10).await;
 }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::membership::until;
 use crate::storage::gated_disk::{Gate, GatedDisk};
-use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small, very_patient};
+use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small};
 
 /// Long enough for several looks at the disk, and for the other replicas' answers.
 const SEVERAL_LOOKS: Duration = Duration::from_secs(2);
@@ -75,7 +75,7 @@ fn quick() -> Tuning {
 /// does not wander; nothing is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_leader_hands_over() {
-    let gated = Gated::start(very_patient(quick())).await;
+    let gated = Gated::start(patient(quick())).await;
     let before = gated.trio.leader().await;
     let old = before.leader.expect("there is a leader").0;
     add(gated.trio.cell(old), "before", 1).await.expect("it is added");
@@ -137,7 +137,7 @@ async fn write(cell: &Cell, i: usize) -> bool {
 async fn a_leader_with_a_full_disk_hands_over() {
     // No snapshot comes in between, which would let the log give space back.
     let tuning = Tuning { log: small().log, slow_disk: Duration::ZERO, ..Tuning::default() };
-    let gated = Gated::start(very_patient(tuning)).await;
+    let gated = Gated::start(patient(tuning)).await;
     let before = gated.trio.leader().await;
     let old = before.leader.expect("there is a leader").0;
     gated.gate(old).change(|state| state.full = true);

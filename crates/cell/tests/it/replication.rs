@@ -8,7 +8,7 @@ use bramah_machine::{Answer, Change, Command, Identity, OpenSession, Request, Se
 use tokio::time::Instant;
 
 use crate::membership::until;
-use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small, very_patient};
+use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small};
 
 /// Guarantee G-2: what was acknowledged anywhere is seen by a read that begins later anywhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,7 +124,7 @@ async fn write_file(trio: &Trio, at: u64, i: usize) {
 /// Guarantee G-6: a leader that stops in good order hands over; a replica that comes back deposes nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_and_not_taken() {
-    let mut trio = Trio::start(very_patient(Tuning::default())).await;
+    let mut trio = Trio::start(patient(Tuning::default())).await;
     let before = trio.leader().await;
     let old = before.leader.expect("there is a leader").0;
     trio.stop(old).await;
@@ -232,7 +232,7 @@ async fn a_leader_without_a_majority_tells_the_truth() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_end_with_their_leases() {
     // A leader whose own lease runs out during a stall gives every session the longest lease afterwards.
-    let trio = Trio::start(very_patient(Tuning::default())).await;
+    let trio = Trio::start(patient(Tuning::default())).await;
     trio.leader().await;
     let opened = Instant::now();
     let mut sessions = Vec::new();

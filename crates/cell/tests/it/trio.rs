@@ -81,13 +81,10 @@ pub(crate) fn patient(tuning: Tuning) -> Tuning {
     }
 }
 
-/// For tests in which the election timeout or the leader's lease alone must outlast a stall, as during a hand-over.
-pub(crate) fn very_patient(tuning: Tuning) -> Tuning {
-    Tuning {
-        election_min: Duration::from_millis(1_800),
-        election_max: Duration::from_millis(2_200),
-        ..tuning
-    }
+/// Shows the replicas' logs with `RUST_LOG=info cargo test -- --nocapture`.
+pub(crate) fn show_logs() {
+    let filter = tracing_subscriber::EnvFilter::from_default_env();
+    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
 }
 
 /// Small files, so that tests see segments and snapshots come and go.
@@ -141,11 +138,7 @@ impl Trio {
 
     /// With no replica started yet.
     pub(crate) fn of_none(tuning: Tuning) -> Trio {
-        // Shown with `RUST_LOG=info cargo test -- --nocapture`.
-        let _ = tracing_subscriber::fmt()
-            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-            .with_test_writer()
-            .try_init();
+        show_logs();
         let mut claims = Vec::new();
         let mut members: Vec<_> = free_ports(MOST as usize, &mut claims)
             .into_iter()

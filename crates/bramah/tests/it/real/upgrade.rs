@@ -14,7 +14,7 @@ use super::tool::{say, with_arguments_of};
 
 /// Names the old program.
 const PROGRAM: &str = "BRAMAH_OLD_PROGRAM";
-/// What it works at.
+/// The version that this program holds when it plays the old one.
 const OLD_VERSION: u32 = 1;
 /// An old program that finds newer data, and one that is told to hold a version which the cell has left behind.
 const REFUSALS: [&str; 2] = ["newer program", "with the program that the other replicas run"];
@@ -47,14 +47,21 @@ impl RealCell {
         self.leader().await;
     }
 
-    /// Kills leaders until one leads that runs the old program, or until one does that doesn't.
-    async fn let_lead(&mut self, old: bool) {
+    /// Has a replica with the old program elected, or one with the new, by killing leaders.
+    async fn let_lead(&mut self, old: bool, load: &Load) {
         loop {
             let leader = self.leader().await;
             if self.old.contains(&leader) == old {
                 return;
             }
+            // A follower of the leader's kind might win every time. With a shorter log it cannot.
+            let rival = self.others(leader).into_iter().find(|other| self.old.contains(other) != old);
+            if let Some(rival) = rival {
+                self.kill(rival);
+                load.progresses(100).await;
+            }
             self.kill(leader);
+            rival.into_iter().for_each(|rival| self.spawn(rival));
             self.leader().await;
             self.spawn(leader);
         }
@@ -87,6 +94,12 @@ async fn an_upgrade_under_load_loses_nothing() {
     let all = BTreeSet::from([1, 2, 3]);
     let Some(mut cell) = RealCell::start_with_old(Plan::default(), all).await else { return };
     let load = Load::start(&cell).await;
+    load.progresses(100).await;
+    let old_version = cell.answer(1).await.newest_version;
+    eventually("the cell works at the old program's version", async || {
+        cell.versions().await == [old_version; 3]
+    })
+    .await;
     for replica in 1..=cell.count() {
         if replica < cell.count() {
             for old in [false, true] {
@@ -94,22 +107,24 @@ async fn an_upgrade_under_load_loses_nothing() {
                 load.progresses(100).await;
             }
         }
-        assert_eq!(cell.versions().await, [OLD_VERSION; 3], "the old program runs at {:?}", cell.old);
+        assert_eq!(cell.versions().await, [old_version; 3], "the old program runs at {:?}", cell.old);
         cell.restart(replica, false).await;
         load.progresses(100).await;
-        cell.let_lead(false).await;
+        cell.let_lead(false, &load).await;
         load.progresses(100).await;
         if !cell.old.is_empty() {
-            cell.let_lead(true).await;
+            cell.let_lead(true, &load).await;
             load.progresses(100).await;
         }
     }
-    eventually("the cell works at the newest version", async || {
-        let newest = cell.status(1, false).await.map_or(OLD_VERSION, |status| status.newest_version);
-        newest > OLD_VERSION && cell.versions().await == [newest; 3]
-    })
-    .await;
+    let newest = cell.answer(1).await.newest_version;
+    eventually("the cell works at the newest version", async || cell.versions().await == [newest; 3]).await;
     load.progresses(100).await;
+    if newest == old_version {
+        assert!(old_program().is_some(), "this program did not hold its version");
+        say("both programs have the same rules, so the old one is not refused afterwards");
+        return cell.finish(load).await;
+    }
 
     cell.stop(1);
     cell.old.insert(1);

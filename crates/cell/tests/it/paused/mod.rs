@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use self::wires::Plug;
 pub(crate) use self::wires::{Path, Wires, socket_of};
-use crate::trio::{increment, small};
+use crate::trio::{increment, show_logs, small};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 
@@ -112,6 +112,7 @@ impl PausedCell {
     }
 
     pub(crate) async fn start_on(wires: Wires, syncs: &[Duration]) -> PausedCell {
+        show_logs();
         let founders = syncs.len() as u64;
         let starting: Vec<_> =
             (1..).zip(syncs).map(|(id, sync)| start(&wires, config(id, founders), *sync)).collect();
