@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bramah_machine::planted;
+use bramah_sim::engine::now_ms;
 use bramah_sim::storm::{Plan, Report, Storm, picture};
 use lexopt::Arg::{Long, Short};
 use lexopt::ValueExt;
+use tracing_subscriber::fmt::format::Writer;
 
 /// The same allocator as in the released program.
 #[global_allocator]
@@ -25,9 +27,9 @@ Usage: bramah-storm --seed N [options]
 
 Options:
   --seed N          seed of all randomness
-  --seconds N       simulated duration of the faults in seconds (30)
+  --seconds N       simulated duration of the brief faults in seconds (30); a lasting one takes four times as long
   --replicas N      3 or 5 (depends on the seed)
-  --faults A,B      only these faults; 'all', 'caches' or 'none' (depends on the seed)
+  --faults A,B      only these faults; 'all' (the brief ones), 'caches', 'lasting' or 'none' (depends on the seed)
   --far-apart 1     replicas on different continents, with suitable timeouts; 0: near each other
   --think MS        maximum pause of a worker between two calls (300)
   --leader-crashes N  instead of faults, crash this many leaders, and measure the time until clients are served again
@@ -80,7 +82,12 @@ fn run() -> Result<bool> {
     let Some(options) = options()? else { return Ok(true) };
     if let Some(level) = &options.log {
         let filter = tracing_subscriber::EnvFilter::try_new(level).context("--log")?;
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
+        let time: fn(&mut Writer<'_>) -> std::fmt::Result = |writer| write!(writer, "{} ms", now_ms());
+        tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_writer(std::io::stderr)
+            .with_timer(time)
+            .init();
     }
     panics::watch();
     let mut report = run_apart(options.plan.clone())?;

@@ -32,6 +32,9 @@ const DEFAULT_SEEDS: u64 = 16;
 const FIXED_SEEDS: u64 = 3;
 /// Seeds that run twice, to check that both runs are the same.
 const REPEATED_SEEDS: [u64; 1] = [2];
+/// A run in `cargo xtask test` with each lasting fault for the shortest time, and its seed.
+const LASTING: [&str; 8] = ["--faults", "lasting", "--seconds", "1", "--replicas", "3", "--far-apart", "0"];
+const LASTING_SEED: u64 = 4;
 /// The storm must find a planted bug within this many seeds.
 const SEEDS_FOR_A_BUG: u64 = 20;
 /// Minimum number of planted bugs that the simulator must list, in case the list is incomplete.
@@ -123,14 +126,16 @@ pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<Strin
     let plan = Plan { seeds, fresh_from: 0, until: None, jobs, arguments: Vec::new(), stop_at_first: false };
     let total = run_seeds(root, program, &plan);
     println!("{}", total.summary());
-    let mut failures: Vec<String> =
-        total.failed.iter().map(|seed| format!("cargo xtask storm --seed {seed}")).collect();
-    let mut checks = total.seeds + 1;
+    let mut failures: Vec<String> = total.failed.iter().map(|seed| replay_command(*seed, &[])).collect();
+    let plan = Plan { seeds: vec![LASTING_SEED], arguments: LASTING.map(str::to_owned).into(), ..plan };
+    let lasting = run_seeds(root, program, &plan);
+    failures.extend(lasting.failed.iter().map(|seed| replay_command(*seed, &plan.arguments)));
+    let mut checks = total.seeds + lasting.seeds + 1;
     failures.extend(total.too_undecided());
     let faults = names(program, "--list-faults", MIN_FAULTS)?;
     checks += faults.len() as u64;
-    let idle =
-        faults.iter().filter(|fault| !total.faults.contains_key(*fault) && !counts_alone(program, fault));
+    let has_counted = |fault: &str| [&total, &lasting].iter().any(|runs| runs.faults.contains_key(fault));
+    let idle = faults.iter().filter(|fault| !has_counted(fault) && !counts_alone(program, fault));
     failures.extend(idle.map(|fault| format!("fault {fault:?} had no effect in {} seeds", total.seeds)));
     checks += total.keyspace.len() as u64;
     let unchecked = total.keyspace.iter().filter(|(_, count)| **count == 0);

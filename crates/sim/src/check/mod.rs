@@ -28,6 +28,7 @@ pub mod events;
 pub mod exactly_once;
 pub mod keyspace;
 pub mod linear;
+pub mod liveness;
 pub mod locks;
 pub mod sessions;
 

@@ -21,6 +21,7 @@ mod flipped_bit;
 mod full_disk;
 mod interrupted_invalidation;
 mod largest_answers;
+mod lasting;
 mod leader_change;
 mod loss;
 mod lost_acknowledgements;
@@ -48,7 +49,7 @@ mod selection;
 pub use crate::storm::Fault;
 
 /// Events that are part of other faults, or happen in any storm, and must have occurred, too.
-pub const BESIDES: [(&str, &str); 5] = [
+pub const BESIDES: [(&str, &str); 6] = [
     (
         "reordering",
         "occurs with delays: connections overtake each other, so the order across connections means nothing",
@@ -60,10 +61,16 @@ pub const BESIDES: [(&str, &str); 5] = [
         "repair from the others",
         "occurs after a flipped bit: a replica begins without data, and votes when it has caught up",
     ),
+    ("service during a fault", "is due when a lasting fault leaves a healthy majority"),
 ];
 
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
+    brief().into_iter().chain(lasting::all()).collect()
+}
+
+/// The faults that last for seconds, and strike while the applications work.
+fn brief() -> Vec<Box<dyn Fault>> {
     of_cell().into_iter().chain(of_caches()).collect()
 }
 

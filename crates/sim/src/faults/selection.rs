@@ -6,11 +6,11 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Fault, all, of_caches, of_cell};
+use super::{Fault, all, brief, lasting, of_caches, of_cell};
 use crate::storm::{Plan, Report, Storm, UnknownFault};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all`, `caches` or `none`.
+    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `lasting` or `none`.
     ///
     /// # Errors
     /// If a name is unknown.
@@ -18,7 +18,8 @@ impl Plan {
         let known = names_of(&all());
         self.faults = match names {
             "none" => Vec::new(),
-            "all" => known,
+            "all" => names_of(&brief()),
+            "lasting" => names_of(&lasting::all()),
             "caches" => names_of(&of_caches()),
             _ => {
                 let chosen: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
@@ -54,6 +55,13 @@ impl Plan {
             Bug::CachesForgotten => &["interrupted invalidation"],
             Bug::CacheLeaseCutShort => &["cache drift"],
             Bug::SleepNotCounted => &["suspended cache"],
+            Bug::LateAnswerIgnored => {
+                // Of three replicas, a leader with one follower has a majority.
+                self.replicas = 5;
+                &["lasting partial partition", "slow links"]
+            }
+            Bug::VoteWaitsForLookup => &["slow look-ups"],
+            Bug::StrangerKept => &["swapped addresses"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
@@ -72,13 +80,22 @@ impl Plan {
         if seed % 4 == 2 {
             chosen.extend(names_of(&of_caches()));
         }
+        let replicas = if random.random_ratio(1, 4) { 5 } else { 3 };
+        let far_apart = random.random_ratio(1, 5);
+        if seed % 6 == 4 {
+            let mut names = names_of(&lasting::all());
+            for _ in 0..2 {
+                chosen.push(names.swap_remove(random.random_range(0..names.len())));
+            }
+        }
         Self {
             seed,
-            replicas: if random.random_ratio(1, 4) { 5 } else { 3 },
+            replicas,
             applications: 3,
             seconds: 30,
             think: Duration::from_millis(300),
-            far_apart: random.random_ratio(1, 5),
+            far_apart,
+            host_names: !seed.is_multiple_of(5),
             faults: chosen,
             leader_crashes: 0,
         }
@@ -88,11 +105,12 @@ impl Plan {
 impl Storm {
     /// Runs a storm from its beginning to its checks, with the faults that the plan names.
     pub fn run(plan: Plan) -> Report {
-        let [faults, cache_faults] = [of_cell(), of_caches()].map(|mut faults| {
-            faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
-            faults
-        });
-        Self::run_with(plan, &faults, &cache_faults)
+        let [faults, cache_faults, lasting_faults] =
+            [of_cell(), of_caches(), lasting::all()].map(|mut faults| {
+                faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
+                faults
+            });
+        Self::run_with(plan, &faults, &cache_faults, &lasting_faults)
     }
 }
 

@@ -25,6 +25,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// A caller that uses one replica.
+#[derive(Clone)]
 pub(super) struct Caller {
     client: BramahClient<Channel>,
     authorization: Option<MetadataValue<Ascii>>,

@@ -305,12 +305,17 @@ impl Storm {
         if voters.is_empty() { (1..=self.plan.replicas).collect() } else { voters }
     }
 
+    /// The same as indexes of replicas.
+    pub(super) fn voter_indexes(&self) -> Vec<usize> {
+        self.voters().into_iter().map(|id| id as usize - 1).collect()
+    }
+
     /// Starts a replica that waits to be added to the cell.
     pub fn new_replica(&mut self) -> (u64, bramah_cell::Member) {
         let number = self.replicas.len() as u64 + 1;
         let host = self.engine.add_host(&format!("replica {number}"));
         let seed = self.random.random();
-        let mut replica = Replica::new(host, number, seed, self.plan.far_apart);
+        let mut replica = Replica::new(host, number, seed, &self.plan);
         replica.joins = true;
         let member = replica.member();
         self.replicas.push(replica);

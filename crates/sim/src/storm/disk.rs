@@ -67,6 +67,7 @@ struct Inner {
     state: Mutex<State>,
     slowest_ms: AtomicU64,
     sync_ms: AtomicU64,
+    hangs_until_ms: AtomicU64,
     random: Mutex<StdRng>,
     trace: Mutex<XxHash3_64>,
 }
@@ -192,6 +193,7 @@ impl HostDisk {
             state: Mutex::default(),
             slowest_ms: AtomicU64::new(0),
             sync_ms: AtomicU64::new(0),
+            hangs_until_ms: AtomicU64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
             trace: Mutex::new(trace),
         });
@@ -336,6 +338,15 @@ impl HostDisk {
         self.inner.sync_ms.store(sync_ms, Ordering::Relaxed);
     }
 
+    /// Makes writes to the log wait until this simulated time.
+    pub(super) fn hang_until(&self, until_ms: u64) {
+        self.inner.hangs_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+
+    pub(super) fn hangs(&self, now_ms: u64) -> bool {
+        now_ms < self.inner.hangs_until_ms.load(Ordering::Relaxed)
+    }
+
     /// Flips a bit of the newest snapshot while the replica is running. Returns `false` if there is no
     /// snapshot.
     pub(super) fn damage_snapshot(&self, random: &mut StdRng) -> bool {
@@ -440,8 +451,9 @@ impl Inner {
     fn delay(&self, worker: &str) -> Duration {
         let mut random = self.random.lock();
         let usual = Duration::from_micros(random.random_range(USUAL_US.0..=USUAL_US.1));
+        let hangs_ms = self.hangs_until_ms.load(Ordering::Relaxed).saturating_sub(crate::engine::now_ms());
         // The writer does one sync in most turns.
-        let sync_ms = if worker == WRITER { self.sync_ms.load(Ordering::Relaxed) } else { 0 };
+        let sync_ms = if worker == WRITER { self.sync_ms.load(Ordering::Relaxed) + hangs_ms } else { 0 };
         let usual = usual + Duration::from_millis(sync_ms);
         let slowest = self.slowest_ms.load(Ordering::Relaxed);
         if slowest == 0 { usual } else { usual + Duration::from_millis(random.random_range(0..=slowest)) }

@@ -11,6 +11,11 @@ pub trait Fault: Sync {
     fn why(&self) -> &'static str;
 
     /// Begins the fault, and arranges for its end (`Storm::later`). Returns a description of what it did;
-    /// `None`: nothing.
+    /// `None`: nothing. The storm itself ends a lasting fault.
     fn strike(&self, storm: &mut Storm) -> Option<String>;
+
+    /// Whether nothing may come on top of this lasting fault, because it demands more of the cell than service.
+    fn strikes_alone(&self) -> bool {
+        false
+    }
 }

@@ -29,6 +29,9 @@ mod slow_syncs;
 mod snapshots;
 mod keyspace_trials;
 mod upgrade;
+mod probes;
+mod conditions;
+mod lasting;
 mod report;
 mod picture;
 
@@ -113,6 +116,8 @@ pub struct Storm {
     trials: BTreeMap<&'static str, Trial>,
     /// Additional duration of each sync.
     sync_ms: u64,
+    /// When the present lasting fault ends.
+    lasting_until_ms: u64,
     /// The machines of temporary clients.
     temporary_hosts: Vec<HostId>,
     /// Until when a client tries to learn secrets.
@@ -138,8 +143,13 @@ impl std::fmt::Debug for Storm {
 }
 
 impl Storm {
-    /// Runs a storm from its beginning to its checks, with these faults of the cell and of caches.
-    pub(crate) fn run_with(plan: Plan, faults: &[Box<dyn Fault>], cache_faults: &[Box<dyn Fault>]) -> Report {
+    /// Runs a storm from its beginning to its checks, with brief faults of the cell and of caches, and lasting ones.
+    pub(crate) fn run_with(
+        plan: Plan,
+        faults: &[Box<dyn Fault>],
+        cache_faults: &[Box<dyn Fault>],
+        lasting_faults: &[Box<dyn Fault>],
+    ) -> Report {
         let mut storm = Storm::begin(plan);
         if !cache_faults.is_empty() && storm.plan.leader_crashes == 0 {
             storm.start_caching_applications();
@@ -149,6 +159,10 @@ impl Storm {
             crashes => storm.crash_leaders(crashes),
         }
         storm.end_faults();
+        if storm.plan.leader_crashes == 0 {
+            storm.run_lasting_faults(lasting_faults);
+        }
+        storm.check_end();
         report::check(storm)
     }
 
@@ -171,6 +185,7 @@ impl Storm {
             caching_hosts: Vec::new(),
             trials: BTreeMap::new(),
             sync_ms: 0,
+            lasting_until_ms: 0,
             temporary_hosts: Vec::new(),
             probing_until: 0,
             incarnations: 0,
@@ -189,8 +204,7 @@ impl Storm {
         for number in 1..=storm.plan.replicas {
             let host = storm.engine.add_host(&format!("replica {number}"));
             let seed = storm.random.random();
-            let far_apart = storm.plan.far_apart;
-            storm.replicas.push(Replica::new(host, number, seed, far_apart));
+            storm.replicas.push(Replica::new(host, number, seed, &storm.plan));
         }
         storm.begin_with_old_programs();
         for replica in 0..storm.replicas.len() {
@@ -248,18 +262,15 @@ impl Storm {
         }
     }
 
-    fn strike(&mut self, fault: &dyn Fault) {
-        if let Some(what) = fault.strike(self) {
-            self.timeline.note(None, Kind::Fault, &format!("{}: {what}", fault.name()));
-        }
+    /// Returns a description of what the fault did, if anything.
+    fn strike(&mut self, fault: &dyn Fault) -> Option<String> {
+        let what = format!("{}: {}", fault.name(), fault.strike(self)?);
+        self.timeline.note(None, Kind::Fault, &what);
+        Some(what)
     }
 
-    /// Ends all faults, restarts all machines, and stops the applications.
-    fn end_faults(&mut self) {
-        let limit = self.now_ms() + LONGEST_CHANGE_MS;
-        while self.changes_members() && self.now_ms() < limit {
-            self.run_for(100);
-        }
+    /// Ends all faults, and restarts all machines.
+    fn heal(&mut self) {
         while let Some((_, later)) = self.later.pop_first() {
             later(self);
         }
@@ -269,7 +280,16 @@ impl Storm {
             self.set_pace(replica, Pace::Rate(1.0));
             self.start_if_down(replica);
         }
-        self.timeline.note(None, Kind::Healed, "all faults are over");
+    }
+
+    /// Ends the brief faults, stops the applications, and does the trials.
+    fn end_faults(&mut self) {
+        let limit = self.now_ms() + LONGEST_CHANGE_MS;
+        while self.changes_members() && self.now_ms() < limit {
+            self.run_for(100);
+        }
+        self.heal();
+        self.timeline.note(None, Kind::Healed, "all brief faults are over");
         // Some further calls are made while the cell recovers.
         self.run_for(1_000);
         self.stopping.store(true, Ordering::Relaxed);
@@ -279,6 +299,10 @@ impl Storm {
         for (fault, trial) in std::mem::take(&mut self.trials) {
             trial(self, fault);
         }
+    }
+
+    /// Checks that every replica serves, and that nothing of the clients remains.
+    fn check_end(&mut self) {
         self.check_keyspace_serves();
         self.read_at_lagging_follower();
         self.end_temporary_clients();

@@ -11,13 +11,15 @@ pub struct Plan {
     pub replicas: u64,
     /// The number of machines with applications.
     pub applications: u32,
-    /// Duration of the faults in seconds.
+    /// Duration of the brief faults in seconds. Each lasting fault takes four times as long.
     pub seconds: u64,
     /// Maximum pause of a worker between two calls.
     pub think: Duration,
     /// Whether the machines are on different continents: packets take long, and heartbeats and elections have
     /// suitable timeouts.
     pub far_apart: bool,
+    /// Whether the addresses of the members are host names.
+    pub host_names: bool,
     /// The names of the faults; none: no faults.
     pub faults: Vec<String>,
     /// Instead of faults, this many leaders crash, one after the other, and the time without service is

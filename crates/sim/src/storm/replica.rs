@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::disk::HostDisk;
+use super::plan::Plan;
 use super::watch::Watch;
 use crate::engine::{self, HostId, network};
 
@@ -57,6 +58,7 @@ pub struct Replica {
     pub(super) slot: Arc<Mutex<Slot>>,
     pub(super) starts: u64,
     far_apart: bool,
+    has_name: bool,
     /// Whether it has lost its data once, so that it gets the addresses of the present members.
     replaced: bool,
     /// If it lost its folder: the last entry of the cell at that time. It may only take full part when it has
@@ -77,14 +79,15 @@ impl std::fmt::Debug for Replica {
 }
 
 impl Replica {
-    pub(super) fn new(host: HostId, number: ReplicaId, seed: u64, far_apart: bool) -> Self {
+    pub(super) fn new(host: HostId, number: ReplicaId, seed: u64, plan: &Plan) -> Self {
         Self {
             host,
             number,
             disk: HostDisk::new(seed),
             slot: Arc::default(),
             starts: 0,
-            far_apart,
+            far_apart: plan.far_apart,
+            has_name: plan.host_names,
             replaced: false,
             lost_at: None,
             joins: false,
@@ -106,7 +109,10 @@ impl Replica {
 
     /// Its entry in the list of members.
     pub(super) fn member(&self) -> (ReplicaId, Member) {
-        let at = |port| network::address(self.host, port).to_string();
+        let at = |port| match self.has_name {
+            true => network::name(self.host, port),
+            false => network::address(self.host, port).to_string(),
+        };
         (self.number, Member { peer_address: at(PEERS_PORT), client_address: at(CLIENTS_PORT) })
     }
 
@@ -141,13 +147,13 @@ impl Replica {
     }
 
     fn config(&self, settings: StartSettings, mode: StartMode) -> ServerConfig {
-        let (_, own) = self.member();
+        let at = |port| network::address(self.host, port).to_string();
         ServerConfig {
             cell: "storm".to_owned(),
             replica: self.number,
             data: PathBuf::from("/data"),
-            clients_listen: own.client_address,
-            peers_listen: own.peer_address,
+            clients_listen: at(CLIENTS_PORT),
+            peers_listen: at(PEERS_PORT),
             members: if self.joins { Vec::new() } else { settings.initial_members },
             // As in a unit file: set at each start, even after the folder was lost.
             bootstrap: !self.joins,

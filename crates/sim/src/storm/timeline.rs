@@ -65,6 +65,7 @@ impl Timeline {
             return;
         }
         let at_ms = crate::engine::now_ms().max(notes.now_ms);
+        tracing::info!(at_ms, replica, "{what}");
         notes.list.push(Note { at_ms, replica, kind, what: what.to_owned() });
     }
 

@@ -32,6 +32,8 @@ struct Seen {
     ended: BTreeSet<u64>,
     /// The last watch of each replica, and the snapshot that it had then.
     newest: BTreeMap<ReplicaId, (usize, u64)>,
+    /// Each replica that has led, with the term.
+    reigns: BTreeSet<(ReplicaId, u64)>,
     anomalies: Vec<String>,
     timeline: Timeline,
 }
@@ -54,6 +56,11 @@ impl Watch {
     /// The anomalies.
     pub(super) fn anomalies(&self) -> Vec<String> {
         self.0.lock().anomalies.clone()
+    }
+
+    /// How many elections were won so far.
+    pub(super) fn reigns(&self) -> usize {
+        self.0.lock().reigns.len()
     }
 
     /// Checks the events and sessions that were recorded so far.
@@ -179,7 +186,8 @@ impl Watch {
     }
 
     fn leads(&self, replica: ReplicaId, term: u64) {
-        let seen = self.0.lock();
+        let mut seen = self.0.lock();
+        seen.reigns.insert((replica, term));
         seen.timeline.note(Some(replica), Kind::Leads, &format!("leads in term {term}"));
     }
 

@@ -1,11 +1,12 @@
 //! The simulated machines themselves: time, order, loss, and death.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bramah_sim::engine::network::address;
-use bramah_sim::engine::{Engine, Pace};
+use bramah_sim::engine::network::{Link, Lookup, address, name};
+use bramah_sim::engine::{Engine, Pace, now_ms};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -15,7 +16,7 @@ const PORT: u16 = 1_000;
 struct Pair {
     engine: Engine,
     received: Arc<Mutex<Vec<u8>>>,
-    failed: Arc<Mutex<Option<std::io::ErrorKind>>>,
+    failed: Arc<Mutex<Option<ErrorKind>>>,
 }
 
 fn pair(seed: u64) -> Pair {
@@ -133,4 +134,57 @@ fn one_seed_gives_one_order_of_packets() {
     };
     assert_eq!(run(9), run(9));
     assert_ne!(run(9), run(10));
+}
+
+/// Has the second of two hosts connect to the name of the first, which listens unless it was killed. Returns the
+/// result, and how many milliseconds that took.
+fn connect(prepare: impl FnOnce(&mut Engine)) -> (Result<(), ErrorKind>, u64) {
+    let mut engine = Engine::new(5, 1);
+    let [server, client, _] = ["server", "client", "other"].map(|name| engine.add_host(name));
+    let transport = engine.transport(server);
+    engine.start(server, async move {
+        let _listener = transport.listen(&address(server, PORT).to_string()).await.expect("a free port");
+        std::future::pending().await
+    });
+    prepare(&mut engine);
+    let transport = engine.transport(client);
+    let (done, mut result) = tokio::sync::oneshot::channel();
+    engine.start(client, async move {
+        let connected = transport.connect(&name(server, PORT)).await;
+        let _ = done.send((connected.map(drop).map_err(|error| error.kind()), now_ms()));
+    });
+    engine.run_until(2_000);
+    result.try_recv().expect("an attempt to connect ends")
+}
+
+fn connect_over(change: impl FnOnce(&mut Link)) -> (Result<(), ErrorKind>, u64) {
+    connect(|engine| engine.network().set_link(1, 0, change))
+}
+
+#[test]
+fn a_name_leads_to_its_host_unless_the_dns_fails_or_lies() {
+    assert!(matches!(connect(|_| {}), (Ok(()), ..20)));
+    assert!(matches!(connect(|engine| engine.network().swap_addresses(0, 2)), (Ok(()), ..20)));
+    assert!(matches!(connect_over(|link| link.lookup_ms = 700), (Ok(()), 700..720)));
+    assert!(matches!(connect_over(|link| link.lookup = Lookup::SilentFirst), (Ok(()), 250..270)));
+    assert_eq!(connect_over(|link| link.lookup = Lookup::Fails).0, Err(ErrorKind::Other));
+    assert_eq!(connect_over(|link| link.lookup = Lookup::Wrong(2)).0, Err(ErrorKind::ConnectionRefused));
+}
+
+#[test]
+fn a_dead_process_and_a_firewall_refuse_alike_and_a_handshake_may_be_slow() {
+    assert_eq!(connect(|engine| engine.kill(0)).0, Err(ErrorKind::ConnectionRefused));
+    assert_eq!(connect_over(|link| link.refuses = true).0, Err(ErrorKind::ConnectionRefused));
+    assert!(matches!(connect_over(|link| link.handshake_ms = 500), (Ok(()), 500..520)));
+}
+
+#[test]
+fn a_packet_that_is_too_large_stalls_its_connection() {
+    let mut pair = pair(6);
+    pair.engine.network().set_link(1, 0, |link| link.largest_bytes = Some("9\n".len()));
+    pair.engine.run_until(5_000);
+    assert_eq!(lines(&pair.received), (0..10).collect::<Vec<_>>());
+    pair.engine.network().heal();
+    pair.engine.run_until(10_000);
+    assert_eq!(lines(&pair.received), (0..100).collect::<Vec<_>>());
 }

@@ -9,6 +9,7 @@ mod keyspace;
 mod linear;
 mod linear_exhaustive;
 mod linear_large;
+mod liveness;
 mod locks;
 mod sessions;
 mod storms;

@@ -119,6 +119,16 @@ fn bugs_of_caches_are_found() {
     }
 }
 
+/// The checks during lasting faults notice a cell that has a healthy majority and does not serve.
+#[test]
+fn a_bug_that_stops_a_healthy_majority_is_found() {
+    let options = ["--seconds", "1", "--replicas", "3", "--far-apart", "0", "--bug", "vote-waits-for-lookup"];
+    let found = (1..=20).any(|seed| {
+        anomalies(&storm(seed, &options)).iter().any(|anomaly| anomaly.contains("are a healthy majority"))
+    });
+    assert!(found, "twenty seeds did not find a vote that waits for a look-up");
+}
+
 /// Guarantee C-3.
 #[test]
 fn no_cached_read_is_stale_after_a_fail_over_in_any_phase_of_an_invalidation() {

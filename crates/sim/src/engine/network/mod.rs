@@ -3,16 +3,17 @@
 //!
 //! A lost packet is sent again after a pause, and everything behind it in its connection waits, as with TCP.
 //! A blocked link delays its connections until it is open again. When a process dies, its connections are
-//! reset. A machine without power sends nothing, and resets unknown connections when it is back.
+//! reset, and its ports refuse new ones. A machine without power sends nothing, and resets unknown
+//! connections when it is back.
 
 mod link;
+mod dns;
 mod pipe;
 mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -22,7 +23,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use twox_hash::XxHash3_64;
 
-pub use link::Link;
+pub use dns::{address, name};
+pub use link::{Link, Lookup};
 use pipe::{Connection, ConnectionId, Packet, Side};
 
 use super::HostId;
@@ -49,6 +51,14 @@ pub struct Counts {
     pub overtook: u64,
     /// Connections whose beginning was sent to the server a second time.
     pub replayed: u64,
+    /// Packets that were dropped because of their size.
+    pub too_large: u64,
+    /// Handshakes that were slowed down.
+    pub slow_handshakes: u64,
+    /// Connections that a link refused.
+    pub refused: u64,
+    /// Look-ups that were slow or had another answer than the right address.
+    pub faulty_lookups: u64,
 }
 
 /// The network. Clones share it.
@@ -57,6 +67,7 @@ pub struct Network(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct Place {
+    ip: IpAddr,
     /// Whether a process is running.
     up: bool,
     /// Whether the machine answers for ended processes.
@@ -142,7 +153,8 @@ impl Network {
 
     pub(super) fn add_host(&self, id: HostId) {
         assert!(id < 64, "hosts are the bits of a number");
-        self.0.lock().places.push(Place { up: false, powered: true, incarnation: 0, next_port: 40_000 });
+        let ip = address(id, 0).ip();
+        self.0.lock().places.push(Place { ip, up: false, powered: true, incarnation: 0, next_port: 40_000 });
     }
 
     pub(super) fn process_started(&self, id: HostId) {
@@ -183,6 +195,11 @@ impl Network {
         let mut state = self.0.lock();
         let usual = state.usual;
         change(state.links.entry((from, to)).or_insert(usual));
+    }
+
+    /// The link from one host to another.
+    pub fn link(&self, from: HostId, to: HostId) -> Link {
+        self.0.lock().link(from, to)
     }
 
     /// The properties of links without faults.
@@ -275,28 +292,13 @@ impl Network {
         }
         broken.len() as u64
     }
-
-    fn parse(address: &str) -> io::Result<(HostId, u16)> {
-        let malformed = || {
-            io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("{address} is not an address in this network"),
-            )
-        };
-        let address: SocketAddr = address.parse().map_err(|_| malformed())?;
-        match address.ip() {
-            IpAddr::V4(ip) if ip.octets()[3] > 0 => Ok((usize::from(ip.octets()[3]) - 1, address.port())),
-            _ => Err(malformed()),
-        }
-    }
-}
-
-/// The address of a host for other processes.
-pub fn address(host: HostId, port: u16) -> SocketAddr {
-    SocketAddr::new(Ipv4Addr::new(10, 0, 0, host as u8 + 1).into(), port)
 }
 
 impl State {
+    fn link(&self, from: HostId, to: HostId) -> Link {
+        self.links.get(&(from, to)).copied().unwrap_or(self.usual)
+    }
+
     fn add(&mut self, connection: Connection) -> ConnectionId {
         self.next_connection += 1;
         self.connections.insert(self.next_connection, connection);
@@ -311,7 +313,9 @@ impl State {
         let link = self.links.get(&(from, host)).copied().unwrap_or(self.usual);
         let delay = link.delay_ms(&mut self.random);
         self.counts.delayed += u64::from(delay > self.usual.delay_ms.1);
-        let due = connection.due(to, now_ms + delay);
+        let handshake = if matches!(packet, Packet::Connect) { link.handshake_ms } else { 0 };
+        self.counts.slow_handshakes += u64::from(handshake > 0);
+        let due = connection.due(to, now_ms + delay + handshake);
         self.schedule(due, Due { to: host, connection: number, side: to, packet, sent_ms: now_ms });
     }
 
@@ -326,8 +330,17 @@ impl State {
         if !again && connection.holds(due.side) {
             return connection.hold(due.side, due.packet, due.sent_ms);
         }
+        if again && connection.is_given_up() {
+            self.connections.remove(&due.connection);
+            return;
+        }
         let from = connection.host(due.side.other());
-        let link = self.links.get(&(from, due.to)).copied().unwrap_or(self.usual);
+        let bytes = if again { connection.largest_held(due.side) } else { due.packet.bytes() };
+        let link = self.link(from, due.to);
+        if link.largest_bytes.is_some_and(|largest| bytes > largest) {
+            self.counts.too_large += 1;
+            return self.hold(due);
+        }
         let blocked = link.blocks > 0 || !self.places[due.to].powered;
         let lost = !blocked && link.loses(&mut self.random);
         self.counts.blocked += u64::from(blocked);
@@ -393,6 +406,10 @@ impl State {
         let connection = &self.connections[&number];
         let (host, port) = (connection.host(Side::Server), connection.port());
         let ghost = connection.is_ghost();
+        if self.link(connection.host(Side::Client), host).refuses {
+            self.counts.refused += 1;
+            return self.send(number, Side::Client, Packet::Reset);
+        }
         let Some(listening) = self.listeners.get_mut(&(host, port)) else {
             return self.send(number, Side::Client, Packet::Reset);
         };

@@ -54,6 +54,10 @@ pub(super) enum Packet {
 }
 
 impl Packet {
+    pub(super) fn bytes(&self) -> usize {
+        if let Self::Data(bytes) = self { bytes.len() } else { 0 }
+    }
+
     pub(super) fn kind(&self) -> u64 {
         match self {
             Self::Connect => 1,
@@ -198,6 +202,16 @@ impl Connection {
 
     pub(super) fn hold(&mut self, to: Side, packet: Packet, sent_ms: u64) {
         self.half(to).held.push_back((packet, sent_ms));
+    }
+
+    /// The size of the largest packet to this side that waits to be sent again.
+    pub(super) fn largest_held(&self, to: Side) -> usize {
+        self.half_ref(to).held.iter().map(|(packet, _)| packet.bytes()).max().unwrap_or(0)
+    }
+
+    /// Whether the client stopped connecting before its first packet arrived. Its kernel does not send that again.
+    pub(super) fn is_given_up(&self) -> bool {
+        self.client.gone && !self.ghost && self.server.incarnation == 0
     }
 
     /// The pause before delayed packets are sent again.

@@ -4,16 +4,22 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bramah_wire::transport::{Listener, Stream, Transport};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select_ok};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::dns::parse_address;
 use super::pipe::{Connection, ConnectionId, Half, Packet, Side, window_bytes};
-use super::{Listening, Network, address};
+use super::{Listening, Network};
 use crate::engine::HostId;
 
+/// How long a connection to one address of a name is tried alone, before the next one is tried too (RFC 8305).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
 pub(super) struct HostTransport {
     pub(super) network: Network,
     pub(super) host: HostId,
@@ -22,27 +28,57 @@ pub(super) struct HostTransport {
 
 impl Transport for HostTransport {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let opened = Network::parse(address).map(|(to, port)| self.open(to, port));
+        let transport = self.clone();
+        let resolving = self.resolve(address);
         Box::pin(async move {
-            let end = opened?;
-            std::future::poll_fn(|context| end.poll_accepted(context)).await?;
-            Ok(Box::new(end) as Box<dyn Stream>)
+            let attempts = resolving.await?.into_iter().zip(0..).map(|(resolved, place)| {
+                let transport = transport.clone();
+                Box::pin(async move {
+                    pause(ATTEMPT_DELAY * place).await;
+                    transport.dial(&resolved).await
+                })
+            });
+            Ok(select_ok(attempts).await?.0)
+        })
+    }
+
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        let (found, takes) = self.network.look_up(self.host, address);
+        Box::pin(async move {
+            pause(takes).await;
+            found
         })
     }
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        let listening = Network::parse(address).and_then(|(_, port)| self.bind(port));
+        let listening = parse_address(address).and_then(|address| self.bind(address.port()));
         Box::pin(async move { Ok(Box::new(listening?) as Box<dyn Listener>) })
     }
 }
 
+/// tokio would round a pause of zero up to its next tick.
+async fn pause(time: Duration) {
+    if !time.is_zero() {
+        tokio::time::sleep(time).await;
+    }
+}
+
 impl HostTransport {
-    fn open(&self, to: HostId, port: u16) -> End {
+    async fn dial(&self, resolved: &str) -> io::Result<Box<dyn Stream>> {
+        let Some(end) = self.open(parse_address(resolved)?) else { return std::future::pending().await };
+        std::future::poll_fn(|context| end.poll_accepted(context)).await?;
+        Ok(Box::new(end))
+    }
+
+    /// `None`: no host has this address.
+    fn open(&self, to: SocketAddr) -> Option<End> {
         let mut state = self.network.0.lock();
+        let server = state.host_at(to)?;
         let window = window_bytes(state.usual.delay_ms.1);
-        let number = state.add(Connection::new((self.host, self.incarnation), to, port, window));
+        let of = (self.host, self.incarnation);
+        let number = state.add(Connection::new(of, server, to.port(), window));
         state.send(number, Side::Server, Packet::Connect);
-        End { network: self.network.clone(), number, side: Side::Client, of: (self.host, self.incarnation) }
+        Some(End { network: self.network.clone(), number, side: Side::Client, of })
     }
 
     fn bind(&self, port: u16) -> io::Result<Bound> {
@@ -75,12 +111,12 @@ impl Listener for Bound {
             };
             let client = state.connections.get(&number).map_or(self.of.0, |it| it.host(Side::Client));
             let end = End { network: self.network.clone(), number, side: Side::Server, of: self.of };
-            Poll::Ready(Ok((Box::new(end) as Box<dyn Stream>, address(client, 1))))
+            Poll::Ready(Ok((Box::new(end) as Box<dyn Stream>, state.address_of(client, 1))))
         }))
     }
 
     fn local_address(&self) -> io::Result<SocketAddr> {
-        Ok(address(self.of.0, self.port))
+        Ok(self.network.0.lock().address_of(self.of.0, self.port))
     }
 }
 

@@ -1,0 +1,31 @@
+//! The faults that last for minutes, during which the cell must serve. The storm ends them.
+
+mod connecting;
+mod dns;
+mod hung;
+mod links;
+mod partitions;
+
+use crate::storm::Fault;
+
+pub(super) fn all() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(connecting::FalseRefusals),
+        Box::new(connecting::SlowHandshakes),
+        Box::new(dns::FailingLookups),
+        Box::new(dns::SilentAddress),
+        Box::new(dns::SlowLookups),
+        Box::new(dns::SwappedAddresses),
+        Box::new(dns::WrongLookups),
+        Box::new(hung::HungDisk),
+        Box::new(hung::HungProcess),
+        Box::new(links::DistantLeader),
+        Box::new(links::LargePacketsDropped),
+        Box::new(links::Lossy),
+        Box::new(links::Slow),
+        Box::new(links::WideArea),
+        Box::new(partitions::OneWay),
+        Box::new(partitions::Partial),
+        Box::new(partitions::Scattered),
+    ]
+}
