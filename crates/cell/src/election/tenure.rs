@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::PeerNetwork;
+use crate::peers::{Link, PeerNetwork};
 use crate::raft::is_majority;
 
 /// How long entries may wait without any commit, besides the time for the links and the disks.
@@ -103,7 +103,9 @@ impl Tenure {
     ) -> bool {
         let sent = raft.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(&id)?);
         let age = sent.map_or(Duration::MAX, |sent| sent.elapsed()).min(self.began.elapsed());
-        let allowance = || network.links.to(id).map(|link| link.allowance()).unwrap_or_default();
+        let is_gone = |link: &Link| link.outage().is_some_and(|outage| outage.refused);
+        let link = || network.links.to(id).ok().filter(|link| !is_gone(link));
+        let allowance = || link().map(|link| link.allowance()).unwrap_or_default();
         id == raft.id || age < tuning.election_max || age < tuning.election_max + allowance()
     }
 }

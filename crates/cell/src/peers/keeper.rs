@@ -47,7 +47,8 @@ pub(super) async fn keep_connected(link: Arc<Link>, addresses: Vec<String>) {
             };
             drop(control);
             tracing::debug!(member = link.member, %failure, "the link to a member went down");
-            link.set_down(failure.to_string());
+            let silence = if let Failure::Silent(silence) = failure { silence } else { Duration::ZERO };
+            link.set_down(failure.to_string(), Instant::now() - silence);
             if let Some(rest) = RECONNECT_PAUSE.checked_sub(began.elapsed()) {
                 sleep(rest).await;
             }

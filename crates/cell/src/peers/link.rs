@@ -210,7 +210,7 @@ impl Link {
 /// For the task that keeps the link connected.
 impl Link {
     pub(super) fn new(local: Arc<Local>, member: ReplicaId, changes: Arc<Notify>) -> Self {
-        let up = Err(Outage::begin(String::new()));
+        let up = Err(Outage::begin(String::new(), Instant::now()));
         let state = State { address: String::new(), channels: Default::default(), up, connects: 0 };
         Self {
             local,
@@ -229,7 +229,7 @@ impl Link {
     pub(super) fn expect_at(&self, address: &str) {
         self.state.send_modify(|state| address.clone_into(&mut state.address));
         *self.lookup_problem.lock() = None;
-        self.set_down("it has not answered yet".to_owned());
+        self.set_down("it has not answered yet".to_owned(), Instant::now());
     }
 
     pub(super) fn set_up(&self, address: &str, control: Channel) {
@@ -246,10 +246,10 @@ impl Link {
         self.state.send_modify(|state| state.channels[lane as usize] = channel);
     }
 
-    pub(super) fn set_down(&self, problem: String) {
+    pub(super) fn set_down(&self, problem: String, since: Instant) {
         self.state.send_modify(|state| {
             state.channels = Default::default();
-            state.up = Err(Outage::begin(problem));
+            state.up = Err(Outage::begin(problem, since));
         });
         self.changes.notify_one();
     }
@@ -280,7 +280,7 @@ impl Link {
 }
 
 impl Outage {
-    fn begin(problem: String) -> Self {
-        Self { since: Instant::now(), refused: false, problem, stranger: None }
+    fn begin(problem: String, since: Instant) -> Self {
+        Self { since, refused: false, problem, stranger: None }
     }
 }

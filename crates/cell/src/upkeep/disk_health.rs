@@ -106,7 +106,9 @@ impl DiskHealth {
         }
         let waited = self.delay()?;
         *self.slow_at.lock() = Some(Instant::now());
-        Some(DiskProblem { text: slow(waited), sync: Some(self.log.longest_sync()) })
+        // A disk may hang outside of a sync. An ordinary wait lasts fewer syncs than this.
+        let sync = self.log.longest_sync().max(waited / 4);
+        Some(DiskProblem { text: slow(waited), sync: Some(sync) })
     }
 
     /// Why this replica should not lead: what is wrong with its disk now, or was a moment ago.
