@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::{Command, ExpireSession, Identity, MAX_LEASE_MS, OpenSession, Principal, Request};
+use openraft::vote::leader_id_adv::LeaderId;
 use tokio::time::Instant;
 
 use crate::replica::Replica;
-use crate::requests::leases::{ANNOUNCER, CHECK_INTERVAL, ExpiryStep, Leases, PROPOSAL_LIMIT};
+use crate::requests::leases::{ANNOUNCER, CHECK_INTERVAL, ExpiryStep, Leases, PROPOSAL_LIMIT, Tenure};
 
 /// Runs for as long as it is polled.
 pub(crate) async fn expire_sessions(replica: Arc<Replica>, leases: Arc<Leases>) {
@@ -36,19 +37,20 @@ pub(crate) async fn expire_sessions(replica: Arc<Replica>, leases: Arc<Leases>) 
 }
 
 fn end_overdue(replica: &Replica, leases: &Leases, term: u64, stood_still: Duration) {
-    let view = replica.view();
-    let overdue = leases.overdue(term, &view, stood_still);
+    let view = replica.machine.view();
+    let leader = LeaderId { term, node_id: replica.id() };
+    let tenure = Tenure { leader, predecessor: view.predecessor_of(leader) };
+    let overdue = leases.overdue(tenure, &view.state, stood_still);
     let expire = |session| Command::ExpireSession(ExpireSession { session, term });
     let deadline = Instant::now() + PROPOSAL_LIMIT;
     overdue.into_iter().for_each(|session| propose(replica, Identity::Anonymous, expire(session), deadline));
-    if leases.wants_announcement(term, &view, deadline)
+    if let Some(client) = leases.next_announcement(tenure, &view.state, deadline)
         && let Ok(announcer) = Principal::named(ANNOUNCER)
     {
         // Each announcement has a key of its own. With a common key, opening one after another has ended
         // would be taken for a retry, and would only return the session that ended.
         let key = Some(rand::random::<[u8; 16]>().to_vec());
-        let open =
-            OpenSession { lease_ms: MAX_LEASE_MS, client: ANNOUNCER.to_owned(), secret: rand::random() };
+        let open = OpenSession { lease_ms: MAX_LEASE_MS, client, secret: rand::random() };
         let identity = Identity::Known { principal: announcer, key };
         propose(replica, identity, Command::OpenSession(open), deadline);
     }

@@ -96,6 +96,13 @@ impl StateMachineAdapter {
     /// Applies an entry and answers its callers. Returns whether somebody follows its events.
     async fn apply_one(&self, (entry, responder): EntryResponder<TypeConfig>) -> io::Result<bool> {
         let log_id = entry.log_id;
+        // A read of the log leaves out purged entries without an error.
+        let expected = self.machine.next_index();
+        if log_id.index != expected {
+            let message =
+                format!("log entry {log_id} cannot be applied, because entry {expected} comes next");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
         let term = log_id.committed_leader_id().term;
         let began = self.machine.applications().begin();
         let mut events = Vec::new();
@@ -282,22 +289,39 @@ mod tests {
         Command::Keyspace(Box::new(Call { origin, token: None, operation: Operation::Step(step) }))
     }
 
+    fn open(folder: &tempfile::TempDir) -> StateMachineAdapter {
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        let identity = log::Identity { cell_id: 1, replica: 1 };
+        let snapshots = SnapshotStore::open(Arc::clone(&disk), &folder.path().join("s"), identity).unwrap();
+        StateMachineAdapter::open(disk, snapshots, Bounds::default(), NEWEST_VERSION).unwrap()
+    }
+
     async fn apply(adapter: &mut StateMachineAdapter, index: u64, command: Command) {
+        try_apply(adapter, index, command).await.unwrap();
+    }
+
+    async fn try_apply(adapter: &mut StateMachineAdapter, index: u64, command: Command) -> io::Result<()> {
         let mut batch = BatchBuilder::new();
         batch.push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap()).unwrap();
         let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
         let entry = Entry { log_id, payload: EntryPayload::Normal(EncodedBatch(batch.finish(1))) };
-        adapter.apply(stream::iter([Ok((entry, None))])).await.unwrap();
+        adapter.apply(stream::iter([Ok((entry, None))])).await
+    }
+
+    #[tokio::test]
+    async fn no_entry_is_skipped() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut adapter = open(&folder);
+        apply(&mut adapter, 0, Command::PassTime).await;
+        let error = try_apply(&mut adapter, 2, Command::PassTime).await.unwrap_err();
+        assert!(error.to_string().contains("entry 1 comes next"), "{error}");
     }
 
     /// Otherwise the leader would send no heartbeats meanwhile, and the others would replace it.
     #[test]
     fn a_large_deletion_blocks_neither_the_runtime_nor_readers() {
-        let (folder, disk) = (tempfile::tempdir().unwrap(), Arc::new(RealDisk) as Arc<dyn Disk>);
-        let identity = log::Identity { cell_id: 1, replica: 1 };
-        let snapshots = SnapshotStore::open(Arc::clone(&disk), &folder.path().join("s"), identity).unwrap();
-        let mut adapter =
-            StateMachineAdapter::open(disk, snapshots, Bounds::default(), NEWEST_VERSION).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let mut adapter = open(&folder);
         let machine = adapter.machine();
         let keys = || machine.read(|state| state.keyspace().store().key_count());
         let runtime = tokio::runtime::Builder::new_current_thread()

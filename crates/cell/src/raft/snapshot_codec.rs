@@ -41,7 +41,14 @@ pub(super) fn read(file: &SnapshotFile, newest_version: u32) -> io::Result<Appli
     let (removed, away) = read_gone(&mut body).map_err(|error| damaged(&error))?;
     let (removed, away) = (Arc::new(removed), Arc::new(away));
     let membership = file.meta().last_membership.clone();
-    Ok(AppliedState { state, last: file.meta().last_log_id, membership, removed, away })
+    Ok(AppliedState {
+        state,
+        last: file.meta().last_log_id,
+        membership,
+        removed,
+        away,
+        previous_leader: None,
+    })
 }
 
 fn write_gone(removed: &Removed, away: &ReadmittedMembers, body: &mut impl Write) -> io::Result<()> {

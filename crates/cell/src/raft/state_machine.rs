@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{Batch, Event, Outcome, State};
-use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
+use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -38,9 +38,19 @@ pub(crate) struct AppliedState {
     /// Members that a leader took out in order to add them again with an empty log. They keep their
     /// addresses.
     pub(crate) away: Arc<ReadmittedMembers>,
+    /// The leader whose entries precede those of the leader of `last`. Snapshots do not contain it.
+    pub(super) previous_leader: Option<CommittedLeaderIdOf<TypeConfig>>,
 }
 
 impl AppliedState {
+    /// The leader whose entries precede those of `leader`. It is known only while `leader` wrote the last entry.
+    pub(crate) fn predecessor_of(
+        &self,
+        leader: CommittedLeaderIdOf<TypeConfig>,
+    ) -> Option<CommittedLeaderIdOf<TypeConfig>> {
+        self.previous_leader.filter(|_| self.last.is_some_and(|last| last.leader_id == leader))
+    }
+
     /// The members, and whether each votes.
     pub(crate) fn members(&self) -> Members {
         let membership = self.membership.membership();
@@ -178,6 +188,11 @@ impl StateMachine {
         }
     }
 
+    /// The index of the entry that has to be applied next.
+    pub(super) fn next_index(&self) -> u64 {
+        self.applied.read().last.map_or(0, |last| last.index + 1)
+    }
+
     /// Applies the entry `log_id`. Readers see the changed state when this returns.
     pub(super) fn apply<R>(
         &self,
@@ -186,7 +201,11 @@ impl StateMachine {
     ) -> R {
         let mut applied = self.applied.write();
         let result = change(&mut applied);
-        applied.last = Some(log_id);
+        if let Some(before) = applied.last.replace(log_id)
+            && before.leader_id != log_id.leader_id
+        {
+            applied.previous_leader = Some(before.leader_id);
+        }
         self.capture.applied(log_id.index, &applied.state);
         result
     }

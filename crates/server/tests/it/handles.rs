@@ -135,7 +135,7 @@ async fn a_lock_is_refused_waited_for_and_handed_on() {
     assert_eq!((lock.waiters[0].session, lock.waiters[0].handle), (ben_id, second));
     let list = Operation::ListSessions(v1::ListSessions::default());
     let Outcome::Sessions(page) = ben.done(7, list).await else { panic!() };
-    let of_clients = page.sessions.iter().filter(|s| s.client != LEADERS_SESSION);
+    let of_clients = page.sessions.iter().filter(|s| !s.client.starts_with(LEADERS_SESSION));
     let counts: Vec<_> = of_clients.map(|s| (s.session, s.handles, s.holding, s.waiting)).collect();
     assert_eq!(counts, [(ann_id, 1, 1, 0), (ben_id, 1, 0, 1)]);
     let waited_for = || Operation::ListLocks(v1::ListLocks { waited_for: true, ..v1::ListLocks::default() });

@@ -230,7 +230,7 @@ impl Alone {
     pub(crate) async fn sessions(&self) -> Vec<v1::SessionInfo> {
         let outcome = self.single("", Operation::ListSessions(v1::ListSessions::default())).await;
         let Outcome::Sessions(page) = outcome else { panic!("{outcome:?}") };
-        page.sessions.into_iter().filter(|info| info.client != LEADERS_SESSION).collect()
+        page.sessions.into_iter().filter(|info| !info.client.starts_with(LEADERS_SESSION)).collect()
     }
 
     /// A call without a session.

@@ -153,7 +153,7 @@ async fn sessions_and_locks_are_listed_in_pages() {
     loop {
         let list = Operation::ListSessions(v1::ListSessions { after, limit: 2 });
         let Outcome::Sessions(page) = call(&alone, b"", list).await else { panic!("a page") };
-        let of_clients = page.sessions.iter().filter(|session| session.client != LEADERS_SESSION);
+        let of_clients = page.sessions.iter().filter(|session| !session.client.starts_with(LEADERS_SESSION));
         sessions.extend(of_clients.map(|session| session.session));
         after = page.sessions.last().expect("a page has entries").session;
         if !page.more {

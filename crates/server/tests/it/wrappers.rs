@@ -15,7 +15,11 @@ async fn client(alone: &Alone) -> Client {
 
 /// The numbers of the sessions that belong to clients.
 fn of_clients(sessions: &[SessionEntry]) -> Vec<u64> {
-    sessions.iter().filter(|entry| entry.client != LEADERS_SESSION).map(|entry| entry.session).collect()
+    sessions
+        .iter()
+        .filter(|entry| !entry.client.starts_with(LEADERS_SESSION))
+        .map(|entry| entry.session)
+        .collect()
 }
 
 /// Guarantees N-3, K-1, H-3: a counter through its handle, and that it is gone for it once deleted.

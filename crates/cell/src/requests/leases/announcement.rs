@@ -1,0 +1,80 @@
+//! How a leader tells its successor about leases that are longer than their sessions asked for (Chubby §2.9).
+//!
+//! Before it extends a lease in this way, the leader opens a session of its own, the *announcement*. The
+//! announcement covers the sessions that are older than itself, and its client name says how much extra time they
+//! may get. The leader keeps it open until no lease has more time left than its session asked for.
+//!
+//! Earlier programs take any announcement as permission to give every session the longest lease. So the limit
+//! in the name counts only if no other leader came between its author and the reader.
+
+use std::time::Duration;
+
+use bramah_machine::{MAX_LEASE_MS, Session, SessionId};
+use openraft::type_config::alias::CommittedLeaderIdOf;
+
+use crate::consensus::TypeConfig;
+
+/// The principal of announcements. A client that used this name would need a token for it, and would only make
+/// the next leader more patient.
+pub(crate) const ANNOUNCER: &str = "leader's long leases";
+
+pub(super) const LONGEST_LEASE: Duration = Duration::from_millis(MAX_LEASE_MS as u64);
+
+type LeaderId = CommittedLeaderIdOf<TypeConfig>;
+
+/// This replica as a leader, and the leader whose entries precede its own in the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tenure {
+    pub(crate) leader: LeaderId,
+    pub(crate) predecessor: Option<LeaderId>,
+}
+
+/// Whether this is no client's session, but one by which a leader announces that leases may have grown. It
+/// ends at most a minute after the last lease grew.
+pub fn is_announcement(session: &Session) -> bool {
+    session.principal.name() == ANNOUNCER && session.lease_ms == MAX_LEASE_MS
+}
+
+/// An announcement, as the current leader understands it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Announcement {
+    pub(super) id: SessionId,
+    /// The most extra time that a lease may have; `None` if no limit is known.
+    limit: Option<Duration>,
+    /// Whether the current leader opened it.
+    pub(super) is_own: bool,
+}
+
+impl Announcement {
+    /// The client name of an announcement that allows at least this much extra time.
+    pub(super) fn name(leader: LeaderId, extra: Duration) -> String {
+        format!("{}{} s", name_prefix(leader), extra.as_millis().div_ceil(1_000))
+    }
+
+    /// Returns `None` for the session of a client.
+    pub(super) fn read(id: SessionId, session: &Session, tenure: Tenure) -> Option<Self> {
+        if !is_announcement(session) {
+            return None;
+        }
+        let limit_by = |leader| {
+            let seconds = session.client.strip_prefix(&name_prefix(leader))?.strip_suffix(" s")?;
+            Some(Duration::from_secs(seconds.parse().ok()?).min(LONGEST_LEASE))
+        };
+        let own = limit_by(tenure.leader);
+        Some(Self { id, limit: own.or_else(|| limit_by(tenure.predecessor?)), is_own: own.is_some() })
+    }
+
+    /// The most extra time that any lease may have under this announcement.
+    pub(super) fn most_extra(&self) -> Duration {
+        self.limit.unwrap_or(LONGEST_LEASE)
+    }
+
+    /// The most extra time that the lease of this session may have under this announcement.
+    pub(super) fn extra_for(&self, session: SessionId) -> Duration {
+        if self.limit.is_some() && session > self.id { Duration::ZERO } else { self.most_extra() }
+    }
+}
+
+fn name_prefix(leader: LeaderId) -> String {
+    format!("{ANNOUNCER}: replica {}, term {}, +", leader.node_id, leader.term)
+}

@@ -1,0 +1,291 @@
+//! Tests of leases, on paused time.
+
+use bramah_machine::{Answer, Command, Identity, MAX_LEASE_MS, Moment, OpenSession, Principal, Request};
+use openraft::vote::leader_id_adv::LeaderId;
+
+use super::*;
+
+const OWN_MS: u32 = 12_000;
+
+/// Replica 1 leads in every term.
+fn tenure(term: u64) -> Tenure {
+    let of = |term| LeaderId { term, node_id: 1 };
+    Tenure { leader: of(term), predecessor: Some(of(term - 1)) }
+}
+
+fn open(state: &mut State, principal: Principal, lease_ms: u32) -> SessionId {
+    open_as(state, principal, String::new(), lease_ms)
+}
+
+fn open_as(state: &mut State, principal: Principal, client: String, lease_ms: u32) -> SessionId {
+    let command = Command::OpenSession(OpenSession { lease_ms, client, secret: [1; 16] });
+    let key = Some(state.session_count().to_le_bytes().to_vec());
+    let request = Request { identity: Identity::sessionless(principal, key), command };
+    match state.apply(request, Moment { time_ms: 1, term: 1 }, &mut Vec::new()) {
+        Ok(Answer::SessionOpened { session, .. }) => session,
+        other => panic!("a session opens: {other:?}"),
+    }
+}
+
+fn wanted(leases: &Leases, state: &State) -> Option<String> {
+    leases.next_announcement(tenure(1), state, Instant::now() + PROPOSAL_LIMIT)
+}
+
+fn announce(state: &mut State, name: String) -> SessionId {
+    open_as(state, Principal::named(ANNOUNCER).expect("a good name"), name, MAX_LEASE_MS)
+}
+
+/// Lets the leader of term 1 stand still, and opens the announcement that it then wants.
+async fn stall(leases: &Leases, state: &mut State, length: Duration) -> SessionId {
+    pass(length).await;
+    leases.overdue(tenure(1), state, length);
+    let name = wanted(leases, state).expect("leases have to grow");
+    let announcement = announce(state, name);
+    leases.overdue(tenure(1), state, Duration::ZERO);
+    announcement
+}
+
+/// After how many seconds each session ends at a new leader that hears nobody.
+async fn inherited<const COUNT: usize>(
+    state: &State,
+    term: u64,
+    sessions: [SessionId; COUNT],
+) -> [u64; COUNT] {
+    let mut seconds = [0; COUNT];
+    for (place, session) in seconds.iter_mut().zip(sessions) {
+        *place = lives_on(&Leases::default(), state, session, term).await.as_secs();
+    }
+    seconds
+}
+
+/// A leader of term 1, with one session of twelve seconds.
+fn leader() -> (Leases, State, SessionId) {
+    let (leases, mut state) = (Leases::default(), State::new());
+    let session = open(&mut state, Principal::anonymous(), OWN_MS);
+    assert!(leases.overdue(tenure(1), &state, Duration::ZERO).is_empty());
+    (leases, state, session)
+}
+
+async fn pass(time: Duration) {
+    tokio::time::advance(time).await;
+}
+
+fn heard(leases: &Leases, state: &State, session: SessionId, late: Duration) -> Extended {
+    leases.extend(1, &[session], Instant::now() - late, state)
+}
+
+/// How long a session lives on when nobody hears it.
+async fn lives_on(leases: &Leases, state: &State, session: SessionId, term: u64) -> Duration {
+    let since = Instant::now();
+    while !leases.overdue(tenure(term), state, Duration::ZERO).contains(&session) {
+        assert!(since.elapsed() < Duration::from_secs(120), "it never ends");
+        pass(Duration::from_millis(100)).await;
+    }
+    since.elapsed()
+}
+
+const MOMENT: Duration = Duration::from_millis(200);
+
+/// Guarantee S-2: each session gets the lease that it asked for, not less, and is told so.
+#[tokio::test(start_paused = true)]
+async fn a_lease_is_as_long_as_was_asked() {
+    let (leases, mut state, session) = leader();
+    let short = open(&mut state, Principal::anonymous(), 2_000);
+    pass(Duration::from_secs(11)).await;
+    let extended = leases.extend(1, &[session, short, SessionId(99)], Instant::now(), &state);
+    assert_eq!(extended, Extended { lapsed: vec![SessionId(99)], granted_ms: 2_000 });
+    let lived = lives_on(&leases, &state, session, 1).await;
+    assert!((millis(OWN_MS)..millis(OWN_MS) + MOMENT).contains(&lived), "{lived:?}");
+    assert_eq!(heard(&leases, &state, session, Duration::ZERO).lapsed, [session]);
+}
+
+/// Guarantee S-2: under load leases grow, up to 60 s, but not before the next leader would know; what is
+/// told is kept, and no lease gets shorter when the load is over.
+#[tokio::test(start_paused = true)]
+async fn leases_grow_under_load() {
+    let (leases, mut state, session) = leader();
+    pass(Duration::from_secs(60)).await;
+    let late = Duration::from_secs(2);
+    heard(&leases, &state, session, Duration::from_millis(900));
+    assert_eq!(wanted(&leases, &state), None);
+    assert_eq!(heard(&leases, &state, session, late).granted_ms, OWN_MS);
+    assert_eq!(wanted(&leases, &state).as_deref(), Some("leader's long leases: replica 1, term 1, +24 s"));
+    pass(CHECK_INTERVAL).await;
+    assert_eq!(wanted(&leases, &state), None, "one is proposed");
+    pass(PROPOSAL_LIMIT).await;
+    heard(&leases, &state, session, late);
+    let name = wanted(&leases, &state).expect("the first one was lost");
+    announce(&mut state, name);
+    pass(PROPOSAL_LIMIT).await;
+    heard(&leases, &state, session, late);
+    leases.overdue(tenure(1), &state, Duration::ZERO);
+    assert_eq!(wanted(&leases, &state), None);
+    assert_eq!(heard(&leases, &state, session, late).granted_ms, OWN_MS + 24_000);
+
+    let very_late = Duration::from_secs(50);
+    assert_eq!(
+        heard(&leases, &state, session, very_late).granted_ms,
+        OWN_MS + 24_000,
+        "no more is announced"
+    );
+    let name = wanted(&leases, &state).expect("more is needed");
+    announce(&mut state, name);
+    leases.overdue(tenure(1), &state, Duration::ZERO);
+    assert_eq!(heard(&leases, &state, session, very_late).granted_ms, MAX_LEASE_MS);
+
+    // The load is over, and forgotten.
+    pass(Duration::from_secs(40)).await;
+    assert_eq!(heard(&leases, &state, session, Duration::ZERO).granted_ms, OWN_MS);
+    let lived = lives_on(&leases, &state, session, 1).await;
+    assert!((Duration::from_secs(20)..Duration::from_secs(20) + MOMENT).contains(&lived), "{lived:?}");
+}
+
+/// Guarantee S-2: a session that is newer than the announcement gets extra time only under the next one.
+#[tokio::test(start_paused = true)]
+async fn a_new_session_needs_a_new_announcement() {
+    let (leases, mut state, _) = leader();
+    stall(&leases, &mut state, Duration::from_secs(2)).await;
+    let newer = open(&mut state, Principal::anonymous(), OWN_MS);
+    assert_eq!(heard(&leases, &state, newer, Duration::ZERO).granted_ms, OWN_MS);
+    stall(&leases, &mut state, Duration::from_secs(2)).await;
+    assert_eq!(heard(&leases, &state, newer, Duration::ZERO).granted_ms, OWN_MS + 24_000);
+}
+
+/// Guarantees S-2, S-5: an announcement lasts while KeepAlives are late, and then for as long as a lease has
+/// more time left than a new leader would give it anyway.
+#[tokio::test(start_paused = true)]
+async fn an_announcement_ends_with_the_extra_time() {
+    for (is_heard, seconds) in [(false, 5), (true, 24)] {
+        let (leases, mut state, session) = leader();
+        let announcement = stall(&leases, &mut state, Duration::from_secs(2)).await;
+        if is_heard {
+            assert_eq!(heard(&leases, &state, session, Duration::ZERO).granted_ms, OWN_MS + 24_000);
+        }
+        assert_eq!(lives_on(&leases, &state, announcement, 1).await.as_secs(), seconds);
+    }
+}
+
+/// Guarantee S-2: KeepAlives may wait in the network or at another replica, where the leader does not see them.
+#[tokio::test(start_paused = true)]
+async fn no_session_ends_while_crowds_of_keep_alives_are_late() {
+    for (count, seconds) in [(CROWD / 2, 12), (CROWD, 60)] {
+        let (leases, mut state, silent) = leader();
+        let crowd: Vec<_> = (0..count).map(|_| open(&mut state, Principal::anonymous(), OWN_MS)).collect();
+        let began = Instant::now();
+        while !leases.overdue(tenure(1), &state, Duration::ZERO).contains(&silent) {
+            pass(Duration::from_secs(1)).await;
+            if began.elapsed().as_secs().is_multiple_of(10) {
+                assert_eq!(leases.extend(1, &crowd, Instant::now(), &state).lapsed, []);
+            }
+        }
+        assert_eq!(began.elapsed().as_secs(), seconds);
+        assert_eq!(wanted(&leases, &state).is_some(), count == CROWD);
+    }
+}
+
+/// Guarantee S-5: the sessions of a failed replica come back one after the other.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_waits_for_a_crowd_of_sessions_to_come_back() {
+    for (count, back_after, seconds) in
+        [(CROWD / 2, 30, 12), (CROWD, 1, 12), (CROWD, 30, 40), (CROWD, 90, 60)]
+    {
+        let (leases, mut state, dead) = leader();
+        let crowd: Vec<_> = (0..count).map(|_| open(&mut state, Principal::anonymous(), OWN_MS)).collect();
+        let began = Instant::now();
+        leases.overdue(tenure(2), &state, Duration::ZERO);
+        // A session that was heard once may have lost its connection in the crowd.
+        leases.extend(2, &[dead], began, &state);
+        while !leases.overdue(tenure(2), &state, Duration::ZERO).contains(&dead) {
+            // Too few of them are late to count as congestion.
+            if began.elapsed().as_secs() >= back_after {
+                assert_eq!(leases.extend(2, &crowd[..count / 2], Instant::now(), &state).lapsed, []);
+            }
+            pass(Duration::from_secs(1)).await;
+        }
+        assert_eq!(began.elapsed().as_secs(), seconds, "{count} sessions, back after {back_after} s");
+    }
+}
+
+/// Guarantee S-2: a leader that stood still heard nobody, and ends nobody's session for it.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stood_still_gives_the_time_back() {
+    let (leases, state, session) = leader();
+    pass(Duration::from_secs(30)).await;
+    assert!(leases.overdue(tenure(1), &state, Duration::from_secs(29)).is_empty());
+    let lived = lives_on(&leases, &state, session, 1).await;
+    assert!((Duration::from_secs(11)..Duration::from_secs(11) + MOMENT).contains(&lived), "{lived:?}");
+}
+
+/// Guarantees S-2, S-5: a leader that loses its majority for longer than a lease, and gets it back in the
+/// same term, ends nobody's session for it, and none before it has seen again what was done.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_leads_again_begins_leases_anew() {
+    let (leases, state, session) = leader();
+    let leads = |here| Leadership { term: 1, here, ..Leadership::default() };
+    let (publish, mut leadership) = watch::channel(leads(true));
+    assert_eq!(leases.next_step(&mut leadership), ExpiryStep::Expire(1));
+    publish.send_replace(leads(false));
+    for _ in 0..60 {
+        assert_eq!(leases.next_step(&mut leadership), ExpiryStep::NotLeading);
+        pass(CHECK_INTERVAL).await;
+    }
+    publish.send_replace(leads(true));
+    // Until a barrier passes.
+    assert_eq!(leases.next_step(&mut leadership), ExpiryStep::Restart(1));
+    assert_eq!(leases.next_step(&mut leadership), ExpiryStep::Restart(1));
+    assert!(leases.overdue(tenure(1), &state, Duration::ZERO).is_empty(), "nobody could be heard");
+    assert_eq!(leases.next_step(&mut leadership), ExpiryStep::Expire(1));
+    let lived = lives_on(&leases, &state, session, 1).await;
+    assert!((millis(OWN_MS)..millis(OWN_MS) + MOMENT).contains(&lived), "{lived:?}");
+    // Too short for any look to see.
+    publish.send_replace(leads(false));
+    publish.send_replace(leads(true));
+    assert_eq!(leases.next_step(&mut leadership), ExpiryStep::Restart(1));
+}
+
+/// Guarantee S-5: leases restart in full at a new leader, also for those who were heard there before it
+/// looked at all.
+#[tokio::test(start_paused = true)]
+async fn leases_restart_in_full_at_a_new_leader() {
+    let (leases, mut state, session) = leader();
+    let silent = open(&mut state, Principal::anonymous(), OWN_MS);
+    pass(Duration::from_secs(11)).await;
+    leases.extend(2, &[session], Instant::now(), &state);
+    pass(Duration::from_millis(400)).await;
+    assert!(leases.overdue(tenure(2), &state, Duration::ZERO).is_empty());
+    let lived = lives_on(&leases, &state, silent, 2).await;
+    assert!((millis(OWN_MS)..millis(OWN_MS) + MOMENT).contains(&lived), "{lived:?}");
+}
+
+/// Guarantees S-2, S-5: a new leader keeps the extra time that its predecessor may have given (Chubby §2.9), and
+/// adds none of its own.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_keeps_leases_that_grew() {
+    let (leases, mut state, session) = leader();
+    let announcement = stall(&leases, &mut state, Duration::from_secs(2)).await;
+    assert_eq!(heard(&leases, &state, session, Duration::ZERO).granted_ms, 36_000);
+    let newer = open(&mut state, Principal::anonymous(), 2_000);
+    assert_eq!(inherited(&state, 2, [session, newer, announcement]).await, [36, 2, 24]);
+
+    let successor = Leases::default();
+    successor.overdue(tenure(2), &state, Duration::ZERO);
+    pass(Duration::from_secs(2)).await;
+    let late = successor.extend(2, &[session], Instant::now() - Duration::from_secs(2), &state);
+    assert_eq!(late.granted_ms, OWN_MS, "the successor has announced nothing");
+    assert_eq!(lives_on(&successor, &state, session, 2).await.as_secs(), 34);
+}
+
+/// Guarantees S-5, G-10: a leader with an earlier program may give any session the longest lease, under its own
+/// announcement or under one that it has inherited.
+#[tokio::test(start_paused = true)]
+async fn a_limit_counts_only_if_the_previous_leader_has_set_it() {
+    let (leases, mut state, session) = leader();
+    let announcement = stall(&leases, &mut state, Duration::from_secs(2)).await;
+    let newer = open(&mut state, Principal::anonymous(), 2_000);
+    assert_eq!(inherited(&state, 3, [session, newer, announcement]).await, [60; 3]);
+
+    let (_, mut state, session) = leader();
+    let announcement = announce(&mut state, ANNOUNCER.to_owned());
+    let newer = open(&mut state, Principal::anonymous(), 2_000);
+    assert_eq!(inherited(&state, 2, [session, newer, announcement]).await, [60; 3]);
+}
