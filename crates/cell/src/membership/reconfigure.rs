@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use openraft::{ChangeMembers, Instant as _, Membership, RaftMetrics, ReadPolicy};
+use openraft::{ChangeMembers, Membership, RaftMetrics, ReadPolicy};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
@@ -20,6 +20,7 @@ use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::peers::{LeaderTransfer, PeerAddresses};
 use crate::raft::{CellRaft, StateMachine, most_advanced};
 
+mod liveness;
 mod raise_version;
 mod readmission;
 
@@ -34,9 +35,6 @@ pub(crate) const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// How many log entries a replica may be behind the leader when it begins to vote. Few, because a majority
 /// may have to wait until it has them.
 const MAX_PROMOTION_LAG: u64 = 1_000;
-
-/// A member that has not answered the leader for this long counts as silent.
-const SILENT: Duration = Duration::from_secs(1);
 
 /// How long a change waits for its turn, and for a learner that had caught up a moment ago.
 pub(crate) const TURN_LIMIT: Duration = Duration::from_millis(500);
@@ -420,7 +418,7 @@ impl Reconfiguration {
         if voters == now {
             return Ok(());
         }
-        self.check_live(&voters).await?;
+        self.check_live(&voters, progress.deadline).await?;
         for id in &voters - &now {
             self.catch_up(id, progress.deadline.min(Instant::now() + TURN_LIMIT)).await?;
         }
@@ -431,32 +429,6 @@ impl Reconfiguration {
         let gone = !voters.contains(&self.replica);
         self.step(ChangeMembers::ReplaceAllVoters(voters.clone()), progress).await?;
         if gone { self.hand_over(&voters).await } else { Ok(()) }
-    }
-
-    /// Checks that a majority of the new voters answers this leader. Waits a moment, because a new leader has
-    /// not heard all yet.
-    async fn check_live(&self, voters: &Ids) -> Result<(), ChangeError> {
-        let until = Instant::now() + TURN_LIMIT;
-        loop {
-            let silent = self.silent(voters);
-            if (voters.len() - silent.len()) * 2 > voters.len() {
-                return Ok(());
-            }
-            if Instant::now() >= until {
-                return Err(ChangeError::NoLiveMajority { voters: voters.len(), silent });
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Those of these members that have not answered this leader recently.
-    pub(crate) fn silent(&self, ids: &Ids) -> Ids {
-        let heard = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
-        let lives = |id: &ReplicaId| {
-            *id == self.replica
-                || heard.get(id).and_then(|at| at.as_ref()).is_some_and(|at| at.elapsed() < SILENT)
-        };
-        ids.iter().copied().filter(|id| !lives(id)).collect()
     }
 
     /// Waits until a learner has almost all entries, so that the voters will not have to wait for it.
@@ -481,8 +453,8 @@ impl Reconfiguration {
     /// Hands leadership over to the most advanced of these members, which is then asked to go on with the
     /// change.
     async fn hand_over(&self, to: &Ids) -> Result<(), ChangeError> {
+        let live = self.ask_members(to, to.len(), TURN_LIMIT).await;
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let live = to - &self.silent(to);
         if let Some(successor) = most_advanced(&metrics, &live) {
             tracing::info!(successor, "this leader is about to lose its vote: handing over leadership");
             self.leader_transfer.hand_over_to(successor).await;

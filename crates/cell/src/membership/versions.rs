@@ -5,12 +5,10 @@
 //! and new programs apply it alike. The leader raises the version by a log entry once the programs of all
 //! members support a newer one. From then on a replica whose program does not support it can't join.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bramah_machine::{OLDEST_VERSION, State};
-use futures_util::future::join_all;
 use tonic::Status;
 
 use super::change::ChangeError;
@@ -84,16 +82,9 @@ impl Versions {
         }
     }
 
-    /// The newest versions that these members support; `None` for those that don't answer.
-    pub(crate) async fn ask_all(
-        &self,
-        members: BTreeMap<ReplicaId, Member>,
-    ) -> BTreeMap<ReplicaId, Option<u32>> {
-        let asked = members.into_iter().map(|(id, member)| async move {
-            let address = self.network.address_of(id, &member);
-            (id, self.ask(id, &address).await.ok())
-        });
-        join_all(asked).await.into_iter().collect()
+    /// The newest version that a member supports; `None` if it does not answer.
+    pub(crate) async fn ask_member(&self, id: ReplicaId, member: &Member) -> Option<u32> {
+        self.ask(id, &self.network.address_of(id, member)).await.ok()
     }
 
     async fn ask(&self, id: ReplicaId, address: &str) -> Result<u32, Status> {

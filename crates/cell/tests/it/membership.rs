@@ -206,8 +206,8 @@ async fn mistakes_are_refused() {
     assert_eq!(refused(Change::Add { id: 15, member: nobody(15) }).await, ChangeError::TooMany);
     change(&at, Change::Remove { ids: (9..=14).collect() }).await.expect("they learn only");
 
+    // It has answered a heartbeat a moment ago.
     trio.kill(other).await;
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
     let error = refused(Change::Demote { ids: ids([trio.follower_id().await]) }).await;
     assert_eq!(error, ChangeError::NoLiveMajority { voters: 2, silent: ids([other]) });
     assert_eq!(voters(&at), ids([1, 2, 3]));

@@ -84,6 +84,30 @@ async fn the_first_request_meets_the_newest_rules() {
     assert_eq!(version(trio.cell(1)), NEWEST_VERSION);
 }
 
+/// A member that has never started does not keep a new cell at the oldest version. If it then comes with an old
+/// program, it is refused like any other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cell_works_at_the_version_of_its_founders() {
+    let mut trio = Trio::of_none(Tuning { founding_wait: Duration::from_millis(100), ..small() });
+    // Its address accepts connections, and nothing answers.
+    let silent = std::net::TcpListener::bind(trio.member(3).peer_address).expect("the port is free");
+    for id in 1..=2 {
+        start(&mut trio, id, NEWEST_VERSION).await.expect("a new cell starts");
+    }
+    add(trio.cell(1), "first", 1).await.expect("two are a majority");
+    assert_eq!(hits(trio.cell(1)).await, 1);
+    assert_eq!(version(trio.cell(1)), NEWEST_VERSION);
+
+    drop(silent);
+    start(&mut trio, 3, OLDEST_VERSION).await.expect("an empty folder");
+    let is_refused =
+        || trio.cell(3).status().trouble.contains("with the program that the other replicas run");
+    until("it says why it is not let in", is_refused).await;
+    restart(&mut trio, 3, NEWEST_VERSION).await;
+    trio.take_part().await;
+    assert_eq!(hits(trio.cell(3)).await, 1);
+}
+
 /// Guarantee G-10: one old program among the members keeps the version where it is, whoever leads, dies or comes back;
 /// when it is updated the version goes up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

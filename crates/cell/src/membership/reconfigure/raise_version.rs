@@ -1,22 +1,31 @@
 //! Raising the version of the cell (see `membership::versions`). It takes its turn among the changes of the
 //! members, so that no member joins meanwhile.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::{BatchBuilder, Command, Identity, RaiseVersion, Request, State};
+use bramah_machine::{BatchBuilder, Command, Identity, OLDEST_VERSION, RaiseVersion, Request, State};
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use tokio::time::{sleep, timeout};
 
 use super::{CHANGE_LIMIT, Ids, Reconfiguration};
-use crate::consensus::EncodedBatch;
+use crate::consensus::{EncodedBatch, ReplicaId};
 use crate::membership::change::ChangeError;
 use crate::replica::Replica;
 
 /// The pause before all members are asked again. An upgrade takes minutes, and a member that is down may be
 /// so for days.
 const PAUSE: Duration = Duration::from_secs(2);
+
+/// How often, and after which pause, the leader of a new cell tries again while the first requests wait.
+const FIRST_TRIES: u32 = 20;
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long the leader of a new cell waits for a member that has never answered it.
+const ABSENT_LIMIT: Duration = Duration::from_millis(250);
 
 /// Raises the version of the cell while this replica leads, until it is the newest that this replica
 /// supports.
@@ -26,10 +35,24 @@ pub(crate) async fn raise_version_when_possible(
 ) {
     let (mut leadership, versions) = (replica.leadership.clone(), reconfiguration.versions());
     let mut logged = None;
+    let mut first_tries = 0;
     while leadership.wait_for(|leadership| leadership.here).await.is_ok()
         && versions.current() < versions.newest()
     {
+        if !reconfiguration.is_new_cell() {
+            // No request has to wait for members that may be silent.
+            versions.note_attempt();
+        }
         let raised = reconfiguration.raise_version().await;
+        // After its first request the cell is no longer new, and an absent member would keep it at its version.
+        if matches!(raised, Err(NotRaised::Passing(_)))
+            && reconfiguration.is_new_cell()
+            && first_tries < FIRST_TRIES
+        {
+            first_tries += 1;
+            sleep(FIRST_PAUSE).await;
+            continue;
+        }
         versions.note_attempt();
         match raised {
             Ok(version) => tracing::info!(version, "the cell now works at a newer version"),
@@ -90,11 +113,21 @@ impl Reconfiguration {
     }
 
     /// The newest version that all members support, if it is newer than the cell's.
+    ///
+    /// In a new cell, a member that has never answered does not count. When it starts, it has to ask the leader to
+    /// let it in, and the leader refuses an old program.
     async fn next_version(&self) -> Result<u32, NotRaised> {
         let membership = self.membership()?;
         let others = membership.nodes().filter(|(id, _)| **id != self.replica);
-        let others = others.map(|(id, member)| (*id, member.clone())).collect();
-        let supported = self.versions.ask_all(others).await;
+        let is_new = self.is_new_cell();
+        let asked = others.map(|(id, member)| async move {
+            let asking = self.versions.ask_member(*id, member);
+            match is_new && self.was_never_reached(*id) {
+                true => timeout(ABSENT_LIMIT, asking).await.ok().flatten().map(|said| (*id, Some(said))),
+                false => Some((*id, asking.await)),
+            }
+        });
+        let supported: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
         let current = self.versions.current();
         let next = supported.values().flatten().copied().fold(self.versions.newest(), u32::min);
         let silent: BTreeSet<_> =
@@ -106,6 +139,17 @@ impl Reconfiguration {
                 Err(NotRaised::Members { old: old.map(|(id, _)| *id).collect(), silent })
             }
         }
+    }
+
+    /// Whether the cell has its first members and its first version, and has executed no request.
+    fn is_new_cell(&self) -> bool {
+        let changed = *self.raft.server_metrics().borrow_watched().membership_config.log_id();
+        changed.is_none_or(|log_id| log_id.index == 0)
+            && self.machine.read(|state| state.version() == OLDEST_VERSION && state.time_ms() == 0)
+    }
+
+    fn was_never_reached(&self, id: ReplicaId) -> bool {
+        self.leader_transfer.network.links.to(id).is_ok_and(|link| link.status().connects == 0)
     }
 
     fn raising(&self, to: u32) -> Result<EncodedBatch, ChangeError> {
