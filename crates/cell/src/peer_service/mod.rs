@@ -30,7 +30,6 @@ use bramah_wire::v1::{
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
-use serde::Serialize;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -44,7 +43,7 @@ use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
-use crate::peers::{Link, PeerNetwork, Reports};
+use crate::peers::{Body, Link, PeerNetwork, Reports};
 use crate::raft::CellRaft;
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
@@ -133,8 +132,8 @@ impl PeerService {
         }
     }
 
-    fn reply(&self, body: &impl Serialize) -> Result<Response<PeerMessage>, Status> {
-        message_of(self.network.cell_id, body).map(Response::new)
+    fn reply(&self, body: &impl Body) -> Result<Response<PeerMessage>, Status> {
+        Ok(Response::new(message_of(self.network.cell_id, body)))
     }
 }
 
@@ -159,8 +158,8 @@ fn check_cell(ours: u64, theirs: u64) -> Result<(), Status> {
     )))
 }
 
-fn message_of(cell_id: u64, body: &impl Serialize) -> Result<PeerMessage, Status> {
-    Ok(PeerMessage { cell_id, body: encode(body).map_err(internal)?, ..PeerMessage::default() })
+fn message_of(cell_id: u64, body: &impl Body) -> PeerMessage {
+    PeerMessage { cell_id, body: body.to_body(), ..PeerMessage::default() }
 }
 
 #[tonic::async_trait]
@@ -208,7 +207,7 @@ impl PeerApi for PeerService {
                 let message = message?;
                 check_cell(cell_id, message.cell_id)?;
                 check_replica(replica, message.to)?;
-                let rpc: AppendEntriesRequest<TypeConfig> = decode(&message.body)?;
+                let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
                 participation.check_leader(&rpc.vote)?;
                 elections.hear(&rpc.vote, message.resigned);
                 check_space(&log, &rpc)?;
@@ -235,7 +234,7 @@ impl PeerApi for PeerService {
             })
             .filter_map(|rpc| std::future::ready(rpc.ok()));
         let answers = without_repeats(self.raft.stream_append(requests))
-            .map(move |answer| message_of(cell_id, &answer.map_err(internal)?));
+            .map(move |answer| Ok(message_of(cell_id, &answer.map_err(internal)?)));
         // The reason for the refusal comes last. It tells the leader that nothing more is under way on this
         // stream.
         let refusal = futures_util::stream::once(refusal);
@@ -247,7 +246,7 @@ impl PeerApi for PeerService {
     async fn heartbeat(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
         self.check_receiver(message.cell_id, message.to)?;
-        let rpc: AppendEntriesRequest<TypeConfig> = decode(&message.body)?;
+        let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
         self.elections.hear(&rpc.vote, message.resigned);
         self.reply(&follow(&self.raft, &self.network.log, rpc).await?)
@@ -256,7 +255,7 @@ impl PeerApi for PeerService {
     async fn vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
         self.check_receiver(message.cell_id, message.to)?;
-        let rpc = decode(&message.body)?;
+        let rpc = Body::from_body(&message.body)?;
         self.check_candidate(&rpc)?;
         self.reply(&self.elections.vote(rpc).await.map_err(internal)?)
     }
@@ -264,7 +263,7 @@ impl PeerApi for PeerService {
     async fn pre_vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
         self.check_receiver(message.cell_id, message.to)?;
-        let rpc: VoteRequest<TypeConfig> = decode(&message.body)?;
+        let rpc: VoteRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.check_candidate(&rpc)?;
         let (vote, cell_id, log) = (rpc.vote, self.network.cell_id, &self.network.log);
         if message.hand_over {
@@ -273,14 +272,15 @@ impl PeerApi for PeerService {
         }
         let answer = self.elections.pre_vote(&rpc).await.map_err(internal)?;
         let not_yet = answer.vote_granted && !is_ready_to_vote(log, &vote).await?;
-        Ok(Response::new(PeerMessage { not_yet, ..message_of(cell_id, &answer)? }))
+        Ok(Response::new(PeerMessage { not_yet, ..message_of(cell_id, &answer) }))
     }
 
     async fn transfer_leader(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
         self.check_receiver(message.cell_id, message.to)?;
         self.participation.check_voting()?;
-        let answer = self.raft.handle_transfer_leader(decode(&message.body)?).await.map_err(internal)?;
+        let answer =
+            self.raft.handle_transfer_leader(Body::from_body(&message.body)?).await.map_err(internal)?;
         self.reply(&answer)
     }
 
@@ -291,7 +291,7 @@ impl PeerApi for PeerService {
         let request = request.into_inner();
         self.check_receiver(request.cell_id, request.to)?;
         self.participation.check_following()?;
-        let meta: SnapshotMetaOf<TypeConfig> = decode(&request.meta)?;
+        let meta: SnapshotMetaOf<TypeConfig> = Body::from_body(&request.meta)?;
         let snapshots = self.network.snapshots.clone();
         let offset = disk::run(&self.network.disk, move || {
             snapshots.receive(meta, request.length, request.checksum).map(|receiving| receiving.offset())
@@ -309,7 +309,7 @@ impl PeerApi for PeerService {
         let first =
             chunks.message().await?.ok_or_else(|| Status::invalid_argument("the snapshot has no chunks"))?;
         self.check_receiver(first.cell_id, first.to)?;
-        let vote: VoteOf<TypeConfig> = decode(&first.vote)?;
+        let vote: VoteOf<TypeConfig> = Body::from_body(&first.vote)?;
         self.participation.check_leader(&vote)?;
         let file = self.receive(first, &mut chunks).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file };
@@ -455,7 +455,7 @@ impl PeerService {
         first: SnapshotChunk,
         chunks: &mut Streaming<SnapshotChunk>,
     ) -> Result<SnapshotFile, Status> {
-        let meta: SnapshotMetaOf<TypeConfig> = decode(&first.meta)?;
+        let meta: SnapshotMetaOf<TypeConfig> = Body::from_body(&first.meta)?;
         let snapshots = self.network.snapshots.clone();
         let (length, checksum) = (first.length, first.checksum);
         let mut receiving = disk::run(&self.network.disk, move || snapshots.receive(meta, length, checksum))

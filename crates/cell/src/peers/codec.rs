@@ -18,11 +18,13 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, io::Error> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
-    postcard::from_bytes(body).map_err(|error| {
-        Status::invalid_argument(format!(
-            "the message of a peer cannot be read ({error}); do all replicas run the same version?"
-        ))
-    })
+    postcard::from_bytes(body).map_err(unreadable)
+}
+
+pub(super) fn unreadable(error: postcard::Error) -> Status {
+    Status::invalid_argument(format!(
+        "the message of a peer cannot be read ({error}); do all replicas run the same version?"
+    ))
 }
 
 pub(crate) fn internal(error: impl std::fmt::Display) -> Status {

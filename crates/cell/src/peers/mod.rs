@@ -1,6 +1,7 @@
 //! Calls to the other replicas of the cell, by gRPC, and the links that carry them. `peer_service` answers them.
 
 pub(crate) mod codec;
+mod messages;
 mod addresses;
 mod round_trips;
 mod socket;
@@ -22,6 +23,7 @@ pub(crate) use leader_transfer::LeaderTransfer;
 pub use link::LinkStatus;
 pub(crate) use link::{Lane, Link};
 pub(crate) use links::Links;
+pub(crate) use messages::Body;
 pub(crate) use network::PeerNetwork;
 pub use reports::PeerReport;
 pub(crate) use reports::Reports;

@@ -1,11 +1,11 @@
 //! The calls that openraft makes to the other members. They travel on the [links](super::links).
 
 mod commit_piggyback;
+mod purged;
 mod snapshots;
 mod votes;
 
 use std::future::Future;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,18 +25,19 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, network::Backoff};
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 
 use self::commit_piggyback::piggyback_commits;
+use self::purged::end_at_purged;
 use self::snapshots::DamageCheck;
 use super::addresses::PeerAddresses;
-use super::codec::{MAX_MESSAGE_BYTES, encode};
+use super::codec::MAX_MESSAGE_BYTES;
 use super::link::Lane;
 use super::links::Links;
+use super::messages::Body;
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::disk::Disk;
 use crate::storage::log::{Log, LogProgress};
@@ -145,14 +146,9 @@ enum PeerCall {
 
 impl Peer {
     /// Makes a call on the control lane. openraft limits its time.
-    async fn call<R: DeserializeOwned>(
-        &self,
-        what: PeerCall,
-        body: Result<Bytes, io::Error>,
-    ) -> Result<R, RPCError<TypeConfig>> {
-        let body = body.map_err(|e| network(&e))?;
-        let answer = self.exchange(what, body).await.map_err(|status| unreachable(&status))?;
-        decode(&answer.body).map_err(|e| network(&e))
+    async fn call<R: Body>(&self, what: PeerCall, request: &impl Body) -> Result<R, RPCError<TypeConfig>> {
+        let answer = self.exchange(what, request.to_body()).await.map_err(|status| unreachable(&status))?;
+        R::from_body(&answer.body).map_err(|e| network(&e))
     }
 
     async fn exchange(&self, what: PeerCall, body: Bytes) -> Result<PeerMessage, Status> {
@@ -197,16 +193,12 @@ fn note_answer(member: ReplicaId, acknowledged: &mut Option<u64>, answer: &Strea
     }
 }
 
-fn network(error: &io::Error) -> RPCError<TypeConfig> {
+fn network(error: &Status) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(error))
 }
 
 fn unreachable(status: &Status) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(status))
-}
-
-fn decode<R: DeserializeOwned>(body: &[u8]) -> io::Result<R> {
-    postcard::from_bytes(body).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
@@ -217,7 +209,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::Heartbeat, encode(&rpc)).await
+        self.call(PeerCall::Heartbeat, &rpc).await
     }
 
     fn stream_append<'s, S>(
@@ -240,12 +232,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let target = self.target;
         let sender = self.network.clone();
         let answered = watch::Sender::new(0);
+        let input = end_at_purged(input, self.network.log.clone());
         let messages = piggyback_commits(input, self.network.reached.clone(), answered.subscribe());
-        let outbound = messages.filter_map(move |rpc| {
-            // Entries were encoded once before they were appended here, so this can't fail for their shape;
-            // should it fail all the same, the stream falls silent and is begun again.
-            std::future::ready(encode(&rpc).map(|body| sender.message(target, body)).ok())
-        });
+        let outbound = messages.map(move |rpc| sender.message(target, rpc.to_body()));
         Box::pin(async move {
             let opening = async { self.network.client(target, Lane::Data).await?.append(outbound).await };
             let opened = self.network.answer_of(target, opening).await.map_err(|status| unreachable(&status));
@@ -260,8 +249,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let acknowledged = &mut self.acknowledged;
             let answers = inbound.map(move |message| match message {
                 Ok(message) => {
-                    let answer: StreamAppendResult<TypeConfig> =
-                        decode(&message.body).map_err(|e| network(&e))?;
+                    let answer = StreamAppendResult::<TypeConfig>::from_body(&message.body)
+                        .map_err(|e| network(&e))?;
                     if let Ok(Some(has)) = &answer {
                         answered.send_replace(has.index);
                     }
@@ -279,7 +268,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::Vote, encode(&rpc)).await
+        self.call(PeerCall::Vote, &rpc).await
     }
 
     async fn transfer_leader(
@@ -287,7 +276,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::TransferLeader, encode(&rpc)).await
+        self.call(PeerCall::TransferLeader, &rpc).await
     }
 
     async fn full_snapshot(

@@ -14,8 +14,9 @@ use tonic::{Code, Status};
 
 use super::Peer;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::codec::{SNAPSHOT_CHUNK_BYTES, decode, encode, internal};
+use crate::peers::codec::SNAPSHOT_CHUNK_BYTES;
 use crate::peers::link::Lane;
+use crate::peers::messages::Body;
 use crate::storage::disk::{self, Disk};
 use crate::storage::snapshots::SnapshotFile;
 
@@ -86,8 +87,8 @@ impl Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, Status> {
         let (cell_id, to, disk) = (self.network.cell_id, self.target, Arc::clone(&self.network.disk));
         let mut client = self.network.client(to, Lane::Data).await?;
-        let vote = encode(&vote).map_err(internal)?;
-        let meta = encode(file.meta()).map_err(internal)?;
+        let vote = vote.to_body();
+        let meta = file.meta().to_body();
         let mut question = tonic::Request::new(SnapshotOffsetRequest {
             cell_id,
             meta: meta.clone(),
@@ -99,7 +100,7 @@ impl Peer {
         let offset = client.snapshot_offset(question).await?.into_inner().offset;
         let chunks = chunks(cell_id, disk, to, vote, meta, file, offset);
         let reply = client.snapshot(chunks).await?.into_inner();
-        decode(&reply.body)
+        Body::from_body(&reply.body)
     }
 }
 

@@ -16,8 +16,8 @@ use tonic::Status;
 
 use super::PeerNetwork;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::codec::{decode, encode, internal};
 use crate::peers::link::Lane;
+use crate::peers::messages::Body;
 
 /// The pause before a member is asked again.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -33,9 +33,9 @@ impl PeerNetwork {
         if planted::is(Bug::VoteWaitsForLookup) {
             self.links.local.transport.connect(&self.links.to(voter)?.address()).await?;
         }
-        let message = self.message(voter, encode(rpc).map_err(internal)?);
+        let message = self.message(voter, rpc.to_body());
         let answer = self.client(voter, Lane::Control).await?.pre_vote(message).await?.into_inner();
-        Ok((decode(&answer.body)?, answer.not_yet))
+        Ok((Body::from_body(&answer.body)?, answer.not_yet))
     }
 
     /// Has the voters and this replica write their votes for a successor to their disks, before this replica
@@ -70,7 +70,7 @@ impl PeerNetwork {
 
     async fn prepare_one(&self, rpc: &VoteRequest<TypeConfig>, to: ReplicaId) -> Option<ReplicaId> {
         let mut client = self.client(to, Lane::Control).await.ok()?;
-        let message = PeerMessage { hand_over: true, ..self.message(to, encode(rpc).ok()?) };
+        let message = PeerMessage { hand_over: true, ..self.message(to, rpc.to_body()) };
         while client.pre_vote(message.clone()).await.ok()?.into_inner().not_yet {
             sleep(PAUSE).await;
         }

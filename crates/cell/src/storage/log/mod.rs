@@ -284,6 +284,11 @@ impl Log {
         self.handle.shared.tail.lock().has_on_disk(log_id)
     }
 
+    /// Whether the entry with this index has been purged.
+    pub(crate) fn is_purged(&self, index: u64) -> bool {
+        self.handle.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)
+    }
+
     /// How many bytes wait for the disk.
     pub fn bytes_waiting(&self) -> u64 {
         self.handle.shared.tail.lock().queued_bytes

@@ -90,8 +90,14 @@ impl RaftLogReader<TypeConfig> for Log {
         self.handle.read(bounds(&range), u64::MAX).await
     }
 
+    /// openraft may purge entries that a replication stream is about to read. It would send later entries in
+    /// their place, and an error would stop the replica. So the result is empty, and it sends a heartbeat.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.handle.read(start..end, self.handle.options.read_bytes).await
+        let mut entries = self.handle.read(start..end, self.handle.options.read_bytes).await?;
+        if entries.first().is_some_and(|first| first.log_id.index != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 
     /// Reads the entries in parts, because the range may not fit in memory. Entries that are being applied

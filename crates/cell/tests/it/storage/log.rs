@@ -70,6 +70,11 @@ fn entries_are_read_from_memory_and_from_disk() {
         let streamed: Vec<_> =
             log.entries_stream(2..29).await.try_collect().await.expect("a stream of entries");
         assert_eq!(streamed, entries[2..29]);
+
+        // Replication would send later entries as if they followed the purged one that it asked for.
+        log.purge(log_id(1, 9)).await.expect("a purge");
+        assert_eq!(log.limited_get_log_entries(9, 30).await.expect("no error"), []);
+        assert_eq!(log.limited_get_log_entries(10, 30).await.expect("entries"), entries[10..12]);
     });
 }
 
