@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use openraft::{ChangeMembers, Membership, RaftMetrics, ReadPolicy};
+use openraft::{ChangeMembers, Membership, RaftMetrics};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
@@ -277,9 +277,8 @@ impl Reconfiguration {
                 return Err(ChangeError::NotLeader);
             }
         }
-        let proof = timeout(CHANGE_LIMIT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await;
-        let (read_log_id, _) = proof.ok().and_then(Result::ok).ok_or(ChangeError::NotLeader)?;
-        let index = read_log_id.index();
+        let proof = timeout(CHANGE_LIMIT, self.leader_transfer.network.confirmations.read_index(&self.raft));
+        let index = proof.await.ok().flatten().ok_or(ChangeError::NotLeader)?;
         let mut applied = self.machine.applied_index();
         let applied = applied.wait_for(|applied| *applied >= index);
         match timeout(CHANGE_LIMIT, applied).await.map(|applied| applied.map(drop)) {

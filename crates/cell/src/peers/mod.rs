@@ -24,7 +24,7 @@ pub use link::LinkStatus;
 pub(crate) use link::{Lane, Link};
 pub(crate) use links::Links;
 pub(crate) use messages::Body;
-pub(crate) use network::PeerNetwork;
+pub(crate) use network::{Confirmations, PeerNetwork};
 pub use reports::PeerReport;
 pub(crate) use reports::Reports;
 pub(crate) use round_trips::MAX_ALLOWANCE;

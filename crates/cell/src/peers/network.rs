@@ -1,6 +1,7 @@
 //! The calls that openraft makes to the other members. They travel on the [links](super::links).
 
 mod commit_piggyback;
+mod confirmations;
 mod purged;
 mod snapshots;
 mod votes;
@@ -31,6 +32,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use self::commit_piggyback::piggyback_commits;
+pub(crate) use self::confirmations::Confirmations;
 use self::purged::end_at_purged;
 use self::snapshots::DamageCheck;
 use super::addresses::PeerAddresses;
@@ -57,6 +59,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) links: Arc<Links>,
     /// Whether this replica has resigned as the leader. Its messages then say so.
     pub(crate) resigned: Arc<AtomicBool>,
+    pub(crate) confirmations: Arc<Confirmations>,
     /// Holds the snapshots that are sent.
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) snapshots: SnapshotStore,
@@ -209,7 +212,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::Heartbeat, &rpc).await
+        let heartbeat = self.network.confirmations.heartbeat(rpc.vote.leader_id);
+        let answer = self.call(PeerCall::Heartbeat, &rpc).await?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.network.confirmations.confirm(self.target, heartbeat);
+        }
+        Ok(answer)
     }
 
     fn stream_append<'s, S>(

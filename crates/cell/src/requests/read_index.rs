@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bramah_machine::SessionId;
 use bramah_machine::planted::{self, Bug};
-use openraft::ReadPolicy;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
@@ -16,7 +15,7 @@ use super::forward::Forwarders;
 use super::intake::BarrierRequest;
 use super::leases::{Extended, Leases};
 use crate::error::ProposeError;
-use crate::peers::{Lane, PeerAddresses};
+use crate::peers::{Confirmations, Lane, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 
 /// How many read indexes may be under way at once. Requests that come meanwhile share the next one.
@@ -35,6 +34,7 @@ pub(crate) struct ReadIndexes {
     pub(crate) machine: Arc<StateMachine>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) forwarders: Forwarders,
+    pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) addresses: PeerAddresses,
 }
@@ -115,7 +115,7 @@ impl ReadIndexes {
     ) -> Result<Barrier, ProposeError> {
         let index = match planted::is(Bug::DeposedLeaderRead) {
             true => 0,
-            false => self.read_index().await?,
+            false => self.confirmations.read_index(&self.raft).await.ok_or(ProposeError::NotLeader)?,
         };
         self.wait_applied(index).await;
         let extended = match oldest {
@@ -123,11 +123,6 @@ impl ReadIndexes {
             Some(asked) => self.machine.read(|state| self.leases.extend(term, &sessions, asked, state)),
         };
         Ok(Barrier { index, lapsed: extended.lapsed, granted_ms: extended.granted_ms })
-    }
-
-    async fn read_index(&self) -> Result<u64, ProposeError> {
-        let proved = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-        Ok(proved.map_err(|_| ProposeError::NotLeader)?.0.index())
     }
 
     async fn wait_applied(&self, index: u64) {

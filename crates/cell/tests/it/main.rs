@@ -10,6 +10,7 @@ mod forwarding;
 mod founding;
 mod fuzz;
 mod health;
+mod late_answers;
 mod links;
 mod membership;
 mod paused;
