@@ -81,9 +81,7 @@ impl Etcd {
         query: &Query,
         serializable: bool,
     ) -> Result<(Vec<Arc<Version>>, pb::RangeResponse), Status> {
-        if !serializable {
-            self.barrier().await?;
-        }
+        self.prepare_read(serializable).await?;
         let (Found { versions, more, count }, revision) = self.read(caller, query).await?;
         let header = Some(self.header(revision));
         Ok((versions, pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 }))
@@ -112,9 +110,7 @@ impl Etcd {
         if !txn.steps().all(|step| matches!(step, Step::Read(_))) {
             return self.change_keys(caller, Operation::Txn(txn)).await;
         }
-        if !serializable {
-            self.barrier().await?;
-        }
+        self.prepare_read(serializable).await?;
         let keyspace =
             self.look(caller, |keyspace, access| txn.permit(&access).map(|()| keyspace.clone()))?;
         let is_long = txn.compares_ranges();

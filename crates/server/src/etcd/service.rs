@@ -1,7 +1,8 @@
 //! What the services of etcd share: how they write, read, and end their streams.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use bramah_cell::{KeyspaceFeed, Leadership};
@@ -46,6 +47,9 @@ const LEADER_LIMIT: Duration = Duration::from_secs(3);
 /// How long a write waits for the version of a new cell.
 const VERSION_LIMIT: Duration = Duration::from_secs(3);
 
+/// The pause after a replica that has just started could not pass a barrier.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+
 /// The front for etcd's protocol.
 pub(crate) struct Etcd {
     pub(super) front: Arc<Front>,
@@ -69,6 +73,8 @@ pub(crate) struct Etcd {
     pub(super) write_delay: WriteDelay,
     long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
+    /// Whether this replica has passed a barrier since it started.
+    has_caught_up: AtomicBool,
 }
 
 impl Etcd {
@@ -87,6 +93,7 @@ impl Etcd {
             write_delay: WriteDelay::new(&options),
             long_reads: Arc::new(Semaphore::new(LONG_READS)),
             has_keyspace: AtomicBool::new(false),
+            has_caught_up: AtomicBool::new(false),
             front,
             options,
             tls,
@@ -181,6 +188,29 @@ impl Etcd {
             .read_barrier(Instant::now() + CALL_LIMIT)
             .await
             .map_err(|failure| failures::of_barrier(&failure))
+    }
+
+    /// Waits until this replica may answer a read. After a restart it may lack writes that it has answered, so a
+    /// serializable read needs a barrier, too, until one has passed (guarantee V-1).
+    pub(super) async fn prepare_read(&self, serializable: bool) -> Result<(), Status> {
+        let has_caught_up = self.has_caught_up.load(Acquire);
+        if !(serializable && has_caught_up) {
+            self.barrier().await?;
+        }
+        if !has_caught_up {
+            self.has_caught_up.store(true, Release);
+        }
+        Ok(())
+    }
+
+    /// Passes the first barrier as soon as there is a leader, so that serializable reads need none later.
+    pub(super) async fn catch_up(self: Arc<Self>) {
+        let mut leadership = self.leadership.clone();
+        while leadership.wait_for(|now| now.leader.is_some()).await.is_ok()
+            && self.prepare_read(true).await.is_err()
+        {
+            sleep(CATCH_UP_PAUSE).await;
+        }
     }
 
     /// Looks briefly at the keyspace of this replica, if the caller may use it.

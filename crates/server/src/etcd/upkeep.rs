@@ -34,6 +34,7 @@ impl Etcd {
         tokio::spawn(Arc::clone(&etcd).follow(feed));
         tokio::spawn(Arc::clone(&etcd.writer).submit_calls());
         tokio::spawn(Arc::clone(&etcd).keep_up());
+        tokio::spawn(Arc::clone(&etcd).catch_up());
         let writer = Arc::clone(&etcd.writer);
         tokio::spawn(async move {
             loop {

@@ -29,6 +29,26 @@ async fn a_write_shows_at_once_where_it_was_made_and_linearizably_everywhere() {
     }
 }
 
+/// Guarantee V-1: the log of a replica that has crashed does not say which of its last entries are committed.
+#[tokio::test]
+async fn a_restarted_replica_answers_serializable_reads_once_it_has_caught_up() {
+    let (mut cell, replicas, _) = three().await;
+    let revision = replicas[0].put("a", "value").await;
+    for replica in 1..=3 {
+        cell.kill(replica).await;
+    }
+    cell.restart(1).await.expect("its folder is whole");
+    let etcd = Etcd::at(&cell.addresses()[0]).await;
+    let read = || etcd.call(methods::RANGE, pb::RangeRequest { serializable: true, ..prefix("a") });
+    let alone = tokio::time::timeout(Duration::from_millis(300), read()).await;
+    assert!(!matches!(alone, Ok(Ok(_))), "{alone:?}");
+
+    cell.restart(2).await.expect("its folder is whole");
+    until(async || read().await.is_ok()).await;
+    cell.kill(2).await;
+    assert_eq!(read().await.expect("it needs no leader").kvs[0].mod_revision, revision);
+}
+
 /// Guarantee V-2: with etcd, the writes under way fail.
 #[tokio::test]
 async fn writes_outlive_the_leader_and_each_is_done_once() {
