@@ -357,8 +357,8 @@ pub struct StatusArgs {
     /// Also compare the state of the replicas by digest, which reads all of it in the background
     #[arg(long)]
     pub digest: bool,
-    /// Also report the state of the cell by the exit code. 0: all is well; 1: the cell works, but a replica is
-    /// down or has a problem; 3: the cell has no leader or cannot be reached
+    /// Also report the state of the cell by the exit code. 0: all is well; 1: the cell works, but a replica or
+    /// a link is down or has a problem; 3: the cell has no leader or cannot be reached
     #[arg(long)]
     pub check: bool,
 }

@@ -123,6 +123,9 @@ pub use session::watch_events::{Change, Event, EventKind, WatchEvent};
 /// The place of a call in a trace, for [`in_trace`].
 pub use bramah_wire::trace_context::{InvalidTraceContext, TraceContext};
 
+/// What is wrong with a cell, given the status of its replicas.
+pub use bramah_wire::diagnosis;
+
 /// How the client makes connections. A simulation can replace the network.
 pub use bramah_wire::transport;
 

@@ -47,7 +47,7 @@ function notices({ data: status, problem }, onOverview) {
   if (!status) return null;
   const [worst] = status.problems;
   return html`
-    ${!onOverview && worst && html`<p class="dot ${STATES[status.health]}">
+    ${!onOverview && worst && status.health !== "ok" && html`<p class="dot ${STATES[status.health]}">
       ${prose(worst.what)} <a href=${link("")}>See the overview</a>
     </p>`}
     ${fallback() && html`<p class="dot warn">

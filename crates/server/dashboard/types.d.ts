@@ -9,8 +9,15 @@ export interface Status {
   leader: number | null;
   nodes: number;
   sessions: number;
-  problems: { what: string; advice: string }[];
+  problems: Problem[];
   replicas: Replica[];
+}
+
+export interface Problem {
+  severity: "notice" | "degraded" | "unavailable";
+  what: string;
+  detail: string;
+  advice: string;
 }
 
 export interface Replica {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bramah_wire::diagnosis::PLAIN_TEXT;
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -14,8 +15,6 @@ use crate::backups::BackupReports;
 use crate::certificates::CertificateInfo;
 use crate::options::PortTls;
 
-/// Ports that accept plain text from other machines.
-pub(crate) const PLAIN_TEXT: &str = "plain_text";
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";
 /// A scheduled backup that failed.

@@ -3,7 +3,7 @@
 //! [`v1`] contains the messages and services generated from `proto/`. [`transport`] makes connections, so
 //! that a simulated network can replace TCP, [`pool`] shares them, and `tls` encrypts them. [`limits`] contains the limits for both
 //! sides. `registry` describes an instance of a service, as it is stored in the cell. [`trace_context`] is the
-//! place of a call in a trace.
+//! place of a call in a trace. [`diagnosis`] says what is wrong with a cell, given the status of its replicas.
 
 pub mod limits;
 #[cfg(feature = "registry")]
@@ -43,3 +43,4 @@ pub mod grpc_health {
 
 pub mod election;
 pub mod sequencer;
+pub mod diagnosis;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bramah_client::diagnosis::StatusReply;
 use bramah_client::{Client, ClientBuilder, Code, Error, ReplicaStatus, Route};
 use bramah_server::{CertificateFiles, ConnectSettings};
 use tokio::task::JoinSet;
@@ -141,6 +142,17 @@ pub async fn status_of_all(
     digest: bool,
     timeout: Duration,
 ) -> Vec<(String, Result<ReplicaStatus, Error>)> {
+    let replies = status_replies_of_all(builder, addresses, digest, timeout).await;
+    replies.into_iter().map(|(address, reply)| (address, reply.map(ReplicaStatus::from))).collect()
+}
+
+/// As [`status_of_all`], but returns the whole replies, which a diagnosis needs.
+pub(super) async fn status_replies_of_all(
+    builder: &ClientBuilder,
+    addresses: &[String],
+    digest: bool,
+    timeout: Duration,
+) -> Vec<(String, Result<StatusReply, Error>)> {
     let mut replies = ask(builder, addresses.iter().cloned(), digest, timeout).await;
     let members: BTreeSet<String> = replies
         .iter()
@@ -158,12 +170,12 @@ async fn ask(
     addresses: impl Iterator<Item = String>,
     digest: bool,
     timeout: Duration,
-) -> Vec<(String, Result<ReplicaStatus, Error>)> {
+) -> Vec<(String, Result<StatusReply, Error>)> {
     let mut asking = JoinSet::new();
     for (index, address) in addresses.enumerate() {
         let builder = builder.clone().deadline(timeout);
         asking.spawn(async move {
-            let reply = builder.status_of(&address, digest).await;
+            let reply = builder.status_reply_of(&address, digest).await;
             (index, address, reply)
         });
     }

@@ -1,36 +1,32 @@
 //! `bramah status`: shows every replica of the cell in one table.
 
-pub(super) mod replicas;
+pub(super) mod survey;
 
 use std::time::Duration;
 
-use bramah_client::{KeyspaceStatus, ReplicaStatus, Warning};
+use bramah_client::diagnosis::{Problem, SLOW_SYNC_US, Severity, is_urgent};
+use bramah_client::{Error, KeyspaceStatus, ReplicaStatus, Warning};
 use serde_json::{Value, json};
 
-use self::replicas::{Replica, Reply, each_once};
-use super::connect::{plain_builder, status_of_all};
+use self::survey::{Replica, Survey, link_json, problem_json};
+use super::connect::{plain_builder, status_replies_of_all};
 use super::table;
 use crate::cli::{Shared, StatusArgs};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
 
-/// From this latency on, a replica reports in its log that its disk is slow.
-const SLOW_SYNC_US: u64 = 50_000;
-
 /// Asks every replica, and shows the answers and which ones do not answer.
 pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
     // A working replica answers quickly, and one that hangs must not use up the time for the others.
     let timeout = shared.timeout.min(Duration::from_secs(5));
-    let replies = status_of_all(&plain_builder(&shared.tls), &shared.addresses, args.digest, timeout).await;
+    let replies =
+        status_replies_of_all(&plain_builder(&shared.tls), &shared.addresses, args.digest, timeout).await;
     if replies.iter().all(|(_, reply)| reply.is_err()) {
         return Err(nobody(&shared.addresses, &replies));
     }
-    let replicas = each_once(replies);
-    let statuses = || replicas.iter().filter_map(Replica::status);
-    let Some(best) = statuses().max_by_key(|status| status.applied_index) else { return Ok(()) };
-    // The replica with the newest state may be cut off, and know no leader.
-    let leader = statuses().filter_map(|status| status.leader.as_ref()).max_by_key(|leader| leader.term);
-    let view = View { best, leader: leader.map(|leader| leader.replica), replicas: &replicas };
+    let survey = Survey::of(replies);
+    let Some(best) = survey.best() else { return Ok(()) };
+    let view = View { best, survey: &survey };
     Printer { json: shared.is_json() }.answer(view.text(args.digest), view.as_json())?;
     if args.check { view.check() } else { Ok(()) }
 }
@@ -39,11 +35,10 @@ pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
 struct View<'a> {
     /// The status of the replica with the newest state.
     best: &'a ReplicaStatus,
-    leader: Option<u64>,
-    replicas: &'a [Replica],
+    survey: &'a Survey,
 }
 
-pub(super) fn nobody(addresses: &[String], replies: &[Reply]) -> Failure {
+pub(super) fn nobody<T>(addresses: &[String], replies: &[(String, Result<T, Error>)]) -> Failure {
     let reason =
         replies.iter().find_map(|(_, reply)| reply.as_ref().err()).map(|error| format!(" ({error})"));
     Failure {
@@ -55,16 +50,14 @@ pub(super) fn nobody(addresses: &[String], replies: &[Reply]) -> Failure {
 }
 
 impl View<'_> {
-    fn committed(&self) -> u64 {
-        self.best.committed_index.max(self.best.applied_index)
-    }
-
     /// The exit code for the state of the cell. The output has already explained it.
     fn check(&self) -> Result<(), Failure> {
-        match self.leader {
-            None => Err(Failure { exit: Exit::OfCommand(Exit::Unavailable.code()), ..Failure::said() }),
-            Some(_) if self.replicas.iter().any(needs_attention) => Err(Failure::said()),
-            Some(_) => Ok(()),
+        match self.survey.problems.first().map(|worst| worst.severity) {
+            None | Some(Severity::Notice) => Ok(()),
+            Some(Severity::Degraded) => Err(Failure::said()),
+            Some(Severity::Unavailable) => {
+                Err(Failure { exit: Exit::OfCommand(Exit::Unavailable.code()), ..Failure::said() })
+            }
         }
     }
 
@@ -87,9 +80,10 @@ impl View<'_> {
             "state",
             "sync",
         ]);
-        for replica in self.replicas {
+        let replicas = &self.survey.replicas;
+        for replica in replicas {
             match &replica.reply {
-                Ok(status) => table.add_row(row(replica, status, self.committed(), digest)),
+                Ok(status) => table.add_row(row(replica, status, self.survey.is_well(replica), digest)),
                 Err(_) => {
                     let mut row = vec![number(replica), replica.address.clone(), "down".to_owned()];
                     row.resize(16, String::new());
@@ -98,7 +92,7 @@ impl View<'_> {
             };
         }
         let best = self.best;
-        let leader = match self.leader {
+        let leader = match self.survey.leader {
             Some(leader) => format!("leader is replica {leader}"),
             None => "there is no leader".into(),
         };
@@ -108,23 +102,24 @@ impl View<'_> {
             with_noun(best.sessions, "session"),
             with_separators(best.revision)
         );
-        let problems: String = self.replicas.iter().filter_map(problem).collect();
-        let upgrade = upgrade(self.replicas, best).map_or_else(String::new, |upgrade| format!("{upgrade}\n"));
+        let problems: String = self.survey.problems.iter().map(problem).collect();
+        let upgrade = upgrade(replicas, best).map_or_else(String::new, |upgrade| format!("{upgrade}\n"));
         let backups =
-            newest_backup(self.replicas).map_or_else(String::new, |name| format!("newest backup: {name}\n"));
+            newest_backup(replicas).map_or_else(String::new, |name| format!("newest backup: {name}\n"));
         let keyspace = best.keyspace.as_ref().and_then(keyspace).unwrap_or_default();
         format!(
             "cell {}: {leader}; {counted}; version {}\n{keyspace}{problems}{upgrade}{backups}{}{}",
             best.cell,
             best.cell_version,
             table.trim_fmt(),
-            warnings(self.replicas)
+            warnings(replicas)
         )
     }
 
     fn as_json(&self) -> Value {
-        let (best, committed) = (self.best, self.committed());
+        let best = self.best;
         let replicas: Vec<Value> = self
+            .survey
             .replicas
             .iter()
             .map(|replica| match &replica.reply {
@@ -140,7 +135,7 @@ impl View<'_> {
                     "last_log_index": status.last_log_index,
                     "committed_index": status.committed_index,
                     "applied_index": status.applied_index,
-                    "lag": committed.saturating_sub(status.applied_index),
+                    "lag": replica.lag,
                     "snapshot_index": status.snapshot_index,
                     "purged_index": status.purged_index,
                     "log_bytes": status.log_bytes,
@@ -156,23 +151,25 @@ impl View<'_> {
                     "digest": status.digest.map(|digest| format!("{digest:016x}")),
                     "digest_index": status.digest.map(|_| status.digest_index),
                     "scheduled_backups": status.scheduled_backups,
+                    "links": replica.links.iter().map(link_json).collect::<Value>(),
                 }),
                 Err(error) => json!({
                     "address": replica.address,
                     "up": false,
                     "replica": replica.number,
-                    "error": error.to_string(),
+                    "error": error,
                 }),
             })
             .collect();
         json!({
             "cell": best.cell,
             "cell_version": best.cell_version,
-            "leader": self.leader,
+            "leader": self.survey.leader,
             "revision": best.revision,
             "nodes": best.nodes,
             "sessions": best.sessions,
             "keyspace": best.keyspace,
+            "problems": self.survey.problems.iter().map(problem_json).collect::<Value>(),
             "replicas": replicas,
         })
     }
@@ -205,14 +202,12 @@ fn number(replica: &Replica) -> String {
     replica.number.map_or_else(|| "?".to_owned(), |number| number.to_string())
 }
 
-/// What is wrong with a replica, as a line above the table. Within the table it would make every row longer.
-fn problem(replica: &Replica) -> Option<String> {
-    let number = number(replica);
-    match &replica.reply {
-        Err(_) => Some(format!("replica {number} is down: {}\n", first_line(&replica.trouble))),
-        Ok(_) if replica.trouble.is_empty() => None,
-        Ok(_) => Some(format!("replica {number}: {}\n", replica.trouble)),
-    }
+/// A problem as lines above the table. Within the table it would make every row longer.
+fn problem(problem: &Problem) -> String {
+    let label = if problem.severity == Severity::Notice { "notice: " } else { "" };
+    let more = [problem.detail.as_str(), problem.advice].into_iter().filter(|text| !text.is_empty());
+    let more: String = more.map(|text| format!("  {text}\n")).collect();
+    format!("{label}{}\n{more}", problem.what)
 }
 
 /// What an upgrade waits for, if one is under way: the cell uses a version that all its replicas support.
@@ -237,28 +232,17 @@ fn upgrade(replicas: &[Replica], best: &ReplicaStatus) -> Option<String> {
     Some(format!("an upgrade is under way: the cell moves to version {newest} {waits_for}"))
 }
 
-/// The warnings about which somebody has to do something soon. Plain text is not among them, because many cells use it on
-/// purpose.
-pub(super) fn urgent_warnings(status: &ReplicaStatus) -> impl Iterator<Item = &Warning> {
-    status.warnings.iter().filter(|warning| warning.about != "plain_text")
-}
-
-fn needs_attention(replica: &Replica) -> bool {
-    let warns = replica.status().is_some_and(|status| urgent_warnings(status).next().is_some());
-    warns || !replica.trouble.is_empty()
-}
-
-/// What an operator should know although the replicas work, one line for each.
+/// The warnings that are not problems, one line for each.
 fn warnings(replicas: &[Replica]) -> String {
     let of_replica = |status: &ReplicaStatus| {
         let line = |warning: &Warning| format!("\nreplica {}: {}", status.replica, warning.text);
-        status.warnings.iter().map(line).collect::<String>()
+        status.warnings.iter().filter(|warning| !is_urgent(&warning.about)).map(line).collect::<String>()
     };
     replicas.iter().filter_map(Replica::status).map(of_replica).collect()
 }
 
-fn row(replica: &Replica, status: &ReplicaStatus, committed: u64, digest: bool) -> Vec<String> {
-    let mut state = String::from(if replica.trouble.is_empty() { "well" } else { "see above" });
+fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -> Vec<String> {
+    let mut state = String::from(if is_well { "well" } else { "see above" });
     if let (true, Some(sum)) = (digest, status.digest) {
         state = format!("{state}; digest {sum:016x} at {}", status.digest_index);
     }
@@ -269,7 +253,7 @@ fn row(replica: &Replica, status: &ReplicaStatus, committed: u64, digest: bool) 
         status.leader.as_ref().map_or(0, |leader| leader.term).to_string(),
         status.last_log_index.to_string(),
         status.applied_index.to_string(),
-        committed.saturating_sub(status.applied_index).to_string(),
+        replica.lag.to_string(),
         status.snapshot_index.to_string(),
         bytes(status.log_bytes),
         bytes(status.snapshot_bytes),
@@ -280,10 +264,6 @@ fn row(replica: &Replica, status: &ReplicaStatus, committed: u64, digest: bool) 
         state,
         status.sync_us.map(sync).unwrap_or_default(),
     ]
-}
-
-pub(super) fn first_line(text: &str) -> String {
-    text.lines().next().unwrap_or_default().to_owned()
 }
 
 /// A size in readable form.
@@ -321,71 +301,113 @@ pub(super) fn duration(length: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use bramah_client::Error;
+    use bramah_client::diagnosis::{self, PeerLink, StatusReply};
 
     use super::*;
 
+    /// The status of a member of a cell of two, whose leader is replica 1.
+    fn status(replica: u64) -> StatusReply {
+        let mut status = StatusReply { replica, last_log_index: 1, ..StatusReply::default() };
+        status.leader.get_or_insert_default().replica = 1;
+        status.members.resize_with(2, Default::default);
+        for (member, number) in status.members.iter_mut().zip(1..) {
+            member.replica = number;
+            member.client_address = format!("host{number}:1");
+            member.voter = true;
+        }
+        status
+    }
+
+    /// Replica 2 is down if it has no status.
+    fn survey(first: StatusReply, second: Option<StatusReply>) -> Survey {
+        let second = second.ok_or(Error::InvalidArgument { message: "no answer".to_owned() });
+        Survey::of(vec![("host1:1".to_owned(), Ok(first)), ("host2:1".to_owned(), second)])
+    }
+
+    fn view(survey: &Survey) -> View<'_> {
+        View { best: survey.best().expect("a replica answers"), survey }
+    }
+
+    fn broken_link() -> PeerLink {
+        let problem = "the connection was refused".to_owned();
+        PeerLink {
+            replica: 2,
+            address: "host2:2".to_owned(),
+            problem,
+            since_ms: 40_000,
+            ..PeerLink::default()
+        }
+    }
+
     #[test]
     fn an_upgrade_says_what_it_waits_for() {
-        let replica = |replica, cell_version, newest_version| {
-            let mut status = ReplicaStatus::default();
-            (status.replica, status.cell_version, status.newest_version) =
-                (replica, cell_version, newest_version);
-            status.last_log_index = 1;
-            status
+        let replica = |replica, cell_version, newest_version| StatusReply {
+            cell_version,
+            newest_version,
+            ..status(replica)
         };
-        let says = |replicas: [ReplicaStatus; 2], one_is_down: bool| {
-            let best = replicas[0].clone();
-            let mut replies: Vec<_> = replicas.map(|status| (String::new(), Ok(status))).into();
-            if one_is_down {
-                replies.push((String::new(), Err(Error::InvalidArgument { message: String::new() })));
-            }
-            upgrade(&each_once(replies), &best)
+        let says = |first, second| {
+            let survey = survey(first, second);
+            upgrade(&survey.replicas, survey.replicas[0].status().expect("it answers"))
         };
-        assert_eq!(says([replica(1, 2, 2), replica(2, 2, 2)], true), None);
-        assert_eq!(says([replica(1, 1, 2), replica(2, 1, 2)], false), None);
-        for (last, down, waits_for) in
-            [(1, true, "once it is supported by replica 2"), (2, true, "once all replicas answer")]
-        {
-            let text = says([replica(1, 1, 2), replica(2, 1, last)], down).expect("it is under way");
+        assert_eq!(says(replica(1, 2, 2), None), None);
+        assert_eq!(says(replica(1, 1, 2), Some(replica(2, 1, 2))), None);
+        for (second, waits_for) in [
+            (Some(replica(2, 1, 1)), "once it is supported by replica 2"),
+            (None, "once all replicas answer"),
+        ] {
+            let text = says(replica(1, 1, 2), second).expect("it is under way");
             assert!(text.ends_with(&format!("to version 2 {waits_for}")), "{text}");
         }
-        let mut new = replica(1, 1, 2);
-        new.last_log_index = 0;
-        assert_eq!(says([new, replica(2, 1, 1)], true), None, "a cell that has not begun");
+        let new = StatusReply { last_log_index: 0, ..replica(1, 1, 2) };
+        assert_eq!(says(new, Some(replica(2, 1, 1))), None, "a cell that has not begun");
     }
 
     /// On a narrow terminal each row of the table takes several lines, and the reason must not be between them.
     #[test]
     fn what_is_wrong_is_above_the_table() {
-        let mut status = ReplicaStatus::default();
-        (status.replica, status.trouble) = (1, "the disk is full".to_owned());
-        let silent = Err(Error::InvalidArgument { message: "no answer".to_owned() });
-        let replicas = each_once(vec![("a:1".to_owned(), Ok(status.clone())), ("b:1".to_owned(), silent)]);
-        let text = View { best: &status, leader: None, replicas: &replicas }.text(false);
+        let no_leader_reason = "it gets no votes".to_owned();
+        let alone = StatusReply { leader: None, no_leader_reason, links: vec![broken_link()], ..status(1) };
+        let text = view(&survey(alone, None)).text(false);
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[1..3], ["replica 1: the disk is full", "replica ? is down: no answer"], "{text}");
-        assert_eq!((text.matches("the disk is full").count(), text.matches("no answer").count()), (1, 1));
+        let expected = [
+            "the cell has no leader: only 1 of 2 voters can be reached",
+            "  start enough replicas for a majority, and check the network between them",
+            "replica 2 does not answer: no answer",
+            "  replica 1 cannot reach replica 2 at host2:2: the connection was refused, for 40 s",
+            "  start it again, or check its network: it catches up by itself",
+            "replica 1: knows no leader: it gets no votes",
+        ];
+        assert_eq!(lines[1..7], expected, "{text}");
+        assert_eq!(lines.len(), 10, "{text}");
     }
 
     #[test]
-    fn warnings_come_after_the_table() {
-        let warning = |about: &str, text: &str| {
-            let mut warning = Warning::default();
-            (warning.about, warning.text) = (about.to_owned(), text.to_owned());
-            warning
-        };
-        let replicas = |warnings: &[Warning]| {
-            let mut status = ReplicaStatus::default();
-            (status.replica, status.warnings) = (2, warnings.to_vec());
-            status.leader = Some(bramah_client::Leader::default());
-            each_once(vec![("a:1".into(), Ok(status))])
-        };
-        let plain = warning("plain_text", "one");
-        let only_plain = replicas(std::slice::from_ref(&plain));
-        let both = replicas(&[plain, warning("backup", "two")]);
-        assert_eq!(warnings(&both), "\nreplica 2: one\nreplica 2: two");
-        assert!(needs_attention(&both[0]) && !needs_attention(&only_plain[0]));
+    fn the_exit_code_and_the_json_follow_the_worst_problem() {
+        let warning =
+            |about: &str| vec![diagnosis::Warning { about: about.to_owned(), text: "text".to_owned() }];
+        for (first, code, severity) in [
+            (StatusReply { warnings: warning("plain_text"), ..status(1) }, 0, None),
+            (StatusReply { sync_us: Some(SLOW_SYNC_US), ..status(1) }, 0, Some("notice")),
+            (StatusReply { warnings: warning("backup"), ..status(1) }, 1, Some("degraded")),
+            (StatusReply { applied_index: 20_000, ..status(1) }, 1, Some("degraded")),
+            (StatusReply { links: vec![broken_link()], ..status(1) }, 1, Some("degraded")),
+            (StatusReply { leader: None, ..status(1) }, 3, Some("unavailable")),
+        ] {
+            let survey = survey(first, Some(status(2)));
+            let view = view(&survey);
+            let json = view.as_json();
+            assert_eq!(view.check().err().map_or(0, |failure| failure.exit.code()), code, "{json}");
+            assert_eq!(json["problems"][0]["severity"].as_str(), severity, "{json}");
+            assert_eq!(view.text(false).contains("see above"), code != 0, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_warning_about_plain_text_comes_after_the_table() {
+        let warning = diagnosis::Warning { about: "plain_text".to_owned(), text: "it is open".to_owned() };
+        let survey = survey(StatusReply { warnings: vec![warning], ..status(1) }, Some(status(2)));
+        assert!(view(&survey).text(false).ends_with("\nreplica 1: it is open"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The status of a replica and of its cell.
 
+mod reply;
+
 use std::sync::Arc;
 use std::time::Duration;
 

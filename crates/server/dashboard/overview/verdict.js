@@ -1,6 +1,6 @@
 // The sentence that says how the cell is, and what to do if something is wrong.
 
-/** @import { Status } from "../types.js" */
+/** @import { Problem, Status } from "../types.js" */
 /** @import { Polled } from "../lib/poll.js" */
 /** @import { Timeline } from "./timeline.js" */
 import { html } from "../vendor/preact.js";
@@ -26,6 +26,16 @@ function takeOver({ leader, time_ms }, { changes }) {
   return `Replica ${leader} took over ${ago} ago. `;
 }
 
+/** A replica of an older version sends no detail. @param {Problem} problem */
+const explanation = ({ detail, advice }) => [detail, advice].filter(Boolean).map((text) => [prose(text), " "]);
+
+/** @param {Problem[]} problems */
+function list(problems) {
+  return html`<ul class="problems">
+    ${problems.map((problem) => html`<li><b>${prose(problem.what)}</b> ${explanation(problem)}</li>`)}
+  </ul>`;
+}
+
 /** @param {Polled<Status>} cell @param {Timeline} timeline */
 export function verdict({ data: status, problem, stale }, timeline) {
   if (problem) {
@@ -34,14 +44,11 @@ export function verdict({ data: status, problem, stale }, timeline) {
   }
   if (!status || stale) return headline("Waiting for the cell…", "Its status has been requested.", "unknown");
   const [worst, ...others] = status.problems;
-  if (!worst) {
+  if (!worst || status.health === "ok") {
     const size = `The cell holds ${count(status.nodes, "node")} and has ${count(status.sessions, "session")}.`;
-    return headline(allWell(status), takeOver(status, timeline) + size, STATES[status.health]);
+    const well = headline(allWell(status), takeOver(status, timeline) + size, STATES[status.health]);
+    return [well, worst && list(status.problems)];
   }
-  const works = status.health === "unavailable" ? "" : ` The cell still works. ${takeOver(status, timeline)}`;
-  return html`
-    ${headline(prose(worst.what), [prose(worst.advice), works], STATES[status.health])}
-    <ul class="problems">
-      ${others.map(({ what, advice }) => html`<li><b>${prose(what)}</b> ${prose(advice)}</li>`)}
-    </ul>`;
+  const works = status.health === "unavailable" ? "" : `The cell still works. ${takeOver(status, timeline)}`;
+  return [headline(prose(worst.what), [explanation(worst), works], STATES[status.health]), list(others)];
 }

@@ -65,6 +65,7 @@ pub(super) async fn status(
         election_times: Some(election_times(cell)),
         traffic: Some(requests.traffic()),
         keyspace: Some(keyspace_status(&cell.view())),
+        ..v1::StatusReply::default()
     }
 }
 

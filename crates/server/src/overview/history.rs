@@ -63,11 +63,11 @@ fn sample(before: &Round, now: &Round) -> Sample {
     // A single request must not be rounded away.
     let rate = |count: u64| ((count as f64 / seconds).round() as u64).max(count.min(1));
     let latency = |counts: &[u64], part| quantile(counts, part).map(|time| time.as_micros() as u64);
-    let (leader, term) = now.leader();
+    let diagnosis = now.diagnosis();
     Sample {
         time_ms: now.time_ms(),
-        leader,
-        term,
+        leader: diagnosis.leader,
+        term: diagnosis.term,
         up: now.up().collect(),
         writes_per_second: rate(writes.iter().sum()),
         reads_per_second: rate(reads.iter().sum()),

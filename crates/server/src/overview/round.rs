@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bramah_cell::{Member, PeerReport};
+use bramah_wire::diagnosis::{Diagnosis, Reply};
 use bramah_wire::v1;
 use futures_util::future::join_all;
 use prost::Message;
@@ -47,29 +48,31 @@ impl Round {
         self.answers.iter().filter(|answer| answer.is_up).map(|answer| answer.member.replica)
     }
 
-    /// How many voters are up, and how many there are.
-    pub(super) fn voters(&self) -> (usize, usize) {
-        let voters = self.answers.iter().filter(|answer| answer.member.voter);
-        (voters.clone().filter(|answer| answer.is_up).count(), voters.count())
-    }
-
-    /// The leader and the newest term. Members remember a leader for a while after it died or lost its majority, and
-    /// such a one does not count.
-    pub(super) fn leader(&self) -> (Option<u64>, u64) {
-        let known = self.statuses().filter_map(|status| status.leader.as_ref());
-        let (term, leader) = known.map(|leader| (leader.term, leader.replica)).max().unwrap_or_default();
-        let (up, voters) = self.voters();
-        (self.up().find(|replica| *replica == leader && 2 * up > voters), term)
+    pub(super) fn diagnosis(&self) -> Diagnosis {
+        let replies = self.answers.iter().map(|answer| {
+            let reply = match &answer.status {
+                Some(status) => Reply::Status(Box::new(status.clone())),
+                None if answer.is_up => Reply::Unsupported,
+                None => Reply::Failed(String::new()),
+            };
+            (answer.member.clone(), reply)
+        });
+        Diagnosis::from_member(self.own.replica, replies.collect())
     }
 
     /// Three voters that follow replica 1, of which these are up.
     #[cfg(test)]
     pub(super) fn of_three(up: &[u64]) -> Round {
         let leader = v1::Leader { replica: 1, term: 4, ..v1::Leader::default() };
-        let status =
-            |replica| v1::StatusReply { replica, leader: Some(leader.clone()), ..v1::StatusReply::default() };
+        let member = |replica| v1::Member { replica, voter: true, ..v1::Member::default() };
+        let status = |replica| v1::StatusReply {
+            replica,
+            leader: Some(leader.clone()),
+            members: (1..=3).map(member).collect(),
+            ..v1::StatusReply::default()
+        };
         let answer = |replica| Answer {
-            member: v1::Member { replica, voter: true, ..v1::Member::default() },
+            member: member(replica),
             is_up: up.contains(&replica),
             status: up.contains(&replica).then(|| status(replica)),
         };

@@ -1,17 +1,11 @@
-//! How the cell is now, what is wrong, and what to do about it.
+//! The diagnosis of the cell and the figures of its replicas, as `/v1/status` returns them.
 
+use bramah_wire::diagnosis::{Diagnosis, Problem, Severity};
 use bramah_wire::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::round::{Answer, Round};
-use crate::warnings::PLAIN_TEXT;
-
-/// A replica that lacks more log entries than this is not merely a moment behind.
-const MUCH_LAG: u64 = 10_000;
-
-/// From this latency on, a replica reports in its log that its disk is slow.
-const SLOW_SYNC_MS: u64 = 50;
 
 /// The cell, as the replica that answers saw it within the last second or two.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -36,7 +30,7 @@ pub(crate) struct CellStatus {
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum CellHealth {
-    /// Nothing needs attention.
+    /// Nothing needs attention. There may be notices.
     Ok,
     /// The cell serves clients, and has problems.
     Degraded,
@@ -46,9 +40,21 @@ enum CellHealth {
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct Finding {
+    /// `notice`, `degraded` or `unavailable`.
+    severity: &'static str,
+    /// The replica that it concerns; for a link, the one that is called.
+    replica: Option<u64>,
     what: String,
+    /// What else is known about the cause; may be empty.
+    detail: String,
     /// What to do; empty if `what` says it.
     advice: &'static str,
+}
+
+impl From<Problem> for Finding {
+    fn from(Problem { severity, replica, what, detail, advice, .. }: Problem) -> Self {
+        Self { severity: severity.name(), replica, what, detail, advice }
+    }
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -78,7 +84,7 @@ struct Replica {
 struct Figures {
     version: String,
     applied_index: u64,
-    /// How many log entries another replica has applied, and this one has not.
+    /// How many committed log entries it has not applied.
     lag: u64,
     /// The usual duration of a sync on its disk.
     sync_us: u64,
@@ -92,41 +98,43 @@ struct Figures {
 impl CellStatus {
     pub(super) fn of(round: &Round) -> CellStatus {
         let newest = round.statuses().max_by_key(|status| status.applied_index).unwrap_or(&round.own);
-        let (leader, term) = round.leader();
-        let mut problems = availability_problems(round);
-        problems.extend(round.statuses().flat_map(|status| problems_of(status, newest)));
-        let health = match leader {
-            None => CellHealth::Unavailable,
-            Some(_) if problems.is_empty() => CellHealth::Ok,
-            Some(_) => CellHealth::Degraded,
+        let diagnosis = round.diagnosis();
+        // The cell may have a leader that only other replicas reach.
+        let reaches_leader = round.up().any(|replica| Some(replica) == diagnosis.leader);
+        let health = match diagnosis.severity() {
+            None | Some(Severity::Notice) if reaches_leader => CellHealth::Ok,
+            Some(Severity::Degraded) if reaches_leader => CellHealth::Degraded,
+            _ => CellHealth::Unavailable,
         };
+        let replicas = round.answers.iter().map(|answer| replica(answer, &diagnosis)).collect();
         CellStatus {
             cell: round.own.cell.clone(),
             cell_id: format!("{:016x}", round.own.cell_id),
             served_by: round.own.replica,
             time_ms: round.time_ms(),
             health,
-            leader,
-            term,
+            leader: diagnosis.leader,
+            term: diagnosis.term,
             revision: newest.revision,
             nodes: newest.nodes,
             sessions: newest.sessions,
-            problems,
-            replicas: round.answers.iter().map(|answer| replica(answer, newest)).collect(),
+            problems: diagnosis.problems.into_iter().map(Finding::from).collect(),
+            replicas,
         }
     }
 }
 
-fn replica(answer: &Answer, newest: &v1::StatusReply) -> Replica {
+fn replica(answer: &Answer, diagnosis: &Diagnosis) -> Replica {
     let role = match &answer.status {
         Some(status) => &status.role,
         None if answer.is_up => "unknown",
         None => "down",
     };
+    let diagnosed = diagnosis.replicas.iter().find(|replica| replica.number == Some(answer.member.replica));
     let figures = answer.status.as_ref().map(|status| Figures {
         version: status.version.clone(),
         applied_index: status.applied_index,
-        lag: newest.applied_index - status.applied_index,
+        lag: diagnosed.map_or(0, |replica| replica.lag),
         sync_us: status.sync_us(),
         log_bytes: status.log_bytes,
         snapshot_bytes: status.snapshot_bytes,
@@ -135,49 +143,6 @@ fn replica(answer: &Answer, newest: &v1::StatusReply) -> Replica {
         uptime_ms: status.uptime_ms,
     });
     Replica { member: answer.member.clone().into(), role: role.to_owned(), figures }
-}
-
-fn availability_problems(round: &Round) -> Vec<Finding> {
-    let (up, voters) = round.voters();
-    let no_leader = match round.leader() {
-        (Some(_), _) => None,
-        _ if 2 * up > voters => Some(Finding {
-            what: "the replicas are electing a leader".to_owned(),
-            advice: "this takes about a second; if it lasts, check their disks and the network between them",
-        }),
-        _ => Some(Finding {
-            what: format!("replica {} reaches no majority: only {up} of {voters} voters", round.own.replica),
-            advice: "start enough replicas for a majority, and check the network between them",
-        }),
-    };
-    let down = round.answers.iter().filter(|answer| !answer.is_up).map(|answer| Finding {
-        what: format!("replica {} does not answer", answer.member.replica),
-        advice: "start it again, or check its network: it catches up by itself",
-    });
-    no_leader.into_iter().chain(down).collect()
-}
-
-fn problems_of(status: &v1::StatusReply, newest: &v1::StatusReply) -> Vec<Finding> {
-    let replica = status.replica;
-    // An operator may have chosen plain text.
-    let warnings =
-        status.warnings.iter().filter(|warning| warning.about != PLAIN_TEXT).map(|warning| &warning.text);
-    let texts = std::iter::once(&status.trouble).chain(warnings).filter(|text| !text.is_empty());
-    let mut problems: Vec<_> =
-        texts.map(|text| Finding { what: format!("replica {replica}: {text}"), advice: "" }).collect();
-    let (lag, sync_ms) = (newest.applied_index - status.applied_index, status.sync_us() / 1_000);
-    if lag > MUCH_LAG {
-        let advice = "if the number grows, its disk, its processor or its network is too slow";
-        problems.push(Finding { what: format!("replica {replica} lacks {lag} log entries"), advice });
-    }
-    if sync_ms >= SLOW_SYNC_MS {
-        let advice = "take other load off the disk, or replace the machine";
-        problems.push(Finding {
-            what: format!("the disk of replica {replica} takes {sync_ms} ms for a sync"),
-            advice,
-        });
-    }
-    problems
 }
 
 #[cfg(test)]
@@ -189,7 +154,7 @@ mod tests {
         for (up, health, first_problem) in [
             (&[1, 2, 3][..], CellHealth::Ok, None),
             (&[1, 2], CellHealth::Degraded, Some("replica 3 does not answer")),
-            (&[2, 3], CellHealth::Unavailable, Some("the replicas are electing a leader")),
+            (&[2, 3], CellHealth::Unavailable, Some("the cell has no leader, although 2 of 3 voters are up")),
             (&[1], CellHealth::Unavailable, Some("replica 1 reaches no majority: only 1 of 3 voters")),
         ] {
             let status = CellStatus::of(&Round::of_three(up));
@@ -201,17 +166,25 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_and_lag_are_problems_and_an_older_program_is_not() {
+    fn a_slow_disk_and_an_older_version_leave_the_cell_healthy_and_lag_does_not() {
         let mut round = Round::of_three(&[1, 2, 3]);
         round.answers[2].status = None;
-        let leader = round.answers[0].status.as_mut().expect("it is up");
-        (leader.sync_us, leader.applied_index) = (Some(80_000), 20_000);
+        round.answers[0].status.as_mut().expect("it is up").sync_us = Some(80_000);
         let status = CellStatus::of(&round);
-        let problems: Vec<_> = status.problems.iter().map(|problem| &problem.what).collect();
-        assert_eq!(
-            problems,
-            ["the disk of replica 1 takes 80 ms for a sync", "replica 2 lacks 20000 log entries"]
-        );
+        assert_eq!((status.health, status.problems[0].severity), (CellHealth::Ok, "notice"));
         assert_eq!(status.replicas[2].role, "unknown");
+        round.answers[0].status.as_mut().expect("it is up").applied_index = 20_000;
+        let status = CellStatus::of(&round);
+        assert_eq!(status.health, CellHealth::Degraded);
+        assert_eq!(status.replicas[1].figures.as_ref().map(|figures| figures.lag), Some(20_000));
+    }
+
+    #[test]
+    fn a_replica_that_is_cut_off_from_the_leader_is_unavailable_and_names_the_leader() {
+        let mut round = Round::of_three(&[2, 3]);
+        let link = v1::PeerLink { replica: 1, up: true, ..v1::PeerLink::default() };
+        round.answers[2].status.as_mut().expect("it is up").links.push(link);
+        let status = CellStatus::of(&round);
+        assert_eq!((status.health, status.leader), (CellHealth::Unavailable, Some(1)));
     }
 }

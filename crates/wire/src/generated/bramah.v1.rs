@@ -1394,6 +1394,41 @@ pub struct StatusReply {
     /// Absent: this program has no keyspace.
     #[prost(message, optional, tag = "35")]
     pub keyspace: ::core::option::Option<KeyspaceStatus>,
+    /// Its link to each other member. Older versions send none.
+    #[prost(message, repeated, tag = "36")]
+    pub links: ::prost::alloc::vec::Vec<PeerLink>,
+    /// Why it knows no leader, for people to read. Empty if it knows one, and in older versions.
+    #[prost(string, tag = "37")]
+    pub no_leader_reason: ::prost::alloc::string::String,
+}
+/// The connections from one replica to the peer port of another. The opposite direction is a link of its own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerLink {
+    /// The member that is called, and its peer address.
+    #[prost(uint64, tag = "1")]
+    pub replica: u64,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub up: bool,
+    /// Why the link is down, for people to read.
+    #[prost(string, tag = "4")]
+    pub problem: ::prost::alloc::string::String,
+    /// Not empty if the last look-up of the host name failed or is slow. The link may still be up.
+    #[prost(string, tag = "5")]
+    pub lookup_problem: ::prost::alloc::string::String,
+    /// How long the link has been up, or down.
+    #[prost(uint64, tag = "6")]
+    pub since_ms: u64,
+    /// The smoothed round-trip time; absent if none was measured.
+    #[prost(uint64, optional, tag = "7")]
+    pub round_trip_us: ::core::option::Option<u64>,
+    /// The slowest round trip of the last minute.
+    #[prost(uint64, tag = "8")]
+    pub slowest_round_trip_us: u64,
+    /// How often the link has come up since the replica started.
+    #[prost(uint64, tag = "9")]
+    pub connects: u64,
 }
 /// The keyspace that clients of etcd use, as one replica has it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use bramah_client::diagnosis::is_urgent;
 use bramah_client::{ElectionTimes, ReplicaStatus, Warning};
 
 use super::finding::{Finding, time};
-use crate::command::status::urgent_warnings;
 use crate::settings::Settings;
 
 /// An election needs several round trips, and each may take longer than usual.
@@ -126,7 +126,8 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
 pub(super) fn warnings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<Finding> {
     let of_replica = |status: &&ReplicaStatus| {
         let is_own = status.replica == settings.replica;
-        let warnings = urgent_warnings(status).filter(|warning| !is_own || warning.about != "certificate");
+        let urgent = status.warnings.iter().filter(|warning| is_urgent(&warning.about));
+        let warnings = urgent.filter(|warning| !is_own || warning.about != "certificate");
         let finding = |warning: &Warning| {
             Finding::warn("warnings", format!("replica {}: {}", status.replica, warning.text), "")
         };

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::picture::Picture;
 use super::sample::activity;
+use crate::command::status::survey::problem_json;
 
 /// The same as the picture.
 pub(super) fn as_json(picture: &Picture<'_>) -> Value {
@@ -21,7 +22,7 @@ pub(super) fn as_json(picture: &Picture<'_>) -> Value {
                 "address": replica.address,
                 "up": status.is_some(),
                 "role": status.map(|status| &status.role),
-                "lag": status.map(|status| now.lag(status)),
+                "lag": status.map(|_| replica.lag),
                 "sync_us": status.and_then(|status| status.sync_us),
                 "memory_bytes": status.map(|status| status.memory_bytes),
                 "writes_per_second": activity.as_ref().map(|activity| activity.writes_per_second),
@@ -29,16 +30,11 @@ pub(super) fn as_json(picture: &Picture<'_>) -> Value {
             })
         })
         .collect();
-    let problems: Vec<Value> = problems
-        .iter()
-        .map(|problem| {
-            json!({ "what": problem.what, "advice": (!problem.advice.is_empty()).then_some(&problem.advice) })
-        })
-        .collect();
+    let problems: Vec<Value> = problems.iter().map(problem_json).collect();
     json!({
         "cell": best.map(|best| &best.cell),
-        "leader": now.leader().map(|(leader, _)| leader),
-        "term": now.leader().map(|(_, term)| term),
+        "leader": now.leader,
+        "term": now.leader.map(|_| now.term),
         "nodes": best.map(|best| best.nodes),
         "session_count": best.map(|best| best.sessions),
         "writes": total.map(|total| pace(total.writes_per_second, &total.traffic.writes)),

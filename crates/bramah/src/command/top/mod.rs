@@ -1,7 +1,6 @@
 //! `bramah top`: shows what happens in the cell, what is wrong, and what to do about it.
 
 mod sample;
-mod problems;
 mod lists;
 mod text;
 mod picture;
@@ -14,12 +13,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::lists::Lists;
 use self::picture::Picture;
-use self::problems::problems;
-use self::sample::{Sample, ask, total};
+use self::sample::{ask, problems, total};
 use self::terminal::Terminal;
 use super::connect::plain_builder;
 use super::server::Signals;
 use super::status::nobody;
+use super::status::survey::Survey;
 use crate::cli::{Shared, TopArgs};
 use crate::output::{Failure, Printer};
 
@@ -54,11 +53,11 @@ async fn once(shared: &Shared, interval: Duration) -> Result<(), Failure> {
     if replies.iter().all(|(_, reply)| reply.is_err()) {
         return Err(nobody(&shared.addresses, &replies));
     }
-    view.add(Sample::of(replies));
+    view.add(Survey::of(replies));
     view.lists.refresh(shared, &view.members).await;
     tokio::time::sleep(interval).await;
     let replies = ask(&connect, &shared.addresses, &mut view.members, limit).await;
-    view.add(Sample::of(replies));
+    view.add(Survey::of(replies));
     view.lists.take().await;
     view.draw(|picture| {
         let lines = picture.lines(WIDTH, None).into_iter().map(|line| line.text.trim_end().to_owned());
@@ -76,7 +75,7 @@ async fn watch(shared: &Shared, interval: Duration, terminal: &Terminal) -> Resu
     loop {
         let began = Instant::now();
         let replies = ask(&connect, &shared.addresses, &mut view.members, limit).await;
-        view.add(Sample::of(replies));
+        view.add(Survey::of(replies));
         view.lists.refresh(shared, &view.members).await;
         let next_size = async || {
             resized.recv().await;
@@ -111,8 +110,8 @@ async fn draw_for(
 struct View {
     /// The addresses of the members, as the newest answer had them.
     members: Vec<String>,
-    now: Option<Sample>,
-    before: Option<Sample>,
+    now: Option<Survey>,
+    before: Option<Survey>,
     lists: Lists,
     /// The last leader that was seen.
     leader: Option<u64>,
@@ -121,8 +120,8 @@ struct View {
 }
 
 impl View {
-    fn add(&mut self, sample: Sample) {
-        if let Some((leader, _)) = sample.leader()
+    fn add(&mut self, sample: Survey) {
+        if let Some(leader) = sample.leader
             && let Some(previous) = self.leader.replace(leader).filter(|previous| *previous != leader)
         {
             self.changed = Some((previous, Instant::now()));
@@ -180,7 +179,7 @@ mod tests {
             heading
         };
         assert_eq!(heading(&view), "", "nothing is known yet");
-        view.add(Sample::of(vec![answer(1, 1), answer(2, 1), answer(3, 1)]));
+        view.add(Survey::of(vec![answer(1, 1), answer(2, 1), answer(3, 1)]));
         assert!(heading(&view).contains("leader is replica 1 (term 7)"), "{}", heading(&view));
         let after = |leader: Option<u64>| {
             let mut reply = answer(2, 2);
@@ -190,7 +189,7 @@ mod tests {
                     None => status.leader = None,
                 }
             }
-            Sample::of(vec![reply, silence(1)])
+            Survey::of(vec![reply, silence(1)])
         };
         view.add(after(None));
         assert!(heading(&view).contains("there is no leader"), "{}", heading(&view));

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use bramah_client::diagnosis::{Problem, Severity};
 use bramah_client::{Latencies, LockInfo, LockParty, SessionEntry};
 
 use super::lists::Lists;
-use super::problems::Problem;
-use super::sample::{Activity, Sample, activity};
+use super::sample::{Activity, activity};
 use super::text::{Line, cell, cut, wrap};
 use crate::command::lock::since;
 use crate::command::status::bytes;
-use crate::command::status::replicas::Replica;
+use crate::command::status::survey::{Replica, Survey};
 use crate::numbers::with_separators;
 
 /// The headings and widths of the columns for replicas. With the blanks between them they fit into 80 columns.
@@ -27,8 +27,8 @@ const COLUMNS: [(&str, usize); 8] = [
 
 /// Everything that is shown.
 pub(super) struct Picture<'a> {
-    pub(super) now: &'a Sample,
-    pub(super) before: &'a Sample,
+    pub(super) now: &'a Survey,
+    pub(super) before: &'a Survey,
     pub(super) total: Option<&'a Activity>,
     pub(super) problems: &'a [Problem],
     pub(super) lists: &'a Lists,
@@ -50,10 +50,12 @@ impl Picture<'_> {
         lines.extend(self.now.replicas.iter().map(|replica| self.replica(replica, width)));
         for problem in self.problems {
             lines.push(Line::plain(""));
-            lines.extend(wrap(&problem.what, width).into_iter().map(Line::problem));
-            if !problem.advice.is_empty() {
-                let advice = wrap(&problem.advice, width.saturating_sub(2));
-                lines.extend(advice.into_iter().map(|line| Line::plain(format!("  {line}"))));
+            let line = if problem.severity == Severity::Notice { Line::heading } else { Line::problem };
+            lines.extend(wrap(&problem.what, width).into_iter().map(line));
+            for text in [problem.detail.as_str(), problem.advice].into_iter().filter(|text| !text.is_empty())
+            {
+                let wrapped = wrap(text, width.saturating_sub(2));
+                lines.extend(wrapped.into_iter().map(|line| Line::plain(format!("  {line}"))));
             }
         }
         let (locks, sessions) = (self.locks(), self.sessions());
@@ -69,11 +71,11 @@ impl Picture<'_> {
 
     fn heading(&self) -> String {
         let Some(best) = self.now.best() else { return "no replica answers".to_owned() };
-        let leader = match (self.now.leader(), self.changed) {
-            (Some((leader, _)), Some((previous, ago))) => {
+        let leader = match (self.now.leader, self.changed) {
+            (Some(leader), Some((previous, ago))) => {
                 format!("leader is replica {leader}, {} ago it was {previous}", since(ago.as_millis() as u64))
             }
-            (Some((leader, term)), None) => format!("leader is replica {leader} (term {term})"),
+            (Some(leader), None) => format!("leader is replica {leader} (term {})", self.now.term),
             (None, _) => "there is no leader".to_owned(),
         };
         let (nodes, sessions) = (with_separators(best.nodes), with_separators(best.sessions));
@@ -97,7 +99,7 @@ impl Picture<'_> {
         let cells = [
             number,
             status.role.clone(),
-            self.now.lag(status).to_string(),
+            replica.lag.to_string(),
             sync.unwrap_or_else(|| "-".to_owned()),
             rate(|activity| activity.writes_per_second),
             rate(|activity| activity.reads_per_second),
@@ -105,7 +107,7 @@ impl Picture<'_> {
             address,
         ];
         let text = row(&cells, width);
-        if replica.trouble.is_empty() { Line::plain(text) } else { Line::problem(text) }
+        if self.now.is_well(replica) { Line::plain(text) } else { Line::problem(text) }
     }
 
     fn locks(&self) -> Vec<Line> {
@@ -196,16 +198,15 @@ fn session(entry: &SessionEntry) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::problems::problems;
     use super::super::sample::tests::{answer, silence};
-    use super::super::sample::total;
+    use super::super::sample::{problems, total};
     use super::super::text::Emphasis;
     use super::*;
 
     /// What is shown of a cell whose replica 3 is down.
     fn shown(lists: &Lists, width: usize, height: Option<usize>) -> Vec<Line> {
-        let before = Sample::of(vec![answer(1, 1_000), answer(2, 1_000), answer(3, 1_000)]);
-        let now = Sample::of(vec![answer(1, 2_000), answer(2, 2_000), silence(3)]);
+        let before = Survey::of(vec![answer(1, 1_000), answer(2, 1_000), answer(3, 1_000)]);
+        let now = Survey::of(vec![answer(1, 2_000), answer(2, 2_000), silence(3)]);
         let total = total(&before, &now);
         let problems = problems(&now, total.as_ref());
         let changed = Some((3, Duration::from_secs(12)));
@@ -226,7 +227,10 @@ mod tests {
         let down =
             lines.iter().find(|line| line.text.starts_with("3   down")).expect("a row for each replica");
         assert_eq!(down.emphasis, Emphasis::Problem);
-        assert!(text.contains(&"  start it again: it catches up by itself"), "{text:?}");
+        assert!(
+            text.contains(&"  start it again, or check its network: it catches up by itself"),
+            "{text:?}"
+        );
         for height in 0..30 {
             assert!(shown(&lists, 20, Some(height)).len() <= height);
         }

@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
+use bramah_client::diagnosis::{Problem, Severity};
 use bramah_client::{ClientBuilder, ReplicaStatus, Traffic};
 
-use crate::command::connect::status_of_all;
-use crate::command::status::replicas::{Replica, Reply, each_once};
-
-/// The answers of one round.
-pub(super) struct Sample {
-    pub(super) replicas: Vec<Replica>,
-}
+use crate::command::connect::status_replies_of_all;
+use crate::command::status::survey::{Reply, Survey};
 
 /// What clients have asked of a replica, or of the cell, in some time.
 pub(super) struct Activity {
@@ -30,7 +26,7 @@ pub(super) async fn ask(
 ) -> Vec<Reply> {
     let further = members.iter().filter(|member| !given.contains(member));
     let addresses: Vec<String> = given.iter().chain(further).cloned().collect();
-    let replies = status_of_all(connect, &addresses, false, limit).await;
+    let replies = status_replies_of_all(connect, &addresses, false, limit).await;
     let answers = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     if let Some(newest) = answers.max_by_key(|status| status.applied_index) {
         *members = newest.members.iter().map(|member| member.client_address.clone()).collect();
@@ -38,36 +34,9 @@ pub(super) async fn ask(
     replies
 }
 
-impl Sample {
-    pub(super) fn of(replies: Vec<Reply>) -> Self {
-        Self { replicas: each_once(replies) }
-    }
-
-    pub(super) fn statuses(&self) -> impl Iterator<Item = &ReplicaStatus> {
-        self.replicas.iter().filter_map(Replica::status)
-    }
-
-    /// The status of the replica with the newest state.
-    pub(super) fn best(&self) -> Option<&ReplicaStatus> {
-        self.statuses().max_by_key(|status| status.applied_index)
-    }
-
-    /// The number and the term of the leader. A replica that is cut off may still name an earlier one.
-    pub(super) fn leader(&self) -> Option<(u64, u64)> {
-        let leaders = self.statuses().filter_map(|status| status.leader.as_ref());
-        leaders.max_by_key(|leader| leader.term).map(|leader| (leader.replica, leader.term))
-    }
-
-    /// How many log entries a replica has not applied yet.
-    pub(super) fn lag(&self, status: &ReplicaStatus) -> u64 {
-        let committed = self.statuses().map(|other| other.committed_index.max(other.applied_index)).max();
-        committed.unwrap_or(0).saturating_sub(status.applied_index)
-    }
-}
-
 /// The requests that a replica has received since the last sample. `None` if it has started since then, or does not
 /// count.
-pub(super) fn activity(before: &Sample, status: &ReplicaStatus) -> Option<Activity> {
+pub(super) fn activity(before: &Survey, status: &ReplicaStatus) -> Option<Activity> {
     let is_same = |earlier: &&ReplicaStatus| {
         (earlier.replica, earlier.process) == (status.replica, status.process)
             && earlier.uptime_ms < status.uptime_ms
@@ -84,7 +53,7 @@ pub(super) fn activity(before: &Sample, status: &ReplicaStatus) -> Option<Activi
 }
 
 /// The activity of all replicas together. `None` if none is known.
-pub(super) fn total(before: &Sample, now: &Sample) -> Option<Activity> {
+pub(super) fn total(before: &Survey, now: &Survey) -> Option<Activity> {
     now.statuses().filter_map(|status| activity(before, status)).reduce(|mut sum, one| {
         sum.traffic.add(&one.traffic);
         sum.writes_per_second += one.writes_per_second;
@@ -94,8 +63,18 @@ pub(super) fn total(before: &Sample, now: &Sample) -> Option<Activity> {
     })
 }
 
+/// The problems of the survey, and requests that failed, which show only between two surveys.
+pub(super) fn problems(now: &Survey, total: Option<&Activity>) -> Vec<Problem> {
+    let failed = total.map(|total| total.failed_per_second).filter(|failed| *failed > 0.0).map(|failed| {
+        let advice = "clients try again by themselves; if this lasts, look at the leader and its disk";
+        Problem::new(Severity::Notice, format!("{failed:.1} requests a second got no answer"), advice)
+    });
+    now.problems.iter().cloned().chain(failed).collect()
+}
+
 #[cfg(test)]
 pub(super) mod tests {
+    use bramah_client::diagnosis::StatusReply;
     use bramah_client::{Client, Error};
     use bramah_server::TestCell;
 
@@ -103,23 +82,25 @@ pub(super) mod tests {
 
     /// The answer of a replica of three, whose leader is replica 1.
     pub(in crate::command::top) fn answer(replica: u64, uptime_ms: u64) -> Reply {
-        let mut status = ReplicaStatus::default();
-        (status.cell, status.replica, status.process) = ("west".to_owned(), replica, replica + 100);
-        status.role = if replica == 1 { "leader" } else { "follower" }.to_owned();
-        (status.uptime_ms, status.cell_version, status.nodes) = (uptime_ms, 1, 1_204);
-        let mut leader = bramah_client::Leader::default();
-        (leader.replica, leader.term) = (1, 7);
-        status.leader = Some(leader);
-        status.members = (1..=3)
-            .map(|number| {
-                let mut member = bramah_client::Member::default();
-                (member.replica, member.client_address, member.voter) = (number, address(number), true);
-                member
-            })
-            .collect();
-        let mut traffic = Traffic::default();
-        traffic.failed = uptime_ms / 1_000;
-        status.traffic = Some(traffic);
+        let mut status = StatusReply {
+            cell: "west".to_owned(),
+            replica,
+            process: replica + 100,
+            role: if replica == 1 { "leader" } else { "follower" }.to_owned(),
+            uptime_ms,
+            nodes: 1_204,
+            ..StatusReply::default()
+        };
+        let leader = status.leader.get_or_insert_default();
+        leader.replica = 1;
+        leader.term = 7;
+        status.members.resize_with(3, Default::default);
+        for (member, number) in status.members.iter_mut().zip(1..) {
+            member.replica = number;
+            member.client_address = address(number);
+            member.voter = true;
+        }
+        status.traffic.get_or_insert_default().failed = uptime_ms / 1_000;
         (address(replica), Ok(status))
     }
 
@@ -147,25 +128,14 @@ pub(super) mod tests {
 
     #[test]
     fn rates_are_those_of_the_same_process() {
-        let before = Sample::of(vec![answer(1, 4_000), answer(2, 4_000), answer(3, 9_000)]);
-        let now = Sample::of(vec![answer(1, 6_000), answer(2, 8_000), answer(3, 1_000)]);
+        let before = Survey::of(vec![answer(1, 4_000), answer(2, 4_000), answer(3, 9_000)]);
+        let now = Survey::of(vec![answer(1, 6_000), answer(2, 8_000), answer(3, 1_000)]);
         let rates: Vec<_> = now
             .statuses()
             .map(|status| activity(&before, status).map(|activity| activity.failed_per_second))
             .collect();
         assert_eq!(rates, [Some(1.0), Some(1.0), None], "the third one has started anew");
         assert_eq!(total(&before, &now).map(|total| total.failed_per_second), Some(2.0));
-        assert!(total(&now, &Sample::of(vec![silence(1)])).is_none());
-    }
-
-    #[test]
-    fn a_leader_is_known_from_whoever_knows_the_newest() {
-        let mut cut_off = answer(2, 1);
-        if let Ok(status) = &mut cut_off.1 {
-            status.leader.as_mut().expect("it has one").term = 6;
-            status.leader.as_mut().expect("it has one").replica = 2;
-        }
-        let sample = Sample::of(vec![cut_off, answer(3, 1), silence(1)]);
-        assert_eq!(sample.leader(), Some((1, 7)));
+        assert!(total(&now, &Survey::of(vec![silence(1)])).is_none());
     }
 }
