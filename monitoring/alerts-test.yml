@@ -109,6 +109,34 @@ tests:
           - labels: '{alertname="BramahNoLeader"}'
             value: 1
 
+  - name: a link stays down, another one comes back, and a third leads to a replica that is down
+    interval: 1m
+    input_series:
+      - series: 'up{job="bramah", instance="a"}'
+        values: '1+0x60'
+      - series: 'up{job="bramah", instance="b"}'
+        values: '1+0x60'
+      - series: 'up{job="bramah", instance="c"}'
+        values: '0+0x60'
+      - series: 'bramah_build_info{job="bramah", instance="a", cell="west", replica="1"}'
+        values: '1+0x60'
+      - series: 'bramah_build_info{job="bramah", instance="b", cell="west", replica="2"}'
+        values: '1+0x60'
+      - series: 'bramah_peer_link_up{job="bramah", instance="a", peer="2"}'
+        values: '0+0x60'
+      - series: 'bramah_peer_link_up{job="bramah", instance="a", peer="3"}'
+        values: '0+0x60'
+      - series: 'bramah_peer_link_up{job="bramah", instance="b", peer="1"}'
+        values: '1+0x48 0 0 1+0x9'
+    promql_expr_test:
+      - expr: count by (alertname, instance, peer) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - labels: '{alertname="BramahPeerLinkDown", instance="a", peer="2"}'
+            value: 1
+          - labels: '{alertname="BramahReplicaDown", instance="c"}'
+            value: 1
+
   - name: an upgrade was forgotten
     interval: 1m
     input_series:

@@ -24,6 +24,19 @@ groups:
           summary: "The cell {{ $labels.job }} has no leader and answers nobody"
           runbook: docs/monitoring.md#bramahnoleader
 
+      - alert: BramahPeerLinkDown
+        # Only links to replicas that run: BramahReplicaDown reports the others once. `up` supplies the target's own
+        # `cell` label, which may be absent, while `bramah_build_info` always has one.
+        expr: >-
+          bramah_peer_link_up == 0 and on (job, cell, peer)
+          label_replace(up * on (job, instance) group_left (replica) bramah_build_info, "peer", "$1", "replica", "(.+)")
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The replica at {{ $labels.instance }} cannot reach replica {{ $labels.peer }}, which is running"
+          runbook: docs/monitoring.md#bramahpeerlinkdown
+
       - alert: BramahReplicaTrouble
         expr: bramah_trouble == 1
         for: 2m

@@ -232,8 +232,11 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
         let replicas = status["replicas"].as_array().expect("a list");
         replicas.iter().filter(|replica| replica["role"] == "leader").count() == 1
     };
+    let rows =
+        |table: &str| table.lines().skip_while(|line| !line.contains("supports version")).skip(1).count();
     let table_at = |address: &str| {
-        look_until(|| stdout(&run(&["--addresses", address, "status"])), |table| table.lines().count() == 5)
+        let is_complete = |table: &String| rows(table) == 3 && table.matches(" well").count() == 3;
+        look_until(|| stdout(&run(&["--addresses", address, "status"])), is_complete)
     };
     let status = look_until(|| cell.json(&["status", "--digest"]), has_one_leader);
     assert_eq!(status["cell"], "test");
@@ -245,10 +248,10 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
     // One address is enough: it tells of the others.
     let first = cell.layout.replicas[0].0.clone();
     let table = table_at(&first);
-    assert!(table.contains("leader") && table.lines().count() == 5, "{table}");
+    assert!(table.contains("leader") && rows(&table) == 3, "{table}");
     // On its own machine a replica answers at another address than the others know.
     let table = table_at(&first.replace("127.0.0.1", "localhost"));
-    assert!(table.contains(&first) && table.lines().count() == 5, "{table}");
+    assert!(table.contains(&first) && rows(&table) == 3, "{table}");
 
     let leader = status["leader"].as_u64().expect("a leader") as usize;
     let follower = if leader == 3 { 2 } else { 3 };

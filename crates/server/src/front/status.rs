@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bramah_cell::{Cell, WallClock};
+use bramah_cell::{Cell, LinkStatus, WallClock};
 use bramah_wire::v1;
 
 use super::members;
@@ -65,7 +65,22 @@ pub(super) async fn status(
         election_times: Some(election_times(cell)),
         traffic: Some(requests.traffic()),
         keyspace: Some(keyspace_status(&cell.view())),
-        ..v1::StatusReply::default()
+        links: cell.links().into_iter().map(link).collect(),
+        no_leader_reason: cell.why_no_leader().unwrap_or_default(),
+    }
+}
+
+fn link(link: LinkStatus) -> v1::PeerLink {
+    v1::PeerLink {
+        replica: link.replica,
+        address: link.address,
+        up: link.problem.is_none(),
+        problem: link.problem.unwrap_or_default(),
+        lookup_problem: link.lookup_problem.unwrap_or_default(),
+        since_ms: link.since.as_millis() as u64,
+        round_trip_us: link.round_trip.map(|time| time.as_micros() as u64),
+        slowest_round_trip_us: link.slowest_round_trip.as_micros() as u64,
+        connects: link.connects,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use bramah_cell::{Cell, Counts, Status};
+use bramah_cell::{Cell, Counts, LinkStatus, Status};
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::v1::Warning;
 
@@ -28,6 +28,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_replica(&mut text, &status);
     write_warnings(&mut text, sources.warnings);
     write_consensus(&mut text, &status, &counts);
+    write_links(&mut text, &sources.cell.links());
     write_disk(&mut text, &status, &counts);
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
@@ -115,6 +116,30 @@ fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts) {
     ] {
         text.single(name, kind, help, value);
     }
+}
+
+fn write_links(text: &mut MetricsText, links: &[LinkStatus]) {
+    let mut per_peer = |name, kind, help, value: fn(&LinkStatus) -> Option<f64>| {
+        text.begin(name, kind, help);
+        for link in links {
+            if let Some(value) = value(link) {
+                text.sample(name, &[("peer", &link.replica.to_string())], value);
+            }
+        }
+    };
+    let help = "1 if the link to this member works";
+    per_peer("peer_link_up", Kind::Gauge, help, |link| Some(f64::from(link.problem.is_none())));
+    let help = "How often the link to this member has come up";
+    per_peer("peer_connects_total", Kind::Counter, help, |link| Some(link.connects as f64));
+    // A link that is down has no round-trip time, and its last one would look healthy in a chart.
+    let help = "Mean round-trip time to this member in the last seconds";
+    per_peer("peer_round_trip_seconds", Kind::Gauge, help, |link| {
+        link.round_trip.filter(|_| link.problem.is_none()).map(|time| time.as_secs_f64())
+    });
+    let help = "Slowest round trip to this member in the last minute";
+    per_peer("peer_round_trip_max_seconds", Kind::Gauge, help, |link| {
+        link.problem.is_none().then_some(link.slowest_round_trip.as_secs_f64())
+    });
 }
 
 fn write_disk(text: &mut MetricsText, status: &Status, counts: &Counts) {

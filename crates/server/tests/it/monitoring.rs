@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use bramah_server::TestCell;
 use tokio::io::AsyncWriteExt;
 
 use crate::http::get;
@@ -123,11 +124,41 @@ async fn metrics_tell_what_happened() {
     }
 }
 
+fn first_address(cell: &TestCell) -> SocketAddr {
+    cell.addresses()[0].parse().expect("an IP address and a port")
+}
+
+/// The metrics of replica 1, once it has measured the round-trip time to replica 2.
+async fn metrics_with_link(cell: &TestCell) -> String {
+    eventually("a round trip is measured", async || {
+        let text = metrics(first_address(cell)).await;
+        text.contains("bramah_peer_round_trip_seconds{peer=\"2\"}").then_some(text)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_follow_the_link_to_each_peer() {
+    const UP: &str = "bramah_peer_link_up{peer=\"2\"}";
+    let mut cell = TestCell::start(3).await.expect("a cell");
+    let address = first_address(&cell);
+    metrics_with_link(&cell).await;
+    cell.kill(2).await;
+    until(address, &[(UP, 0.0), ("bramah_peer_link_up{peer=\"3\"}", 1.0)]).await;
+    let text = metrics(address).await;
+    assert!(!text.contains("_seconds{peer=\"2\"}"), "a link that is down has no round trip:\n{text}");
+    cell.restart(2).await.expect("it starts");
+    until(address, &[(UP, 1.0)]).await;
+    assert!(series(&metrics(address).await)["bramah_peer_connects_total{peer=\"2\"}"] >= 2.0);
+    cell.stop().await;
+}
+
 /// What the dashboard and the alerts use exists, and the guide describes each metric and each alert.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_files_for_monitoring_name_what_there_is() {
-    let alone = alone().await;
-    let text = metrics(alone.server.client_address()).await;
+    let cell = TestCell::start(2).await.expect("a cell");
+    let text = metrics_with_link(&cell).await;
+    cell.stop().await;
     let (names, series) = (names(&text), series(&text));
     let series: BTreeSet<&str> = series.keys().filter_map(|name| name.split('{').next()).collect();
     for path in ["monitoring/alerts.yml", "monitoring/alerts-test.yml", "monitoring/grafana-dashboard.json"] {

@@ -6,7 +6,7 @@ use super::problem::{Problem, Severity};
 use super::replicas::{Replica, Reply, newest};
 use crate::v1::PeerLink;
 
-/// The smoothed round-trip time from which a link is slow. It is well above the 300 ms that the default timeouts
+/// The mean round-trip time from which a link is slow. It is well above the 300 ms that the default timeouts
 /// support, so that jitter does not make the notice come and go.
 const SLOW_ROUND_TRIP_US: u64 = 500_000;
 
@@ -128,7 +128,7 @@ impl<'a> Links<'a> {
         let mut by_cause: BTreeMap<_, Vec<Report<'a>>> = BTreeMap::new();
         for &(source, link) in self.to(target).iter().filter(|(_, link)| !link.up) {
             let is_one_way = self.link(target, source).is_some_and(|back| back.up);
-            by_cause.entry((&link.address, cause(link), is_one_way)).or_default().push((source, link));
+            by_cause.entry((&link.address, &link.problem, is_one_way)).or_default().push((source, link));
         }
         let mut sentences = Vec::new();
         for ((address, cause, is_one_way), reports) in by_cause {
@@ -147,14 +147,13 @@ impl<'a> Links<'a> {
         let mut by_cause: BTreeMap<_, Vec<Report<'a>>> = BTreeMap::new();
         for &(source, link) in self.to(target) {
             if link.up && !link.lookup_problem.is_empty() {
-                by_cause.entry((&link.address, &link.lookup_problem)).or_default().push((source, link));
+                by_cause.entry(&link.lookup_problem).or_default().push((source, link));
             }
         }
         let mut sentences = Vec::new();
-        for ((address, cause), reports) in by_cause {
+        for (cause, reports) in by_cause {
             let sources = names(reports.iter());
-            sentences
-                .push(format!("{sources} cannot refresh the address {address} of replica {target}: {cause}"));
+            sentences.push(format!("{sources} cannot resolve the name of replica {target}: {cause}"));
         }
         sentences
     }
@@ -176,15 +175,6 @@ impl<'a> Links<'a> {
             ));
         }
         sentences
-    }
-}
-
-/// Why a link is down. A failing look-up may mean that it dials an outdated address.
-fn cause(link: &PeerLink) -> String {
-    if link.problem.contains(&link.lookup_problem) {
-        link.problem.clone()
-    } else {
-        format!("{} ({})", link.problem, link.lookup_problem)
     }
 }
 

@@ -156,9 +156,8 @@ fn a_broken_link_is_named_with_its_cause_and_direction() {
         "replica 2 cannot reach replica 3 at host3:2: no answer, for 40 s; the opposite direction works";
     assert_eq!(found(&cell.seen_by_client(&[])), [(Degraded, one_way)]);
     cell.cut(3, 2, REFUSED);
-    cell.link(3, 2).lookup_problem = "the name is unknown".to_owned();
     cell.link(3, 2).since_ms = 600_000;
-    let back = "replica 3 cannot reach replica 2 at host2:2: the connection was refused (the name is unknown), for 10 min";
+    let back = "replica 3 cannot reach replica 2 at host2:2: the connection was refused, for 10 min";
     let forth = "replica 2 cannot reach replica 3 at host3:2: no answer, for 40 s";
     assert_eq!(found(&cell.seen_by(1, &[])), [(Degraded, back), (Degraded, forth)]);
     assert_eq!(found(&cell.seen_by(2, &[3])), [(Degraded, forth)], "replica 1 reaches it, so it is not down");
@@ -174,7 +173,7 @@ fn slow_links_and_failing_lookups_are_notices() {
     }
     let slow = "the link from replica 1 to replica 2 at host2:2 is slow: a round trip takes 700 ms, and took up to \
                 1200 ms in the last minute";
-    let lookup = "replicas 1 and 2 cannot refresh the address host3:2 of replica 3: the name is unknown";
+    let lookup = "replicas 1 and 2 cannot resolve the name of replica 3: the name is unknown";
     assert_eq!(found(&cell.seen_by_client(&[])), [(Notice, slow), (Notice, lookup)]);
 }
 

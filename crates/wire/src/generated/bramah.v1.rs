@@ -1420,7 +1420,7 @@ pub struct PeerLink {
     /// How long the link has been up, or down.
     #[prost(uint64, tag = "6")]
     pub since_ms: u64,
-    /// The smoothed round-trip time; absent if none was measured.
+    /// The mean round-trip time of the last seconds; absent if there was no answer.
     #[prost(uint64, optional, tag = "7")]
     pub round_trip_us: ::core::option::Option<u64>,
     /// The slowest round trip of the last minute.

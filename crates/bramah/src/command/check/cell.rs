@@ -8,35 +8,24 @@ use bramah_client::{ElectionTimes, ReplicaStatus, Warning};
 use super::finding::{Finding, time};
 use crate::settings::Settings;
 
-/// An election needs several round trips, and each may take longer than usual.
-const ROUND_TRIPS_IN_ELECTION: u32 = 10;
+/// The timeouts adapt to round trips up to this long, with jitter and packet loss.
+const SUPPORTED_ROUND_TRIP: Duration = Duration::from_millis(300);
 
 /// What the round trips to the other members mean for elections. `slowest`: the longest one, and to whom.
-pub(super) fn elections(settings: &Settings, slowest: Option<(Duration, u64)>) -> Finding {
+pub(super) fn elections(slowest: Option<(Duration, u64)>) -> Finding {
     let check = "elections";
     let Some((round_trip, replica)) = slowest else {
-        return Finding::pass(check, "there is no round trip to compare the election times with");
+        return Finding::pass(check, "there is no round trip to another member to measure");
     };
-    let found = format!(
-        "a round trip takes up to {} (replica {replica}), and followers wait {} for a heartbeat",
-        time(round_trip),
-        time(settings.election_min),
-    );
-    let needed = round_trip * ROUND_TRIPS_IN_ELECTION;
-    if needed <= settings.election_min {
-        return Finding::pass(check, found);
+    let found = format!("a round trip takes up to {} (replica {replica})", time(round_trip));
+    if round_trip <= SUPPORTED_ROUND_TRIP {
+        return Finding::pass(check, format!("{found}, and the timeouts adapt to that"));
     }
-    // In the proportions of the defaults.
-    let step = needed.as_micros().div_ceil(30_000).max(5) * 10;
-    let advice = format!(
-        "set `heartbeat` to {step}ms, `election_min` to {}ms and `election_max` to {}ms on all replicas",
-        step * 3,
-        step * 5
-    );
-    match round_trip * 2 >= settings.election_min {
-        true => Finding::fail(check, format!("{found}: the cell would often have no leader"), advice),
-        false => Finding::warn(check, found, advice),
-    }
+    Finding::warn(
+        check,
+        format!("{found}: above {SUPPORTED_ROUND_TRIP:?}, lost packets may cause needless elections"),
+        "check the network for congestion, or place the replicas closer together",
+    )
 }
 
 /// Whether the program can work in the cell. `newest`: the newest version of the cell that the program supports.
@@ -193,17 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn election_times_must_fit_the_network() {
-        let judged = |milliseconds| {
-            let round_trip = Duration::from_millis(milliseconds);
-            elections(&settings_of(""), Some((round_trip, 2)))
-        };
-        assert_eq!([1, 15, 16, 74, 75].map(|time| judged(time).verdict), [Pass, Pass, Warn, Warn, Fail]);
-        assert!(judged(30).advice.starts_with("set `heartbeat` to 100ms, `election_min` to 300ms"));
-        let advised =
-            settings_of("heartbeat = \"100ms\"\nelection_min = \"300ms\"\nelection_max = \"500ms\"");
-        assert_eq!(elections(&advised, Some((Duration::from_millis(30), 2))).verdict, Pass);
-        assert_eq!(elections(&advised, None).verdict, Pass);
+    fn round_trips_of_up_to_300_ms_need_no_tuning() {
+        let judged = |milliseconds| elections(Some((Duration::from_millis(milliseconds), 2))).verdict;
+        assert_eq!([1, 75, 300, 301].map(judged), [Pass, Pass, Pass, Warn]);
+        assert_eq!(elections(None).verdict, Pass);
     }
 
     #[test]

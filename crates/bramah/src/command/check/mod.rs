@@ -138,7 +138,7 @@ async fn findings(settings: &Settings, asking: &Asking) -> Vec<Finding> {
     findings.extend(ports);
     findings.extend(entrances);
     findings.extend(others.iter().flat_map(Member::findings));
-    findings.push(cell::elections(settings, slowest(&others)));
+    findings.push(cell::elections(slowest(&others)));
     findings.push(cell::versions(settings, Tuning::default().newest_version, &statuses));
     findings.extend(cell::settings(settings, &statuses));
     findings.extend(cell::warnings(settings, &statuses));

@@ -19,6 +19,7 @@ mod load;
 mod namespaces;
 mod network;
 mod partitions;
+mod diagnosis;
 mod pauses;
 mod power;
 mod record;

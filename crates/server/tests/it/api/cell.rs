@@ -15,7 +15,12 @@ async fn the_status_shows_all_replicas_even_without_a_majority() {
     })
     .await;
     cell.kill(3).await;
-    api.until("GET /v1/status", |status| status["problems"][0]["what"] == "replica 3 does not answer").await;
+    api.until("GET /v1/status", |status| {
+        let problem = &status["problems"][0];
+        let names_links = |detail: &str| detail.contains("cannot reach replica 3 at 127.0.0.1:");
+        problem["what"] == "replica 3 does not answer" && problem["detail"].as_str().is_some_and(names_links)
+    })
+    .await;
     cell.kill(2).await;
     api.until("GET /v1/history", |history| {
         history["samples"].as_array().and_then(|all| all.last()).is_some_and(|last| last["up"] == json!([1]))
