@@ -154,7 +154,11 @@ mod tests {
         for (up, health, first_problem) in [
             (&[1, 2, 3][..], CellHealth::Ok, None),
             (&[1, 2], CellHealth::Degraded, Some("replica 3 does not answer")),
-            (&[2, 3], CellHealth::Unavailable, Some("the cell has no leader, although 2 of 3 voters are up")),
+            (
+                &[2, 3],
+                CellHealth::Unavailable,
+                Some("replica 2 reaches no leader, although 2 of 3 voters are up"),
+            ),
             (&[1], CellHealth::Unavailable, Some("replica 1 reaches no majority: only 1 of 3 voters")),
         ] {
             let status = CellStatus::of(&Round::of_three(up));

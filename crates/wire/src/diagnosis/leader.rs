@@ -23,6 +23,8 @@ pub(super) fn current(replicas: &[Replica], links: &Links<'_>) -> Option<u64> {
 /// The problem of a cell without a leader. The problems of its replicas and links give the causes.
 pub(super) fn missing(replicas: &[Replica], links: &Links<'_>) -> Problem {
     const START_MAJORITY: &str = "start enough replicas for a majority, and check the network between them";
+    const WAIT: &str =
+        "an election takes a moment; if this lasts, check their disks and the network between them";
     if replicas.iter().all(|replica| replica.status().is_none()) {
         let advice = "start the replicas, or give the addresses of the cell with --addresses";
         return Problem::new(Severity::Unavailable, "no replica answers".to_owned(), advice);
@@ -31,17 +33,19 @@ pub(super) fn missing(replicas: &[Replica], links: &Links<'_>) -> Problem {
     let all = voters.len();
     let up =
         voters.iter().filter(|presence| matches!(presence, Presence::Answers | Presence::Linked)).count();
-    let (what, advice) = match links.observer {
+    // A member speaks only for itself: the replicas that it cannot reach may have a leader.
+    let (what, advice) = match (links.observer, 2 * up > all) {
         _ if all == 0 => ("the cell has no leader".to_owned(), START_MAJORITY),
-        _ if 2 * up > all => (
-            format!("the cell has no leader, although {up} of {all} voters are up"),
-            "an election takes a moment; if this lasts, check their disks and the network between them",
-        ),
-        // The others may have a leader.
-        Some(observer) => {
+        (Some(observer), true) => {
+            (format!("replica {observer} reaches no leader, although {up} of {all} voters are up"), WAIT)
+        }
+        (Some(observer), false) => {
             (format!("replica {observer} reaches no majority: only {up} of {all} voters"), START_MAJORITY)
         }
-        None => (format!("the cell has no leader: only {up} of {all} voters can be reached"), START_MAJORITY),
+        (None, true) => (format!("the cell has no leader, although {up} of {all} voters are up"), WAIT),
+        (None, false) => {
+            (format!("the cell has no leader: only {up} of {all} voters can be reached"), START_MAJORITY)
+        }
     };
     Problem::new(Severity::Unavailable, what, advice)
 }

@@ -1,3 +1,5 @@
+//! Diagnoses of cells with one fault or several, as clients and members see them.
+
 use super::Severity::{Degraded, Notice, Unavailable};
 use super::*;
 use crate::v1::{Leader, Member};
