@@ -21,6 +21,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before a voter that is writing its vote to disk is asked again.
 const DISK_PAUSE: Duration = Duration::from_millis(5);
 
+/// For this long after it led without committing anything, a replica lets all others stand first. Otherwise two
+/// replicas that both lose large packets would take turns for ever.
+const STUCK_MEMORY: Duration = Duration::from_secs(600);
+
 /// Runs until openraft stops.
 pub(crate) async fn stand_for_election(elections: Arc<Elections>) {
     let mut is_due = elections.is_due.subscribe();
@@ -88,7 +92,11 @@ impl Elections {
         let is_ahead = |id: ReplicaId| id > self.network.replica && Some(id) != leader;
         let ahead = voters.iter().filter(|(id, link)| is_ahead(*id) && link.is_up()).count() as u32;
         let round_trip = self.network.links.of_majority(|link| link.cost()).unwrap_or_default();
-        (self.tuning.heartbeat / 2 + round_trip) * ahead
+        let step = self.tuning.heartbeat / 2 + round_trip;
+        match self.stuck_at.lock().is_some_and(|at| at.elapsed() < STUCK_MEMORY) {
+            true => step * voters.len() as u32 + self.round_length(),
+            false => step * ahead,
+        }
     }
 
     /// How long the answers to one pre-vote count. It is random, so that rivals fall out of step.

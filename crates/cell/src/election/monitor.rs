@@ -101,6 +101,9 @@ impl Monitor {
         self.tenure.take_if(|tenure| tenure.leader != raft.vote.leader_id);
         let tenure = self.tenure.get_or_insert_with(|| Tenure::begin(raft.vote.leader_id));
         let doubt = tenure.check(&self.elections.raft.metrics().borrow_watched(), network, tuning);
+        if doubt.as_ref().is_some_and(|doubt| doubt.is_stuck) {
+            *self.elections.stuck_at.lock() = Some(Instant::now());
+        }
         Verdict {
             resigns: doubt.as_ref().is_some_and(|doubt| doubt.resigns),
             leader: doubt

@@ -34,6 +34,8 @@ pub(crate) struct Elections {
     pub(super) leads: AtomicBool,
     /// The latest candidate whose pre-vote this replica granted, and when.
     pub(super) supported: Mutex<Option<(ReplicaId, Instant)>>,
+    /// When this replica last led without committing anything.
+    pub(super) stuck_at: Mutex<Option<Instant>>,
     /// Why this replica names no leader.
     pub(super) reason: Mutex<Option<String>>,
     /// Why each voter refused this replica's latest pre-vote.
@@ -52,6 +54,7 @@ impl Elections {
             is_allowed: watch::Sender::new(false),
             leads: AtomicBool::new(false),
             supported: Mutex::default(),
+            stuck_at: Mutex::default(),
             reason: Mutex::default(),
             refusals: Mutex::default(),
         }

@@ -42,6 +42,8 @@ pub(super) struct Doubt {
     pub(super) reason: String,
     /// Whether it tells its followers to elect another.
     pub(super) resigns: bool,
+    /// Its heartbeats pass and its entries do not, which would be the same if it were elected again.
+    pub(super) is_stuck: bool,
 }
 
 impl Tenure {
@@ -80,16 +82,21 @@ impl Tenure {
             // The entries only begin to be late when the majority is back.
             self.without_commit = self.without_commit.min(COMMIT_LIMIT / 2);
             let resigns = self.without_majority > tuning.election_max && !planted::is(Bug::LateAnswerIgnored);
-            return Some(Doubt { reason: "no majority answers its heartbeats".to_owned(), resigns });
+            return Some(Doubt {
+                reason: "no majority answers its heartbeats".to_owned(),
+                resigns,
+                is_stuck: false,
+            });
         }
         self.without_majority = Duration::ZERO;
         let is_late =
             self.without_commit > COMMIT_LIMIT && self.without_commit > commit_limit(network, tuning);
-        is_late.then(|| Doubt {
+        (is_late && others_could_commit(raft, network)).then(|| Doubt {
             reason: "it commits nothing although its heartbeats are answered: the network may drop large \
-                     packets, or the disks of a majority may be full or hang"
+                     packets"
                 .to_owned(),
             resigns: true,
+            is_stuck: true,
         })
     }
 
@@ -108,6 +115,17 @@ impl Tenure {
         let allowance = || link().map(|link| link.allowance()).unwrap_or_default();
         id == raft.id || age < tuning.election_max || age < tuning.election_max + allowance()
     }
+}
+
+/// Whether a majority without this leader is fit to commit. If disks are full or a voter is getting a snapshot, a
+/// successor would do no better, and an election would only stop the reads and restart the transfer.
+fn others_could_commit(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork) -> bool {
+    let matched = |id: &ReplicaId| raft.replication.as_ref().and_then(|all| *all.get(id)?);
+    let voters = network.links.to_voters().into_iter();
+    let fit = voters.filter(|(id, link)| {
+        link.is_up() && link.condition().majority_cost.is_some() && matched(id) >= raft.purged
+    });
+    is_majority(raft.membership_config.membership(), &fit.map(|(id, _)| id).collect())
 }
 
 fn commit_limit(network: &PeerNetwork, tuning: &Tuning) -> Duration {

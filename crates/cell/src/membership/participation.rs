@@ -148,7 +148,8 @@ impl Participation {
         }
     }
 
-    fn note_call(&self) {
+    /// Notes that another member of this very cell has called.
+    pub(crate) fn note_call(&self) {
         if self.is_establishing() {
             self.called.store(true, Ordering::Relaxed);
         }

@@ -434,6 +434,9 @@ impl PeerApi for PeerService {
 impl PeerService {
     fn answer_probe(&self, request: &IntroduceRequest, caller: Option<SocketAddr>) -> IntroduceReply {
         let PeerNetwork { cell_id, replica, links, log, .. } = &self.network;
+        if request.replica != *replica && request.cell_id == *cell_id {
+            self.participation.note_call();
+        }
         if let Ok(link) = links.to(request.replica) {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }

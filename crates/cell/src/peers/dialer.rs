@@ -15,8 +15,9 @@ use super::resolver::Resolver;
 const STAGGER: Duration = Duration::from_millis(250);
 
 /// The pause between attempts at an address that is silent, or at which somebody else answers. An unanswered
-/// attempt goes on meanwhile, because its handshake may only be slow.
-const LONG_PAUSE: Duration = Duration::from_secs(1);
+/// attempt goes on meanwhile, because its handshake may only be slow. A lone founder listens for calls only a
+/// little longer than this (`membership::join`).
+const LONG_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause after a failed attempt doubles from the first to the second of these. It starts short because a dying
 /// process may close its connections before its port.

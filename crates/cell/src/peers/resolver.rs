@@ -12,7 +12,7 @@ use super::connection::Target;
 use super::link::Link;
 
 /// The pause between look-ups while the link is down, or the look-ups fail.
-const SHORT_PAUSE: Duration = Duration::from_secs(1);
+const SHORT_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between look-ups otherwise.
 const LONG_PAUSE: Duration = Duration::from_secs(30);

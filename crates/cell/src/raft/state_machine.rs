@@ -219,7 +219,8 @@ impl StateMachine {
     ) -> Vec<Outcome> {
         self.apply(log_id, |AppliedState { state, .. }| {
             let mut effects = self.no_effects();
-            if batch.time_ms > state.time_ms() {
+            // The first entry of a new leader may have the time of the state, however long the election took.
+            if batch.time_ms >= state.time_ms() {
                 self.time_advanced.now();
             }
             let outcomes = state.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);

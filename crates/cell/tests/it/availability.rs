@@ -123,12 +123,13 @@ async fn a_leader_with_a_minority_lets_its_followers_go() {
     keep_serving(&cell.replicas[1..], SECOND * 2, SECOND * 10).await;
 }
 
-/// Its only follower lacks an entry throughout, and so cannot be elected.
+/// Its followers lack an entry throughout and cannot reach each other, so neither can be elected.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_commits_again_resumes() {
-    let mut cell = settled(3).await;
-    let [leader, one, _] = ids(&cell);
-    cell.replicas.remove(2).kill().await;
+    let cell = settled(3).await;
+    let [leader, one, other] = ids(&cell);
+    cell.wires.block(one, other);
+    cell.wires.set(leader, other, Path { largest: Some(1_000), ..Path::default() });
     let limit_to = |bytes| cell.wires.set(leader, one, Path { largest: Some(bytes), ..Path::default() });
     let named = || (cell.replicas[0].leader(), cell.replicas[1].leader());
     limit_to(1_000);
@@ -138,6 +139,29 @@ async fn a_leader_that_commits_again_resumes() {
     until("it resigns", || named() == (None, None)).await;
     limit_to(5_000);
     until("it resumes", || named() == (Some(leader), Some(leader))).await;
+}
+
+/// A successor would need this leader's vote and links, too.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_no_majority_could_replace_keeps_answering_reads() {
+    let mut cell = settled(3).await;
+    let [leader, one, _] = ids(&cell);
+    cell.replicas.remove(2).kill().await;
+    cell.wires.set(leader, one, Path { largest: Some(1_000), ..Path::default() });
+    assert!(cell.replicas[0].cell.propose(&large_write(5_000), Instant::now() + SECOND * 5).await.is_err());
+    cell.replicas[0].cell.read_barrier(Instant::now() + SECOND).await.expect("it still leads");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_replicas_that_lose_large_packets_do_not_take_turns() {
+    let mut cell = settled(5).await;
+    cell.replicas.sort_by_key(|replica| replica.id);
+    for (from, to) in [4, 5].into_iter().flat_map(|from| (1..=5).map(move |to| (from, to))) {
+        cell.wires.set(from, to, Path { largest: Some(1_000), ..Path::default() });
+    }
+    let request = Request { identity: Identity::Key(b"large".to_vec()), ..large_write(5_000) };
+    let written = cell.replicas[0].cell.propose(&request, Instant::now() + SECOND * 15).await;
+    written.expect("three replicas are healthy").expect("it is written");
 }
 
 fn large_write(bytes: usize) -> Request {
