@@ -1,5 +1,7 @@
 //! How connections are made. The released program uses [`Tcp`]; a simulation has its own [`Transport`].
 
+mod happy_eyeballs;
+
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -17,6 +19,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tonic::transport::{Channel, Endpoint, Error, Uri};
+
+pub use self::happy_eyeballs::first_success;
 
 /// What a port that speaks TLS only answers to plain text.
 pub const TLS_ONLY: &str =
@@ -102,21 +106,30 @@ pub struct Caller {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp;
 
+impl Tcp {
+    /// Connects to `address`, a `host:port`. If the host has several addresses, the attempts overlap as in RFC 8305, so a
+    /// silent address costs 250 ms. The caller must limit the time.
+    ///
+    /// # Errors
+    /// If the look-up fails, or all addresses do.
+    pub async fn stream(address: &str) -> io::Result<TcpStream> {
+        let stream = happy_eyeballs::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+}
+
 impl Transport for Tcp {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
         let address = address.to_owned();
-        Box::pin(async move {
-            let stream = TcpStream::connect(&address).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
-        })
+        Box::pin(async move { Ok(Box::new(Tcp::stream(&address).await?) as Box<dyn Stream>) })
     }
 
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
         let address = address.to_owned();
         Box::pin(async move {
-            let found = tokio::net::lookup_host(&address).await?;
-            Ok(found.map(|resolved| resolved.to_string()).collect())
+            let found = happy_eyeballs::resolve(&address).await?;
+            Ok(found.iter().map(SocketAddr::to_string).collect())
         })
     }
 

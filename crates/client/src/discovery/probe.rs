@@ -53,7 +53,7 @@ pub async fn probe(instance: &Instance, check: &Check) -> Observed {
 }
 
 async fn connect(authority: &str) -> Result<TcpStream, String> {
-    TcpStream::connect(authority).await.map_err(|error| format!("no connection: {error}"))
+    Tcp::stream(authority).await.map_err(|error| format!("no connection: {error}"))
 }
 
 async fn tcp(authority: &str) -> Result<Observed, String> {

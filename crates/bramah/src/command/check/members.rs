@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bramah_client::{ClientBuilder, ReplicaStatus};
 use bramah_server::probe::{PeerAnswer, PeerProbe, Standing};
 use futures_util::future::join_all;
-use tokio::net::{TcpStream, ToSocketAddrs};
+use bramah_client::transport::Tcp;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::finding::{Finding, Verdict, time};
@@ -123,18 +124,18 @@ fn apart(clock: Duration, asked: Duration, took: Duration) -> Duration {
 /// A connection is established in one round trip, without the help of the other program.
 async fn round_trip(address: &str, limit: Duration) -> io::Result<Duration> {
     // The first one also looks up the name.
-    let address = connect(address, limit).await?.peer_addr()?;
+    let address = connect(address, limit).await?.peer_addr()?.to_string();
     let mut shortest = limit;
     for _ in 0..ROUND_TRIPS {
         let began = Instant::now();
-        drop(connect(address, limit).await?);
+        drop(connect(&address, limit).await?);
         shortest = shortest.min(began.elapsed());
     }
     Ok(shortest)
 }
 
-pub(super) async fn connect(address: impl ToSocketAddrs, limit: Duration) -> io::Result<TcpStream> {
-    let connected = timeout(limit, TcpStream::connect(address)).await;
+pub(super) async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
+    let connected = timeout(limit, Tcp::stream(address)).await;
     connected.unwrap_or_else(|_| {
         Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {}", time(limit))))
     })

@@ -45,7 +45,7 @@ pub(super) async fn findings(
     {
         let mut findings = vec![running(settings, status)];
         if let Some(address) = local_address(&settings.peers_listen, limit).await
-            && let Err(error) = connect(address, limit).await
+            && let Err(error) = connect(&address.to_string(), limit).await
         {
             findings.push(Finding::fail(
                 CHECK,

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use bramah_wire::transport::Tcp;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
@@ -12,8 +13,7 @@ const PROBE_AFTER: Duration = Duration::from_secs(5);
 const SILENT: Duration = Duration::from_secs(10);
 
 pub(super) async fn connect(authority: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(authority).await?;
-    stream.set_nodelay(true)?;
+    let stream = Tcp::stream(authority).await?;
     detect_silence(&stream)?;
     Ok(stream)
 }
