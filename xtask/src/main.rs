@@ -46,7 +46,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --only KEY   one measurement, named as in the table; may be repeated
                          --seconds S  duration of each measurement (10; with --quick 5)
                          --turns N    number of turns of each system (3); the results are medians
-                         --kills N    for `failover`: how many leaders to kill in each system (9)
+                         --kills N    for `failover` and `silent_leader`: how many leaders fail in each system (9)
                          --json       print one JSON object on one line at the end
   bench --peer etcd --suite cache  cached reads, and writes to a file that up to 1,000 clients cache
                          --seconds S  duration of each measurement (4)

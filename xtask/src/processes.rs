@@ -103,6 +103,12 @@ impl Process {
         drop(self);
     }
 
+    /// Suspends it with SIGSTOP.
+    pub(crate) fn suspend(&self) -> Result<()> {
+        let pid = Pid::from_child(&lock(&self.child));
+        kill_process_group(pid, Signal::STOP).context("cannot suspend the process")
+    }
+
     /// Whether it succeeded; `None` while it is running.
     pub(crate) fn succeeded(&self) -> io::Result<Option<bool>> {
         Ok(lock(&self.child).try_wait()?.map(|status| status.success()))

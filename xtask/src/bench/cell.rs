@@ -147,6 +147,11 @@ impl<'a> Cell<'a> {
         }
     }
 
+    /// Suspends a replica, so that its connections stay open and nothing answers.
+    pub(super) fn suspend(&self, replica: usize) -> Result<()> {
+        self.processes[replica].as_ref().context("the replica is not running")?.suspend()
+    }
+
     /// Restarts a killed replica, and waits until it has caught up and all replicas know the same leader.
     pub(super) fn restart(&mut self, replica: usize) -> Result<()> {
         self.processes[replica] = Some(self.launch(replica)?);

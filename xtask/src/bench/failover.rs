@@ -1,4 +1,4 @@
-//! Measures how long a caller waits when the leader is killed.
+//! Measures how long a caller waits when the leader is killed, or goes silent.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -25,16 +25,38 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// its own timeouts.
 const TRY_TIMEOUT: &str = "100ms";
 
-/// If the answer to a write that was sent before the kill arrives this soon after it, it was already under
-/// way: no election is that fast.
+/// If the answer to a write that was sent before the kill arrives this soon after it, it may come from the old leader.
+/// The next write then ends the outage.
 const IN_FLIGHT_TIME: Duration = Duration::from_millis(10);
 
-/// Kills and restarts the leader `kills` times. For each kill, returns the milliseconds from the SIGKILL to
-/// the next acknowledged write.
+/// How the leader fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Failure {
+    /// SIGKILL: its connections break, and its ports refuse.
+    Killed,
+    /// SIGSTOP: nothing answers, as after a power loss.
+    Silent,
+}
+
+impl Failure {
+    pub(super) const ALL: [Failure; 2] = [Failure::Killed, Failure::Silent];
+
+    /// The name of the measurement.
+    pub(super) fn key(self) -> &'static str {
+        match self {
+            Failure::Killed => "failover",
+            Failure::Silent => "silent_leader",
+        }
+    }
+}
+
+/// Makes the leader fail and restarts it, `kills` times. Returns the milliseconds from each signal to the next
+/// acknowledged write.
 pub(super) fn measure(
     generator: &Path,
     system: &dyn System,
     folder: &Path,
+    failure: Failure,
     kills: usize,
 ) -> Result<Vec<f64>> {
     let mut cell = Cell::start(system, folder)?;
@@ -42,13 +64,19 @@ pub(super) fn measure(
     let mut outages = Vec::new();
     for _ in 0..kills {
         probe.next_after(monotonic_us())?;
-        thread::sleep(PAUSE + random_part_of(Duration::from_millis(500)));
+        // A sleep would let the pipe fill up, and the probe would stop writing.
+        let pause = PAUSE + random_part_of(Duration::from_millis(500));
+        probe.next_after(monotonic_us() + pause.as_micros() as u64)?;
         let leader = cell.leader()?;
         let killed_us = monotonic_us();
-        cell.kill(leader);
+        match failure {
+            Failure::Killed => cell.kill(leader),
+            Failure::Silent => cell.suspend(leader)?,
+        }
         let acknowledged_us =
             probe.next_after(killed_us).with_context(|| format!("after a kill of {}", cell.name()))?;
         outages.push((acknowledged_us - killed_us) as f64 / 1_000.0);
+        cell.kill(leader);
         cell.restart(leader)?;
     }
     Ok(outages)

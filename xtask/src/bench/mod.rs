@@ -4,13 +4,13 @@
 mod usage;
 pub(crate) mod cell;
 mod load;
+mod failover;
 mod report;
 mod debian;
 pub(crate) mod bramah;
 mod etcd;
 mod proxy;
 mod dns;
-mod failover;
 mod http;
 mod costs;
 mod cache;
@@ -32,8 +32,9 @@ use serde_json::json;
 use self::bramah::Bramah;
 use self::cell::{Cell, System};
 use self::etcd::Etcd;
+use self::failover::Failure;
 use self::load::{ETCD_PACED, LOADS, Load, Suite, Times};
-use self::report::{FAILOVER, OURS, PEER, Results};
+use self::report::{OURS, PEER, Results};
 use crate::{processes, workspace};
 
 /// Pause between two loads, so that the disk finishes the work of the first one.
@@ -43,7 +44,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 struct Plan {
     loads: Vec<Load>,
-    failover: bool,
+    failures: Vec<Failure>,
     times: Times,
     turns: usize,
     kills: usize,
@@ -135,18 +136,17 @@ impl Plan {
         };
         let is_of_suite = |load: &&Load| wanted(load.key, load.suite == suite && (!quick || load.quick));
         let loads: Vec<Load> = LOADS.iter().filter(is_of_suite).copied().collect();
-        let failover = wanted(FAILOVER, suite == Suite::Files && !quick);
-        if let Some(unknown) =
-            only.iter().find(|only| *only != FAILOVER && LOADS.iter().all(|load| load.key != *only))
-        {
-            let keys: Vec<&str> = LOADS.iter().map(|load| load.key).chain([FAILOVER]).collect();
+        let is_wanted = |failure: &Failure| wanted(failure.key(), suite == Suite::Files && !quick);
+        let failures = Failure::ALL.into_iter().filter(is_wanted).collect();
+        let keys: Vec<&str> = LOADS.iter().map(|load| load.key).chain(Failure::ALL.map(Failure::key)).collect();
+        if let Some(unknown) = only.iter().find(|only| !keys.contains(&only.as_str())) {
             bail!("{unknown:?} is not a measurement; use one of {}", keys.join(", "));
         }
         let times = Times { seconds: seconds.unwrap_or(if quick { 5 } else { 10 }), warmup: 2 };
-        Ok(Plan { loads, failover, times, turns, kills, json })
+        Ok(Plan { loads, failures, times, turns, kills, json })
     }
 
-    /// One turn of a system: a new cell for the loads, and another one for the kills.
+    /// One turn of a system: a new cell for the loads, and one for each kind of failure.
     fn turn(
         &self,
         turn: usize,
@@ -175,11 +175,11 @@ impl Plan {
         }
         // The kills are spread over the turns, so that both systems are measured under the same conditions.
         let kills = self.kills * turn / self.turns - self.kills * (turn - 1) / self.turns;
-        if self.failover && kills > 0 {
-            let folder = scratch.folder.join(format!("{name}-{turn}-failover"));
-            let outages = failover::measure(generator, system, &folder, kills)?;
-            eprintln!("xtask: {title}: {FAILOVER} {outages:.0?} ms");
-            results.add_outages(name, outages);
+        for &failure in self.failures.iter().filter(|_| kills > 0) {
+            let folder = scratch.folder.join(format!("{name}-{turn}-{}", failure.key()));
+            let outages = failover::measure(generator, system, &folder, failure, kills)?;
+            eprintln!("xtask: {title}: {} {outages:.0?} ms", failure.key());
+            results.add_outages(name, failure, outages);
         }
         Ok(())
     }
@@ -251,17 +251,17 @@ mod tests {
     fn all_of_it_some_of_it_and_one_of_it() {
         let all = plan(&["--peer", "etcd"]).unwrap();
         assert_eq!(keys(&all), ["write_1", "write_64", "write_256", "write_1000", "read_256", "counter_64"]);
-        assert!(all.failover);
+        assert_eq!(all.failures, Failure::ALL);
         let quick = plan(&["--peer", "etcd", "--quick"]).unwrap();
         assert_eq!(keys(&quick), ["write_1", "write_256", "read_256", "counter_64"]);
-        assert!(!quick.failover);
+        assert!(quick.failures.is_empty());
         let locks = plan(&["--peer", "etcd", "--suite", "locks", "--quick"]).unwrap();
         assert_eq!(keys(&locks), ["lock_own_64", "lock_one_64", "unwatched", "watch_1000"]);
-        assert!(!locks.failover);
+        assert!(locks.failures.is_empty());
         let http = plan(&["--peer", "etcd", "--suite", "http"]).unwrap();
-        assert_eq!((keys(&http), http.failover), (vec!["http_write", "http_read"], false));
+        assert_eq!((keys(&http), http.failures.len()), (vec!["http_write", "http_read"], 0));
         let one = plan(&["--peer", "etcd", "--only", "failover"]).unwrap();
-        assert!(one.loads.is_empty() && one.failover);
+        assert!(one.loads.is_empty() && one.failures == [Failure::Killed]);
     }
 
     #[test]

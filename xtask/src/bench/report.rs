@@ -4,19 +4,18 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::failover::Failure;
 use super::load::{ETCD_PACED, ETCD_PUT, LOADS, Measured, UNWATCHED, WATCHED, median};
 
 /// The names of the two systems, in the order of their turns.
 pub(super) const PEER: &str = "etcd";
 pub(super) const OURS: &str = "bramah";
 
-pub(super) const FAILOVER: &str = "failover";
-
 /// All measured values of each turn.
 #[derive(Debug, Default)]
 pub(super) struct Results {
     loads: BTreeMap<(&'static str, &'static str), Vec<Measured>>,
-    outages_ms: BTreeMap<&'static str, Vec<f64>>,
+    outages_ms: BTreeMap<Failure, BTreeMap<&'static str, Vec<f64>>>,
 }
 
 impl Results {
@@ -24,8 +23,8 @@ impl Results {
         self.loads.entry((system, key)).or_default().push(measured);
     }
 
-    pub(super) fn add_outages(&mut self, system: &'static str, outages_ms: Vec<f64>) {
-        self.outages_ms.entry(system).or_default().extend(outages_ms);
+    pub(super) fn add_outages(&mut self, system: &'static str, failure: Failure, outages_ms: Vec<f64>) {
+        self.outages_ms.entry(failure).or_default().entry(system).or_default().extend(outages_ms);
     }
 
     /// The most puts a second that the peer has reached so far.
@@ -38,8 +37,8 @@ impl Results {
         self.loads.get(&(system, key)).map_or(&[], Vec::as_slice)
     }
 
-    fn outage_ms(&self, system: &str) -> Option<f64> {
-        self.outages_ms.get(system).map(|outages| median(outages.iter().copied()))
+    fn outage_ms(&self, system: &str, failure: Failure) -> Option<f64> {
+        self.outages_ms.get(&failure)?.get(system).map(|outages| median(outages.iter().copied()))
     }
 
     /// The median of one value over all turns.
@@ -51,8 +50,8 @@ impl Results {
     /// How many times better Bramah is: its operations per second divided by those of the peer, or the outage
     /// of the peer divided by its own.
     fn ratio(&self, key: &'static str) -> Option<f64> {
-        if key == FAILOVER {
-            return Some(self.outage_ms(PEER)? / self.outage_ms(OURS)?);
+        if let Some(failure) = Failure::ALL.into_iter().find(|failure| failure.key() == key) {
+            return Some(self.outage_ms(PEER, failure)? / self.outage_ms(OURS, failure)?);
         }
         let rate = |measured: &Measured| measured.operations_per_second;
         Some(self.middle(OURS, key, rate)? / self.middle(PEER, key, rate)?)
@@ -66,23 +65,25 @@ impl Results {
 
     pub(super) fn table(&self) -> String {
         let mut lines = vec![format!(
-            "{:<12} {:>22} {:>7}   {:>17} {:>17}   {:>15} {:>15}",
+            "{:<13} {:>22} {:>7}   {:>17} {:>17}   {:>15} {:>15}",
             "", "operations/s", "ratio", "p50 ms", "p99 ms", "server µs/op", "client µs/op"
         )];
         lines.push(format!(
-            "{:<12} {:>11} {:>10} {:>7}   {:>8} {:>8} {:>8} {:>8}   {:>7} {:>7} {:>7} {:>7}",
+            "{:<13} {:>11} {:>10} {:>7}   {:>8} {:>8} {:>8} {:>8}   {:>7} {:>7} {:>7} {:>7}",
             "", PEER, OURS, "", PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS
         ));
         lines.extend(LOADS.iter().filter_map(|load| self.row(load.key)));
-        if let (Some(theirs), Some(ours), Some(ratio)) =
-            (self.outage_ms(PEER), self.outage_ms(OURS), self.ratio(FAILOVER))
-        {
-            lines.push(format!("{FAILOVER:<12} {theirs:>8.0} ms {ours:>7.0} ms {ratio:>7.2}"));
-        }
+        lines.extend(Failure::ALL.into_iter().filter_map(|failure| self.outage_row(failure)));
         if let (Some(theirs), Some(ours)) = (self.slowed_by_watchers(PEER), self.slowed_by_watchers(OURS)) {
             lines.push(format!("a write's p50 with 1,000 watchers, in times of that without: {PEER} {theirs:.2}, {OURS} {ours:.2}"));
         }
         lines.join("\n")
+    }
+
+    fn outage_row(&self, failure: Failure) -> Option<String> {
+        let theirs = self.outage_ms(PEER, failure)?;
+        let ours = self.outage_ms(OURS, failure)?;
+        Some(format!("{:<13} {theirs:>8.0} ms {ours:>7.0} ms {:>7.2}", failure.key(), theirs / ours))
     }
 
     fn row(&self, key: &'static str) -> Option<String> {
@@ -95,13 +96,13 @@ impl Results {
         let client = both(|measured| measured.client_cpu_us)?;
         let ratio = self.ratio(key)?;
         Some(format!(
-            "{key:<12} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {:>7.1} {:>7.1} {:>7.1} {:>7.1}",
+            "{key:<13} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {:>7.1} {:>7.1} {:>7.1} {:>7.1}",
             rate.0, rate.1, p50.0, p50.1, p99.0, p99.1, server.0, server.1, client.0, client.1
         ))
     }
 
     pub(super) fn json(&self) -> Value {
-        let keys = LOADS.iter().map(|load| load.key).chain([FAILOVER]);
+        let keys = LOADS.iter().map(|load| load.key).chain(Failure::ALL.map(Failure::key));
         let ratios: BTreeMap<_, _> = keys.filter_map(|key| Some((key, rounded(self.ratio(key)?)))).collect();
         let mut turns = serde_json::Map::new();
         for ((system, key), measured) in &self.loads {
@@ -117,11 +118,13 @@ impl Results {
             });
         }
         let slowed = [PEER, OURS].map(|system| (system, self.slowed_by_watchers(system).map(rounded)));
+        let outages_ms = |failure| self.outages_ms.get(&failure).cloned().unwrap_or_default();
         json!({
             "ratios": ratios,
             "slowed_by_watchers": BTreeMap::from(slowed),
             "measured": turns,
-            "failover_ms": self.outages_ms,
+            "failover_ms": outages_ms(Failure::Killed),
+            "silent_leader_ms": outages_ms(Failure::Silent),
         })
     }
 }
@@ -152,16 +155,18 @@ mod tests {
             results.add(PEER, "write_1", measured(rate));
             results.add(OURS, "write_1", measured(3.0 * rate));
         }
-        results.add_outages(PEER, vec![1_000.0, 1_200.0]);
-        results.add_outages(PEER, vec![3_000.0]);
-        results.add_outages(OURS, vec![400.0, 300.0, 600.0]);
+        results.add_outages(PEER, Failure::Killed, vec![1_000.0, 1_200.0]);
+        results.add_outages(PEER, Failure::Killed, vec![3_000.0]);
+        results.add_outages(OURS, Failure::Killed, vec![400.0, 300.0, 600.0]);
+        results.add_outages(PEER, Failure::Silent, vec![1_000.0]);
+        results.add_outages(OURS, Failure::Silent, vec![250.0]);
         results
     }
 
     #[test]
     fn ratios_are_of_medians_and_better_is_more() {
         let json = results().json();
-        assert_eq!(json["ratios"], json!({ "write_1": 3.0, "failover": 3.0 }));
+        assert_eq!(json["ratios"], json!({ "write_1": 3.0, "failover": 3.0, "silent_leader": 4.0 }));
         assert_eq!(json["measured"]["write_1"]["etcd"]["operations_per_second"], 200.0);
         assert_eq!(json["measured"]["write_1"]["bramah"]["turns"].as_array().map(Vec::len), Some(3));
         assert_eq!(json["failover_ms"]["etcd"], json!([1_000.0, 1_200.0, 3_000.0]));
@@ -179,7 +184,7 @@ mod tests {
     #[test]
     fn the_table_has_a_row_for_each_that_was_measured() {
         let table = results().table();
-        assert_eq!(table.lines().count(), 4, "{table}");
+        assert_eq!(table.lines().count(), 5, "{table}");
         assert!(
             table.contains("write_1") && table.contains("failover") && !table.contains("read_256"),
             "{table}"
