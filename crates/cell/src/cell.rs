@@ -56,6 +56,7 @@ struct Inner {
     caches: Arc<CacheLinks>,
     /// When the runtime of consensus last ran a task.
     pulse: Arc<LastTime>,
+    outage: watch::Sender<Option<crate::upkeep::Outage>>,
     peer_address: SocketAddr,
     started: Instant,
     /// Whether this replica has asked another one to take over leadership, because it stops.
@@ -363,7 +364,9 @@ impl Cell {
             members: replica.members(),
             voter_sets: metrics.membership_config.membership().get_joint_config().clone(),
             trouble: self.ended().unwrap_or_else(|| match participation.trouble() {
-                nothing if nothing.is_empty() => disk_health.trouble(free_bytes).unwrap_or_default(),
+                nothing if nothing.is_empty() => {
+                    disk_health.trouble(free_bytes).or_else(|| self.stall()).unwrap_or_default()
+                }
                 trouble => trouble,
             }),
         }

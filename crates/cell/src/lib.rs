@@ -54,6 +54,7 @@ pub use status::{Digest, Status};
 pub use storage::data_folder::FolderError;
 pub use storage::log::LogOptions;
 pub use storage::{data_folder, disk, log, snapshots};
+pub use upkeep::{Outage, OutageCause};
 
 /// The earlier name of [`snapshots`].
 #[deprecated(note = "use `snapshots`")]

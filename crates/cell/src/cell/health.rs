@@ -4,8 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
 
 use super::Cell;
+use crate::upkeep::Outage;
 
 impl Cell {
     /// Why this replica has ended by itself, and must be started again or replaced. `None` while it runs.
@@ -24,6 +26,16 @@ impl Cell {
     /// Whether this replica is stopping, or has handed over leadership for that.
     pub fn is_stopping(&self) -> bool {
         self.inner.handed_over.load(Ordering::Relaxed) || self.inner.replica.is_stopping()
+    }
+
+    /// Follows whether this replica is unable to keep its state current. An ordinary election is no outage.
+    pub fn outage(&self) -> watch::Receiver<Option<Outage>> {
+        self.inner.outage.subscribe()
+    }
+
+    /// Why this replica applies no entries although it has a leader.
+    pub(super) fn stall(&self) -> Option<String> {
+        self.inner.outage.borrow().filter(Outage::is_stall).map(|outage| outage.to_string())
     }
 
     /// What keeps this replica from taking part in its cell fully, such as that it has not joined yet.

@@ -294,6 +294,7 @@ fn services(
         reports: Arc::default(),
         caches,
         pulse: Arc::default(),
+        outage: watch::Sender::default(),
         disk_health: Arc::new(DiskHealth::new(log.clone(), snapshots, config.tuning.slow_disk)),
         peer_address,
         started: Instant::now(),

@@ -70,6 +70,7 @@ impl Tasks {
         tokio::spawn(until_stop(stop(), raise_version_when_possible(replica(), reconfiguration())));
         tokio::spawn(until_stop(stop(), replica().end_with_the_log()));
         tokio::spawn(until_stop(stop(), compact_log(replica())));
+        tokio::spawn(until_stop(stop(), crate::upkeep::watch_outage(replica(), cell.outage.clone())));
         tokio::spawn(until_stop(stop(), beat(Arc::clone(&cell.pulse))));
     }
 }

@@ -13,6 +13,10 @@ const CATCH_UP: Duration = Duration::from_millis(400);
 pub struct LongEntries(pub(super) watch::Receiver<bool>);
 
 impl LongEntries {
+    pub(crate) fn is_applying(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// If such an entry is being applied, or was since the last call, waits until what it has delayed is done, too. Returns
     /// how long that took; zero if there was none.
     pub async fn wait(&mut self) -> Duration {

@@ -13,6 +13,7 @@ mod health;
 mod late_answers;
 mod links;
 mod membership;
+mod outages;
 mod paused;
 mod released;
 mod repair;
