@@ -46,7 +46,8 @@ pub enum Answer {
         /// The revision of the change.
         revision: u64,
     },
-    /// The counter was changed.
+    /// The counter was changed. For the renewal of a lease of the keyspace, the value is its time to live, or 0 if it has
+    /// ended, and the revision is that of the keyspace.
     Counter {
         /// Its value.
         value: i64,

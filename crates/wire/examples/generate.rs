@@ -5,10 +5,11 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const PROTOS: [&str; 5] = [
+const PROTOS: [&str; 6] = [
     "bramah/v1/bramah.proto",
     "bramah/v1/peer.proto",
     "bramah/backup/v1/backup.proto",
+    "bramah/leader/v1/leader.proto",
     "bramah/leases/v1/leases.proto",
     "grpc/health/v1/health.proto",
 ];

@@ -29,13 +29,19 @@ pub mod backup {
     include!("generated/bramah.backup.v1.rs");
 }
 
+/// Reports of who leads, generated from `proto/bramah/leader/v1`.
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod leader {
+    include!("generated/bramah.leader.v1.rs");
+}
+
 /// KeepAlives in bulk, generated from `proto/bramah/leases/v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod leases {
     include!("generated/bramah.leases.v1.rs");
 }
 
-/// The gRPC health protocol, for health checks of instances.
+/// The gRPC health protocol, for health checks of instances and replicas.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod grpc_health {
     include!("generated/grpc.health.v1.rs");

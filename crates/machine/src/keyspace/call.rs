@@ -119,11 +119,18 @@ pub(crate) struct Surroundings<'a> {
 }
 
 impl Keyspace {
-    pub(crate) fn apply(&mut self, call: Call, around: Surroundings<'_>, effects: &mut Effects) {
+    /// Returns the time to live if the call is a renewal: 0 if the lease does not exist.
+    pub(crate) fn apply(
+        &mut self,
+        call: Call,
+        around: Surroundings<'_>,
+        effects: &mut Effects,
+    ) -> Option<i64> {
         let Call { origin: Origin { sender, number, settled }, token, operation } = call;
         if !self.senders.admit(sender, number, settled) && !planted::is(Bug::KeyspaceCallRepeated) {
-            return;
+            return None;
         }
+        let is_renewal = matches!(operation, Operation::Renew(_));
         let is_full = self.alarms.iter().any(|alarm| !alarm.is_corruption);
         let mut context = Context {
             replies: effects.sender == Some(sender),
@@ -136,9 +143,15 @@ impl Keyspace {
         let permitted = self.permit(&operation, token.as_ref(), &around);
         let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
         *around.work_left = context.work_left;
+        let ttl = match &result {
+            Ok(Applied { reply: Reply::Lease(ttl), .. }) if is_renewal => Some(*ttl),
+            Err(Error::LeaseNotFound) if is_renewal => Some(0),
+            _ => None,
+        };
         if context.replies {
             effects.replies.push((number, result));
         }
+        ttl
     }
 
     fn permit(

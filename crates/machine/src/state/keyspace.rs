@@ -61,8 +61,10 @@ impl State {
             quota_bytes: self.keyspace_quota(),
             work_left: &mut self.compares_left,
         };
-        self.keyspace.apply(call, around, effects);
+        let ttl = self.keyspace.apply(call, around, effects);
         self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
-        Ok(Answer::Done)
+        // With this, a replica that cannot apply the entry can still answer its client. The state does not keep it.
+        let revision = self.keyspace.store().revision().unsigned_abs();
+        Ok(ttl.map_or(Answer::Done, |value| Answer::Counter { value, revision }))
     }
 }

@@ -167,7 +167,7 @@ impl Etcd {
         }
         tokio::select! {
             revisions = next_revisions(&watcher) => revisions.map(drop),
-            status = self.interruption(caller) => Err(status),
+            status = self.interruption(caller, |_| true) => Err(status),
         }
     }
 
@@ -226,7 +226,7 @@ impl Etcd {
         let responses = stream::unfold(observation, async |mut observation| {
             Some((observation.next().await, observation))
         });
-        Ok(self.streaming(caller, responses))
+        Ok(self.streaming(caller, |_| true, responses))
     }
 }
 

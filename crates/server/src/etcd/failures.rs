@@ -2,11 +2,12 @@
 //!
 //! etcd has no way to say whether a write may have been done. Here only *request timed out* means that.
 
-use bramah_cell::{ChangeError, ProposeError};
+use bramah_cell::{ChangeError, Outage, ProposeError};
 use bramah_etcd::{Code, Status};
 use bramah_machine::keyspace::Error;
 use bramah_wire::v1::{self, failure};
 
+use crate::front::calls::outage_failure;
 use crate::metrics::RequestOutcome;
 
 pub(super) fn of_proposal(error: &ProposeError) -> Status {
@@ -26,6 +27,12 @@ pub(super) fn of_barrier(failure: &v1::Failure) -> Status {
         failure::Code::Overloaded => Error::TooManyRequests.into(),
         _ => Status::NO_LEADER,
     }
+}
+
+/// etcd's Go client resumes a watch or a keep-alive stream at another endpoint after this error. After `no leader` it
+/// closes them.
+pub(super) fn of_outage(outage: Outage) -> Status {
+    Status::new(Code::Unavailable, format_args!("etcdserver: {}", outage_failure(outage).message))
 }
 
 pub(super) fn of_change(error: &ChangeError) -> Status {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::Outage;
 use bramah_etcd::framing;
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
@@ -13,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
+use super::failures;
 use super::keep_alives::Turn;
 use super::lease_pacing::LeasePacing;
 use super::service::Etcd;
@@ -20,6 +22,9 @@ use super::writer::CALL_LIMIT;
 
 /// The pause of a keep-alive for which there is no room.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// How long a stalled replica waits for the leader's outcome of a renewal. A leader of an older version sends none.
+const STALLED_RENEWAL_LIMIT: Duration = Duration::from_millis(1_500);
 
 impl Etcd {
     pub(super) async fn grant(
@@ -67,7 +72,8 @@ impl Etcd {
             let shared = Arc::clone(&shared);
             async move { shared.0.renew_all(&shared.1, turn).await }
         });
-        self.streaming(caller, responses)
+        // Renewals go on at a stalled replica.
+        self.streaming(caller, |outage| !outage.is_stall(), responses)
     }
 
     pub(super) async fn renew_all(
@@ -76,11 +82,28 @@ impl Etcd {
         Turn { ids, arrived }: Turn,
     ) -> Result<Bytes, Status> {
         self.pace(caller, &self.renewal_pacing, ids.len(), arrived).await;
+        let responses = tokio::select! {
+            biased;
+            responses = try_join_all(ids.into_iter().map(|id| self.renew(caller, id))) => responses?,
+            outage = self.until_renewals_fail() => return Err(failures::of_outage(outage)),
+        };
         let mut output = Vec::new();
-        for response in try_join_all(ids.into_iter().map(|id| self.renew(caller, id))).await? {
+        for response in responses {
             framing::put(&response, &mut output);
         }
         Ok(output.into())
+    }
+
+    /// Completes when a renewal that begins now should be tried at another replica. This does not wait for a lasting
+    /// outage, because a lease of a few seconds would be over by then.
+    async fn until_renewals_fail(&self) -> Outage {
+        let began = Instant::now();
+        let outage = self.front.until_outage(|_| true).await;
+        if !outage.is_stall() {
+            return outage;
+        }
+        sleep_until(began + STALLED_RENEWAL_LIMIT).await;
+        self.front.until_outage(|_| true).await
     }
 
     /// A lease that does not exist is no error: it has no time to live.

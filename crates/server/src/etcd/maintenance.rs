@@ -1,5 +1,6 @@
 //! The service Maintenance, the health of a member, and imports.
 
+use bramah_cell::Outage;
 use bramah_etcd::pb::AlarmType;
 use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::{Code, Status, VERSION, hash_kv, pb};
@@ -7,6 +8,7 @@ use bramah_machine::State;
 use bramah_machine::keyspace::{Alarm, Error, MAX_CALL_BYTES, Operation};
 
 use super::caller::Caller;
+use super::failures;
 use super::service::Etcd;
 
 impl Etcd {
@@ -77,7 +79,14 @@ impl Etcd {
             Some(name) => Some(format!("ALARM {name}")),
             None if serializable => None,
             None if self.leadership.borrow().leader.is_none() => Some("RAFT NO LEADER".to_owned()),
-            None => self.barrier().await.err().map(|status| format!("RANGE ERROR:{status}")),
+            None => {
+                let error = tokio::select! {
+                    biased;
+                    stall = self.front.until_outage(Outage::is_stall) => Some(failures::of_outage(stall)),
+                    passed = self.barrier() => passed.err(),
+                };
+                error.map(|status| format!("RANGE ERROR:{status}"))
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
-use bramah_cell::{KeyspaceFeed, Leadership};
+use bramah_cell::{KeyspaceFeed, Leadership, Outage};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
 use bramah_machine::keyspace::{
@@ -14,7 +14,7 @@ use bramah_machine::keyspace::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::caller::Caller;
 use super::exchange::Answer;
@@ -40,9 +40,11 @@ const INCOMPLETE_BYTES: usize = 256 << 20;
 /// Maximum size of a response in gRPC.
 pub(super) const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
-/// How long a caller that needs a leader waits for one when its call begins, and later. Most elections take less.
-const FIRST_LEADER_LIMIT: Duration = Duration::from_secs(1);
-const LEADER_LIMIT: Duration = Duration::from_secs(3);
+/// How long a caller that needs a leader waits for one when its call begins. Most elections take less.
+const LEADER_LIMIT: Duration = Duration::from_secs(1);
+
+/// A stream that begins during an outage lasts this long, so that a client with one endpoint does not retry in a tight loop.
+const SHORTEST_STREAM: Duration = Duration::from_millis(500);
 
 /// How long a write waits for the version of a new cell.
 const VERSION_LIMIT: Duration = Duration::from_secs(3);
@@ -129,6 +131,10 @@ impl Etcd {
     }
 
     pub(super) async fn write(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
+        // The leader's outcome is enough to answer a renewal.
+        if !matches!(operation, Operation::Renew(_)) {
+            self.refuse_if_stalled()?;
+        }
         if !self.has_keyspace.load(Relaxed) {
             Box::pin(self.await_keyspace()).await?;
         }
@@ -184,6 +190,7 @@ impl Etcd {
 
     /// Waits until this replica has everything that was acknowledged.
     pub(super) async fn barrier(&self) -> Result<(), Status> {
+        self.refuse_if_stalled()?;
         self.front
             .read_barrier(Instant::now() + CALL_LIMIT)
             .await
@@ -211,6 +218,10 @@ impl Etcd {
         {
             sleep(CATCH_UP_PAUSE).await;
         }
+    }
+
+    fn refuse_if_stalled(&self) -> Result<(), Status> {
+        self.front.lasting_stall().map_or(Ok(()), |stall| Err(failures::of_outage(stall)))
     }
 
     /// Looks briefly at the keyspace of this replica, if the caller may use it.
@@ -265,28 +276,36 @@ impl Etcd {
     /// Refuses a caller that needs a leader while there is none.
     pub(super) async fn require_leader(&self, caller: &Caller) -> Result<(), Status> {
         let has_leader = !caller.needs_leader || self.leadership.borrow().leader.is_some();
-        match has_leader || Box::pin(self.finds_leader(FIRST_LEADER_LIMIT)).await {
+        match has_leader || Box::pin(self.finds_leader()).await {
             true => Ok(()),
             false => Err(Status::NO_LEADER),
         }
     }
 
-    async fn finds_leader(&self, limit: Duration) -> bool {
+    async fn finds_leader(&self) -> bool {
         let mut leadership = self.leadership.clone();
-        timeout(limit, leadership.wait_for(|now| now.leader.is_some())).await.is_ok_and(|found| found.is_ok())
+        let is_hopeless = self.front.outage().is_some_and(|outage| outage.is_lasting);
+        let found = timeout(LEADER_LIMIT, leadership.wait_for(|now| now.leader.is_some()));
+        !is_hopeless && found.await.is_ok_and(|found| found.is_ok())
     }
 
-    /// Completes when a call that waits or streams has to end, with the reason.
-    pub(super) async fn interruption(&self, caller: &Caller) -> Status {
-        let without_leader = async {
-            while self.leadership.clone().wait_for(|now| now.leader.is_none()).await.is_ok()
-                && self.finds_leader(LEADER_LIMIT).await
-            {}
+    /// Completes when a call that waits or streams has to end, with the reason. A lasting outage ends it if it
+    /// `matters`.
+    pub(super) async fn interruption(&self, caller: &Caller, matters: fn(&Outage) -> bool) -> Status {
+        let earliest = Instant::now() + SHORTEST_STREAM;
+        let outage = async {
+            let lasting = || self.front.until_outage(|outage| outage.is_lasting && matters(outage));
+            lasting().await;
+            sleep_until(earliest).await;
+            lasting().await
         };
         tokio::select! {
             biased;
             () = self.front.stopped() => Status::STOPPED,
-            () = without_leader, if caller.needs_leader => Status::NO_LEADER,
+            outage = outage => match caller.needs_leader && !outage.is_stall() {
+                true => Status::NO_LEADER,
+                false => failures::of_outage(outage),
+            },
             () = self.front.authenticator.clone().until_revoked(Some(caller.identity.clone())) => Error::InvalidToken.into(),
         }
     }
@@ -295,11 +314,12 @@ impl Etcd {
     pub(super) fn streaming(
         self: &Arc<Self>,
         caller: &Caller,
+        matters: fn(&Outage) -> bool,
         responses: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
     ) -> Answer {
         let (etcd, caller) = (Arc::clone(self), caller.clone());
         let mut responses =
-            responses.boxed().take_until(Box::pin(async move { etcd.interruption(&caller).await }));
+            responses.boxed().take_until(Box::pin(async move { etcd.interruption(&caller, matters).await }));
         Answer::Pieces(Box::pin(stream::poll_fn(move |context| {
             responses.poll_next_unpin(context).map(|next| next.or_else(|| responses.take_result().map(Err)))
         })))

@@ -53,7 +53,8 @@ impl Etcd {
             }
         };
         let end = stream::once(end).filter_map(std::future::ready);
-        Ok(self.streaming(caller, ReceiverStream::new(responses).map(Ok).chain(end)))
+        // It is a copy of the state, which an outage does not change.
+        Ok(self.streaming(caller, |_| false, ReceiverStream::new(responses).map(Ok).chain(end)))
     }
 }
 

@@ -39,6 +39,7 @@ impl Etcd {
         tokio::spawn(async move {
             loop {
                 sleep(TICK).await;
+                writer.deliver_late_renewals();
                 writer.expire();
             }
         });

@@ -47,7 +47,7 @@ impl Etcd {
             }
             if output.is_empty() { Poll::Pending } else { Poll::Ready(Some(Ok(output.into()))) }
         });
-        self.streaming(caller, responses)
+        self.streaming(caller, |_| true, responses)
     }
 }
 

@@ -2,17 +2,18 @@
 //!
 //! Calls are numbered, so the cell sends them again when the leader changes, and the state does each once. The reply is
 //! not the outcome that the leader returns: this replica computes it when it applies the call. So a client that has its
-//! reply finds its write here even by a serializable read, as with etcd.
+//! reply finds its write here even by a serializable read, as with etcd. The exception is a renewal that this replica is slow to
+//! apply: the leader's outcome answers it, so that a lease does not depend on the disk of one follower.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::{Cell, Requests};
+use bramah_cell::{Cell, Outcomes, Requests};
 use bramah_etcd::Status;
-use bramah_machine::keyspace::{Applied, Call, Error, Operation, Origin};
-use bramah_machine::{Command, Identity, MAX_BATCH_REQUESTS, Request};
+use bramah_machine::keyspace::{Applied, Call, Error, Operation, Origin, Reply};
+use bramah_machine::{Answer, Command, Identity, MAX_BATCH_REQUESTS, Request};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -32,6 +33,9 @@ const MAX_RENEWALS: usize = 16_384;
 
 /// A submission takes further calls until it has this size. A larger call has one of its own.
 const SUBMISSION_BYTES: usize = 256 << 10;
+
+/// How long a renewal waits for this replica to apply it before the leader's outcome is used.
+const LOCAL_REPLY_LIMIT: Duration = Duration::from_millis(100);
 
 /// Where the reply to a call arrives.
 pub(super) type Awaited = oneshot::Receiver<Result<Applied, Status>>;
@@ -59,6 +63,8 @@ struct Waiting {
     reply: oneshot::Sender<Result<Applied, Status>>,
     deadline: Instant,
     is_renewal: bool,
+    /// The time to live and the revision in the leader's outcome of a renewal.
+    renewed: Option<(i64, i64)>,
     audited: Option<Box<Audited>>,
 }
 
@@ -71,8 +77,12 @@ impl Calls {
         if is_renewal { &mut self.renewals } else { &mut self.writes }
     }
 
+    fn place(&mut self, number: u64) -> Option<&mut Option<Waiting>> {
+        self.waiting.get_mut(number.checked_sub(self.first)? as usize)
+    }
+
     fn take(&mut self, number: u64) -> Option<Waiting> {
-        let waiting = self.waiting.get_mut(number.checked_sub(self.first)? as usize)?.take()?;
+        let waiting = self.place(number)?.take()?;
         *self.count_of(waiting.is_renewal) -= 1;
         while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
             self.first += 1;
@@ -126,6 +136,7 @@ impl Writer {
                 reply,
                 deadline: Instant::now() + CALL_LIMIT,
                 is_renewal,
+                renewed: None,
                 audited,
             }));
             *calls.count_of(is_renewal) += 1;
@@ -156,13 +167,42 @@ impl Writer {
         // Shortly before the calls time out, so that the cell can still say that it has done nothing.
         let deadline = Instant::now() + CALL_LIMIT - Duration::from_millis(250);
         let done = move |outcomes: Result<_, _>| {
-            let Err(error) = outcomes else { return };
+            let error = match outcomes {
+                Ok(outcomes) => return writer.note_renewals(numbers, outcomes),
+                Err(error) => error,
+            };
             let (status, mut calls) = (failures::of_proposal(&error), writer.calls.lock());
             for waiting in numbers.filter_map(|number| calls.take(number)) {
                 let _ = waiting.reply.send(Err(status.clone()));
             }
         };
         self.cell.submit(requests, deadline, Box::new(done));
+    }
+
+    fn note_renewals(&self, numbers: Range<u64>, outcomes: Outcomes) {
+        let mut calls = None;
+        for (number, outcome) in numbers.zip(outcomes.list) {
+            if let Ok(Answer::Counter { value: ttl, revision }) = outcome
+                && let Some(Some(waiting)) = calls.get_or_insert_with(|| self.calls.lock()).place(number)
+            {
+                waiting.renewed = Some((ttl, revision.cast_signed()));
+            }
+        }
+    }
+
+    /// Answers the renewals that the leader has done and this replica is slow to apply.
+    pub(super) fn deliver_late_renewals(&self) {
+        let late = Instant::now() + CALL_LIMIT - LOCAL_REPLY_LIMIT;
+        let calls = self.calls.lock();
+        let numbered = (calls.first..).zip(&calls.waiting);
+        let waiting = numbered.filter_map(|(number, place)| Some((number, place.as_ref()?)));
+        let replies = waiting.take_while(|(_, call)| call.deadline <= late).filter_map(|(number, call)| {
+            let (ttl, revision) = call.renewed?;
+            Some((number, Ok(Applied { revision, reply: Reply::Lease(ttl) })))
+        });
+        let replies = replies.collect();
+        drop(calls);
+        self.deliver(replies);
     }
 
     pub(super) fn deliver(&self, replies: Vec<(u64, Result<Applied, Error>)>) {

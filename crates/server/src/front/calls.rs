@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bramah_cell::{Cell, Done, Requests};
+use bramah_cell::{Cell, Done, Outage, Requests};
 use bramah_machine::{Identity, Principal, Request, SessionId};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -36,6 +36,7 @@ pub(crate) struct Front {
     pub(crate) sources: StatusSources,
     /// Turns true when the replica stops serving clients.
     pub(crate) stop: watch::Receiver<bool>,
+    outage: watch::Receiver<Option<Outage>>,
     pub(super) pinned: PinnedStates,
     pub(super) long_reads: LongReads,
     batcher: Batcher,
@@ -73,7 +74,8 @@ impl Front {
         let (pinned, long_reads) = (PinnedStates::default(), LongReads::default());
         let backups = Arc::new(Semaphore::new(MAX_BACKUPS));
         let batcher = Batcher::spawn(cell.clone());
-        Self { cell, authenticator, observer, sources, stop, pinned, long_reads, batcher, backups }
+        let outage = cell.outage();
+        Self { cell, authenticator, observer, sources, stop, outage, pinned, long_reads, batcher, backups }
     }
 
     /// Executes a call, and counts it.
@@ -142,7 +144,32 @@ impl Front {
 
     /// Waits until the state of this replica contains everything that was acknowledged.
     pub(crate) async fn read_barrier(&self, deadline: Instant) -> Result<(), v1::Failure> {
+        self.refuse_if_stalled()?;
         self.batcher.read_barrier(deadline).await
+    }
+
+    pub(crate) fn outage(&self) -> Option<Outage> {
+        *self.outage.borrow()
+    }
+
+    /// Completes when this replica has an outage that `matters` to the caller.
+    pub(crate) async fn until_outage(&self, matters: impl Fn(&Outage) -> bool) -> Outage {
+        let mut outage = self.outage.clone();
+        let found = outage.wait_for(|now| now.as_ref().is_some_and(&matters)).await.ok().and_then(|now| *now);
+        match found {
+            Some(outage) => outage,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Refuses a call that would wait in vain for this replica to apply entries, while another one could serve it.
+    /// Without a leader, calls wait until their deadline: the whole cell may be waiting for the same election.
+    pub(crate) fn refuse_if_stalled(&self) -> Result<(), v1::Failure> {
+        self.lasting_stall().map_or(Ok(()), |stall| Err(outage_failure(stall)))
+    }
+
+    pub(crate) fn lasting_stall(&self) -> Option<Outage> {
+        self.outage().filter(|outage| outage.is_stall() && outage.is_lasting)
     }
 
     pub(crate) async fn status(&self) -> v1::StatusReply {
@@ -200,4 +227,9 @@ impl Front {
     pub(crate) async fn stopped(&self) {
         let _ = self.stop.clone().wait_for(|stop| *stop).await;
     }
+}
+
+/// The error that tells a client to move.
+pub(crate) fn outage_failure(outage: Outage) -> v1::Failure {
+    translate::failure(Code::Unavailable, format!("{outage}; use another replica"))
 }

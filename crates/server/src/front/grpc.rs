@@ -14,6 +14,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::backups::BackupService;
 use super::calls::{Deduplication, Front, SingleCall};
 use super::digests::Digests;
+use super::grpc_health::HealthService;
+use super::leader_reports::LeadershipService;
 use super::renewals::LeaseService;
 use super::{members, session, translate};
 use crate::audit::Sender;
@@ -27,8 +29,11 @@ pub(crate) fn routes(front: &Arc<Front>) -> Routes {
     let service = BramahServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_REPLY_BYTES);
-    let routes = Routes::new(service).add_service(BackupService::server(Arc::clone(front)));
-    routes.add_service(LeaseService::server(Arc::clone(front)))
+    Routes::new(service)
+        .add_service(BackupService::server(Arc::clone(front)))
+        .add_service(LeaseService::server(Arc::clone(front)))
+        .add_service(LeadershipService::server(Arc::clone(front)))
+        .add_service(HealthService::server(Arc::clone(front)))
 }
 
 struct Service {

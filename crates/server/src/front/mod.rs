@@ -15,6 +15,8 @@ pub(crate) mod members;
 pub(crate) mod status;
 pub(crate) mod opening;
 pub(crate) mod calls;
+mod leader_reports;
+mod grpc_health;
 mod renewals;
 mod session;
 mod backups;

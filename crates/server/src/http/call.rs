@@ -21,7 +21,7 @@ use super::pacing::Admission;
 use super::problem::{Problem, Result};
 use crate::audit::Sender;
 use crate::front::authenticator::Identity;
-use crate::front::calls::{Deduplication, Front, SingleCall};
+use crate::front::calls::{Deduplication, Front, SingleCall, outage_failure};
 use crate::front::opening::{self, Credentials};
 use crate::front::translate;
 use crate::metrics::{RequestKind, RequestOutcome};
@@ -143,8 +143,18 @@ impl Call {
 
     /// Waits for an event, but no longer than `until`.
     pub(super) async fn wait_for(&self, follower: &mut Follower, until: Instant) -> Result<()> {
+        self.unless_interrupted(async {
+            let _ = timeout_at(until, follower.next(usize::MAX)).await;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Does a step of a request that waits, unless the request has to end first.
+    pub(super) async fn unless_interrupted<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::select! {
-            _ = timeout_at(until, follower.next(usize::MAX)) => Ok(()),
+            biased;
+            result = step => result,
             problem = self.interruption() => Err(problem),
         }
     }
@@ -153,6 +163,7 @@ impl Call {
     pub(super) async fn interruption(&self) -> Problem {
         tokio::select! {
             () = self.front().stopped() => Problem::new(Code::Unavailable, "this replica is stopping; ask another one"),
+            outage = self.front().until_outage(|outage| outage.is_lasting) => outage_failure(outage).into(),
             () = self.front().authenticator.clone().until_revoked(Some(self.identity.clone())) => {
                 Problem::new(Code::Unauthenticated, "the token was revoked")
             }
@@ -181,6 +192,7 @@ impl Call {
 
     /// Renews the lease, and returns its length in milliseconds. This is also a read barrier.
     pub(super) async fn renew(&self, session: SessionKey) -> Result<u32> {
+        self.front().refuse_if_stalled()?;
         let credentials = Credentials { principal: self.principal(), secret: session.secret };
         let renewing = opening::resume(self.cell(), session.id, &credentials, self.deadline());
         self.counted(RequestKind::KeepAlive, renewing).await.map(|(_, granted_ms)| granted_ms)

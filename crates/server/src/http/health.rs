@@ -5,7 +5,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use bramah_cell::Cell;
+use bramah_cell::{Cell, Outage};
 use http::StatusCode;
 use http::request::Parts;
 use tokio::time::Instant;
@@ -34,8 +34,13 @@ pub(super) async fn ready(front: &Front, head: &Parts) -> Response {
     let stops = *front.stop.borrow() || front.cell.is_stopping();
     checks.push(Check { name: "shutdown", problem: stops.then(|| "the replica is stopping".to_owned()) });
     checks.push(Check { name: "membership", problem: front.cell.absence() });
-    let read = front.cell.read_barrier(Instant::now() + READ_LIMIT).await;
-    checks.push(Check { name: "linearizable-read", problem: read.err().map(|error| error.to_string()) });
+    let problem = match front.outage().filter(Outage::is_stall) {
+        Some(stall) => Some(stall.to_string()),
+        None => {
+            front.cell.read_barrier(Instant::now() + READ_LIMIT).await.err().map(|error| error.to_string())
+        }
+    };
+    checks.push(Check { name: "linearizable-read", problem });
     report("readyz", head, checks)
 }
 

@@ -4,6 +4,7 @@
 //! their KeepAlives as a replica does, from leases that it gets in bulk. It stores nothing, so a client can continue its
 //! session at any other proxy or replica.
 
+mod standing;
 mod replicas;
 mod stream;
 mod service;

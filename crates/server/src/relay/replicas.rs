@@ -9,11 +9,13 @@ use bramah_wire::pool::{Connection, Pool};
 use bramah_wire::transport::{Timeouts, Transport};
 use bramah_wire::v1;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::standing::{self, Reports, Standing};
 use crate::keep_alive_batcher::KeepAliveBatcher;
 
 /// How long a batch waits for its leases. A replica gives up a little earlier.
@@ -38,7 +40,8 @@ pub(super) enum Renewed {
 type Waiting = (KeepAlive, Channel, oneshot::Sender<Renewed>);
 
 pub(super) struct Replicas {
-    pool: Pool,
+    pool: Arc<Pool>,
+    reports: Reports,
     known: Mutex<Known>,
 }
 
@@ -55,6 +58,8 @@ struct Replica {
     keep_alives: KeepAliveBatcher<Waiting>,
     /// Keeps a connection open between single calls.
     latest: Mutex<Option<Arc<Connection>>>,
+    standing: watch::Receiver<Standing>,
+    _following: AbortOnDropHandle<()>,
 }
 
 /// The way of one stream or call to a replica.
@@ -66,12 +71,14 @@ pub(super) struct Upstream {
 
 impl Replicas {
     pub(super) fn new(addresses: Vec<String>, transport: Arc<dyn Transport>) -> Replicas {
+        let pool = Arc::new(Pool::new(transport, Timeouts::default()));
+        let reports = Reports::default();
         let known = Known {
             given: addresses.len(),
-            replicas: addresses.into_iter().map(Replica::at).collect(),
+            replicas: addresses.into_iter().map(|address| Replica::at(address, &pool, &reports)).collect(),
             turn: 0,
         };
-        Replicas { pool: Pool::new(transport, Timeouts::default()), known: Mutex::new(known) }
+        Replicas { pool, reports, known: Mutex::new(known) }
     }
 
     /// Connects to the replica whose turn it is, or to the next one that can be reached.
@@ -98,8 +105,8 @@ impl Replicas {
     fn in_turn(&self) -> Vec<Arc<Replica>> {
         let mut known = self.known.lock();
         known.turn = known.turn.wrapping_add(1);
-        let is_good = |replica: &Arc<Replica>| replica.failed.lock().is_none_or(|at| at.elapsed() > PAUSE);
-        let (mut good, failed): (Vec<_>, Vec<_>) = known.replicas.iter().cloned().partition(is_good);
+        let (mut good, failed): (Vec<_>, Vec<_>) =
+            known.replicas.iter().cloned().partition(|replica| replica.is_good());
         let first = known.turn % good.len().max(1);
         good.rotate_left(first);
         good.extend(failed);
@@ -118,16 +125,29 @@ impl Replicas {
         replicas.extract_if(*given.., has_left).for_each(drop);
         for address in addresses() {
             if replicas.len() < MOST && replicas.iter().all(|replica| replica.address != *address) {
-                replicas.push(Replica::at(address.clone()));
+                replicas.push(Replica::at(address.clone(), &self.pool, &self.reports));
             }
         }
     }
 }
 
 impl Replica {
-    fn at(address: String) -> Arc<Replica> {
+    fn at(address: String, pool: &Arc<Pool>, reports: &Reports) -> Arc<Replica> {
         let keep_alives = KeepAliveBatcher::spawn(renew_all);
-        Arc::new(Replica { address, failed: Mutex::default(), keep_alives, latest: Mutex::default() })
+        let (sender, standing) = watch::channel(Standing::Good);
+        let following = standing::follow(Arc::clone(pool), address.clone(), reports.clone(), sender);
+        Arc::new(Replica {
+            address,
+            failed: Mutex::default(),
+            keep_alives,
+            latest: Mutex::default(),
+            standing,
+            _following: AbortOnDropHandle::new(tokio::spawn(following)),
+        })
+    }
+
+    fn is_good(&self) -> bool {
+        *self.standing.borrow() == Standing::Good && self.failed.lock().is_none_or(|at| at.elapsed() > PAUSE)
     }
 
     fn note_failure(&self) {
@@ -151,6 +171,10 @@ impl Upstream {
             self.replica.note_failure();
         }
         is_unavailable
+    }
+
+    pub(super) fn standing(&self) -> &watch::Receiver<Standing> {
+        &self.replica.standing
     }
 
     pub(super) fn renew(&self, keep_alive: KeepAlive) -> oneshot::Receiver<Renewed> {

@@ -1,6 +1,7 @@
 //! Passes the stream of one session on to a replica, except for its plain KeepAlives.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bramah_wire::leases::KeepAlive;
 use bramah_wire::v1;
@@ -11,6 +12,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use super::replicas::{Renewed, Replicas, Upstream};
+use super::standing::Standing;
 
 /// One KeepAlive in this many goes to the replica on the stream. Its answer tells the client how far its watches have got.
 const ON_STREAM: u32 = 16;
@@ -49,23 +51,49 @@ impl Relay {
         requests: Streaming<v1::SessionRequest>,
         replies: Streaming<v1::SessionReply>,
     ) {
+        // Whether calls were passed on since the last reply.
+        let is_waiting = AtomicBool::new(false);
         tokio::select! {
-            _ = self.pass_replies(replies) => {}
-            _ = self.pass_requests(requests) => {}
+            _ = self.pass_replies(replies, &is_waiting) => {}
+            _ = self.pass_requests(requests, &is_waiting) => {}
+            () = self.until_left_behind(&is_waiting) => {}
             () = self.to_client.closed() => {}
         }
     }
 
-    async fn pass_replies(&self, mut replies: Streaming<v1::SessionReply>) -> Option<()> {
+    /// Completes when the session should move to another replica. Only a change counts: a stream is opened at a replica
+    /// in bad standing only if no other one can be reached.
+    async fn until_left_behind(&self, is_waiting: &AtomicBool) {
+        let mut standing = self.upstream.standing().clone();
+        standing.mark_unchanged();
+        while standing.changed().await.is_ok() {
+            match *standing.borrow_and_update() {
+                Standing::LeftBehind => return,
+                Standing::Superseded if is_waiting.load(Relaxed) => return,
+                Standing::Superseded | Standing::Good => {}
+            }
+        }
+    }
+
+    async fn pass_replies(
+        &self,
+        mut replies: Streaming<v1::SessionReply>,
+        is_waiting: &AtomicBool,
+    ) -> Option<()> {
         loop {
             let failed = |_: &Status| self.upstream.note_failure();
             let mut reply = Box::new(replies.message().await.inspect_err(failed).ok()??);
+            is_waiting.store(false, Relaxed);
             hide_replicas(&mut reply, &self.replicas);
             self.to_client.send(reply).await.ok()?;
         }
     }
 
-    async fn pass_requests(&self, mut requests: Streaming<v1::SessionRequest>) -> Option<()> {
+    async fn pass_requests(
+        &self,
+        mut requests: Streaming<v1::SessionRequest>,
+        is_waiting: &AtomicBool,
+    ) -> Option<()> {
         let (mut renewing, mut keep_alives, mut failures) = (FuturesOrdered::new(), 0, 0);
         loop {
             let request = tokio::select! {
@@ -75,6 +103,12 @@ impl Relay {
                     continue;
                 }
             };
+            if !request.calls.is_empty() {
+                if *self.upstream.standing().borrow() == Standing::Superseded {
+                    return None;
+                }
+                is_waiting.store(true, Relaxed);
+            }
             let is_plain = request == plain_keep_alive(request.confirmed);
             keep_alives = (keep_alives + u32::from(is_plain)) % ON_STREAM;
             if is_plain && keep_alives != 0 && renewing.len() < MAX_KEEP_ALIVES {

@@ -14,6 +14,7 @@ mod holders;
 mod http;
 mod listings;
 mod monitoring;
+mod outages;
 mod principals;
 mod raw;
 mod recipes;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bramah_cell::spans::OpenSpan;
-use bramah_cell::{Cell, Leadership, Members, ProposeError, Requests};
+use bramah_cell::{Cell, Members, ProposeError, Requests};
 use bramah_machine::{Identity, MAX_BATCH_REQUESTS, Principal, Request, SessionId};
 use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
@@ -31,8 +31,9 @@ use self::notifications::{MAX_WATCH_STATES, Notifier};
 use self::replies::{Backlog, Outbox, Outgoing, Reader, replies};
 use super::batcher::SUBMISSION_BYTES;
 use super::calls::Front;
+use super::leader_reports::NamedLeader;
 use super::long_reads::LongReads;
-use super::members::{leader, members};
+use super::members::members;
 use super::observer::{Observed, Observer};
 use super::opening;
 use super::pinned::PinnedStates;
@@ -100,6 +101,7 @@ async fn begin(
     backlog: &Arc<Backlog>,
 ) -> Result<(Session, v1::SessionReply), v1::Failure> {
     let principal = principal?;
+    context.front.refuse_if_stalled()?;
     let cell = context.front.cell.clone();
     let opening::Opened { id, mut head } =
         opening::open(&cell, &principal, first, Instant::now() + OPEN_LIMIT).await?;
@@ -199,15 +201,15 @@ impl Session {
         mut requests: Streaming<v1::SessionRequest>,
         stop: watch::Receiver<bool>,
     ) {
-        let (mut leadership, mut members_now) = (self.cell.leadership(), self.cell.follow_members());
-        leadership.mark_unchanged();
+        let mut leader = NamedLeader::new(self.cell.clone());
+        let mut members_now = self.cell.follow_members();
         members_now.mark_unchanged();
-        self.send_changes_since(first_reply);
+        self.send_changes_since(first_reply, leader.current());
         if let Some(why) = self.reason_to_refuse(&first) {
             return self.refuse(why);
         }
         let ends_at_once = self.process(first);
-        let following = follow_cell(self.cell.clone(), self.out.clone(), leadership, members_now, stop);
+        let following = follow_cell(self.cell.clone(), self.out.clone(), leader, members_now, stop);
         let following = AbortOnDropHandle::new(tokio::spawn(following));
         tokio::spawn(async move {
             if ends_at_once || self.run(&mut requests, following).await {
@@ -246,8 +248,11 @@ impl Session {
     }
 
     /// Tells the client what has changed since the first reply. Later changes are sent when they happen.
-    fn send_changes_since(&self, v1::SessionReply { leader: told, opened, .. }: &v1::SessionReply) {
-        let leader = leader(&self.cell);
+    fn send_changes_since(
+        &self,
+        v1::SessionReply { leader: told, opened, .. }: &v1::SessionReply,
+        leader: v1::Leader,
+    ) {
         if told.as_ref().is_some_and(|told| *told != leader) {
             self.send(Outgoing::Leader(leader));
         }
@@ -500,13 +505,13 @@ impl Writes {
 async fn follow_cell(
     cell: Cell,
     out: Outbox,
-    mut leadership: watch::Receiver<Leadership>,
+    mut leader: NamedLeader,
     mut members_now: watch::Receiver<Members>,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
         tokio::select! {
-            Ok(()) = leadership.changed() => out.send(Outgoing::Leader(leader(&cell))),
+            leader = leader.next() => out.send(Outgoing::Leader(leader)),
             Ok(()) = members_now.changed() => out.send(Outgoing::Members(members(&cell))),
             () = stopped(&mut stop) => return,
             () = out.closed() => return,

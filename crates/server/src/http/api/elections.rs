@@ -124,13 +124,15 @@ async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Ele
     let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let (mut changes, _) =
         call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None })?;
+    let barrier = || call.counted(RequestKind::Read, call.front().read_barrier(call.deadline()));
+    barrier().await?;
     loop {
-        call.counted(RequestKind::Read, call.front().read_barrier(call.deadline())).await?;
         let leader = leader(&call.cell().view(), call.principal(), &path)?;
         if leader.as_ref().map_or(0, |leader| leader.term) != options.term || Instant::now() >= until {
             return Ok(Json(Election { leader }));
         }
         call.wait_for(&mut changes, until).await?;
+        call.unless_interrupted(barrier()).await?;
     }
 }
 

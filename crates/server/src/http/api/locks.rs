@@ -171,6 +171,9 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
                 // No event says that another request of the session has left the queue.
                 let next_look = Instant::now() + (handles.lease / 3).min(LOOK_EVERY);
                 call.wait_for(&mut grants, until.min(next_look)).await.map_err(Problem::uncertain)?;
+                let look = call.unless_interrupted(handles.look()).await;
+                look.map_err(|problem| if problem.is_temporary() { problem.uncertain() } else { problem })?;
+                continue;
             }
             Place::Waiting { .. } if options.keep_place => {
                 return Err(Problem::new(

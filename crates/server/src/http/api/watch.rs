@@ -163,7 +163,8 @@ impl Watch {
     }
 
     async fn progress(&mut self) -> Result<String> {
-        self.call.front().read_barrier(self.call.deadline()).await?;
+        let call = &self.call;
+        call.unless_interrupted(async { Ok(call.front().read_barrier(call.deadline()).await?) }).await?;
         permit(&self.call, &self.path)?;
         self.next_progress = Instant::now() + PROGRESS_EVERY;
         Ok(self.notice("progress", self.follower.seen()))

@@ -14,57 +14,57 @@ use crate::recipes::in_time;
 
 /// A replica, and the headers to send to it.
 #[derive(Clone)]
-pub(super) struct Api {
-    pub(super) address: SocketAddr,
+pub(crate) struct Api {
+    pub(crate) address: SocketAddr,
     headers: String,
 }
 
 #[derive(Debug)]
-pub(super) struct Answer {
-    pub(super) status: u16,
+pub(crate) struct Answer {
+    pub(crate) status: u16,
     head: String,
-    pub(super) body: bytes::Bytes,
+    pub(crate) body: bytes::Bytes,
 }
 
-pub(super) struct Events(BufReader<TcpStream>);
+pub(crate) struct Events(BufReader<TcpStream>);
 
 #[derive(Debug, Default)]
-pub(super) struct Message {
-    pub(super) event: String,
-    pub(super) id: String,
-    pub(super) data: Value,
+pub(crate) struct Message {
+    pub(crate) event: String,
+    pub(crate) id: String,
+    pub(crate) data: Value,
 }
 
 impl Api {
     /// Waits until the replica serves.
-    pub(super) async fn at(address: SocketAddr) -> Api {
+    pub(crate) async fn at(address: SocketAddr) -> Api {
         let api = Api { address, headers: String::new() };
         api.until("GET /v1/nodes/", |root| root["kind"] == "directory").await;
         api
     }
 
-    pub(super) async fn of(replica: &Alone) -> Api {
+    pub(crate) async fn of(replica: &Alone) -> Api {
         Api::at(replica.server.client_address()).await
     }
 
-    pub(super) async fn of_member(cell: &TestCell, replica: u64) -> Api {
+    pub(crate) async fn of_member(cell: &TestCell, replica: u64) -> Api {
         Api::at(cell.addresses()[replica as usize - 1].parse().expect("an address")).await
     }
 
-    pub(super) fn with(&self, header: &str) -> Api {
+    pub(crate) fn with(&self, header: &str) -> Api {
         Api { headers: format!("{}{header}\r\n", self.headers), ..*self }
     }
 
     /// The same client at another replica.
-    pub(super) fn through(&self, other: &Api) -> Api {
+    pub(crate) fn through(&self, other: &Api) -> Api {
         Api { address: other.address, ..self.clone() }
     }
 
-    pub(super) async fn session(&self) -> Api {
+    pub(crate) async fn session(&self) -> Api {
         self.session_with("lease_ms=60000").await
     }
 
-    pub(super) async fn session_with(&self, query: &str) -> Api {
+    pub(crate) async fn session_with(&self, query: &str) -> Api {
         let opened = self.ask(&format!("POST /v1/sessions?{query}")).await.ok();
         self.with(&format!("Bramah-Session: {}", opened["session"].as_str().expect("text")))
     }
@@ -81,7 +81,7 @@ impl Api {
     }
 
     /// `request` is a method and a target.
-    pub(super) fn send(&self, request: &str, body: &[u8]) -> BoxFuture<'static, Answer> {
+    pub(crate) fn send(&self, request: &str, body: &[u8]) -> BoxFuture<'static, Answer> {
         let (api, request, body) = (self.clone(), request.to_owned(), body.to_vec());
         Box::pin(in_time(async move {
             let (head, mut stream) = api.begin(&request, &body).await;
@@ -91,12 +91,12 @@ impl Api {
         }))
     }
 
-    pub(super) fn ask(&self, request: &str) -> BoxFuture<'static, Answer> {
+    pub(crate) fn ask(&self, request: &str) -> BoxFuture<'static, Answer> {
         self.send(request, &[])
     }
 
     /// Repeats a request until its answer is as wanted.
-    pub(super) async fn until(&self, request: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) async fn until(&self, request: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
         let asking = async {
             loop {
                 match self.ask(request).await.json() {
@@ -108,14 +108,14 @@ impl Api {
         in_time(asking).await
     }
 
-    pub(super) async fn leader(&self) -> u64 {
+    pub(crate) async fn leader(&self) -> u64 {
         self.until("GET /v1/status", |status| status["leader"].is_u64()).await["leader"]
             .as_u64()
             .expect("a number")
     }
 
     /// Begins a watch, whose first message must have this type.
-    pub(super) async fn watch(&self, target: &str, first: &str) -> Events {
+    pub(crate) async fn watch(&self, target: &str, first: &str) -> Events {
         let (head, stream) = in_time(self.begin(&format!("GET /v1/watch{target}"), &[])).await;
         assert!(head.contains("text/event-stream"), "{head}");
         let mut events = Events(stream);
@@ -125,24 +125,24 @@ impl Api {
 }
 
 impl Answer {
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
     /// Empty if it is missing.
-    pub(super) fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
     }
 
     #[track_caller]
-    pub(super) fn ok(&self) -> Value {
+    pub(crate) fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{self:?}");
         self.json()
     }
 
     /// Asserts a problem with this status, whose code or text contains `part`.
     #[track_caller]
-    pub(super) fn fails(&self, status: u16, part: &str) -> Value {
+    pub(crate) fn fails(&self, status: u16, part: &str) -> Value {
         assert_eq!(
             (self.status, self.header("content-type")),
             (status, "application/problem+json"),
@@ -158,7 +158,7 @@ impl Answer {
 
 impl Events {
     /// The next message that is not about progress.
-    pub(super) async fn next(&mut self) -> Message {
+    pub(crate) async fn next(&mut self) -> Message {
         let reading = async {
             let mut message = Message::default();
             loop {

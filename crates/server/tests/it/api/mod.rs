@@ -1,6 +1,6 @@
 //! The HTTP API, as a client without any library sees it.
 
-mod client;
+pub(crate) mod client;
 mod data;
 mod locks;
 mod watches;
