@@ -138,7 +138,8 @@ impl Plan {
         let loads: Vec<Load> = LOADS.iter().filter(is_of_suite).copied().collect();
         let is_wanted = |failure: &Failure| wanted(failure.key(), suite == Suite::Files && !quick);
         let failures = Failure::ALL.into_iter().filter(is_wanted).collect();
-        let keys: Vec<&str> = LOADS.iter().map(|load| load.key).chain(Failure::ALL.map(Failure::key)).collect();
+        let keys: Vec<&str> =
+            LOADS.iter().map(|load| load.key).chain(Failure::ALL.map(Failure::key)).collect();
         if let Some(unknown) = only.iter().find(|only| !keys.contains(&only.as_str())) {
             bail!("{unknown:?} is not a measurement; use one of {}", keys.join(", "));
         }

@@ -243,6 +243,7 @@ impl ClientBuilder {
             token: self.token,
             is_further: false,
             pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
+            leader_lookups: Arc::default(),
             transport,
             seed: self.seed,
             cache_bytes: self.cache_bytes,

@@ -93,17 +93,26 @@ impl Addresses {
         self.next_other(self.last_searched).map(|other| &*self.known[other].address)
     }
 
+    /// All addresses that may lead to another replica, beginning with [`Addresses::other_replica`].
+    pub(crate) fn other_replicas(&self) -> Vec<String> {
+        self.others_after(self.last_searched).map(|other| self.known[other].address.clone()).collect()
+    }
+
     /// Makes [`Addresses::other_replica`] return another address the next time, if there is one.
     pub(crate) fn advance_search(&mut self) {
         self.last_searched = self.next_other(self.last_searched).unwrap_or(0);
     }
 
     fn next_other(&self, index: usize) -> Option<usize> {
+        self.others_after(index).next()
+    }
+
+    fn others_after(&self, index: usize) -> impl Iterator<Item = usize> {
         let (own, count) = (&self.known[self.current], self.known.len());
-        let is_other = |other: usize| {
+        let is_other = move |other: usize| {
             other != self.current && (own.replica == 0 || self.known[other].replica != own.replica)
         };
-        (1..=count).map(|step| (index + step) % count).find(|other| is_other(*other))
+        (1..=count).map(move |step| (index + step) % count).filter(move |other| is_other(*other))
     }
 
     /// `address` is in use from now on. `replica` is the replica that has it, or 0.

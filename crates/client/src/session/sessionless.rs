@@ -32,6 +32,7 @@ const ASK_NEXT_AFTER: Duration = Duration::from_secs(1);
 /// Makes the calls from `queue`, until the queue is closed and all calls are answered.
 pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sender<()>) {
     let settings = Arc::new(settings);
+    let preferred = Arc::<AtomicUsize>::default();
     let (mut drained, mut running) = (Drained::default(), JoinSet::new());
     let mut closing = false;
     while !closing || !running.is_empty() {
@@ -41,7 +42,7 @@ pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sen
         }
         closing |= queue.drain(&mut drained);
         for call in drained.calls.drain(..) {
-            running.spawn(answer(settings.clone(), call));
+            running.spawn(answer(settings.clone(), preferred.clone(), call));
         }
         for request in drained.requests.drain(..) {
             // Without a session there are no handles, so no other kind of request comes.
@@ -53,8 +54,8 @@ pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sen
     }
 }
 
-async fn answer(settings: Arc<Settings>, call: Call) {
-    let outcome = PendingCall::new(&settings, &call).answer().await;
+async fn answer(settings: Arc<Settings>, preferred: Arc<AtomicUsize>, call: Call) {
+    let outcome = PendingCall::new(&settings, &call).answer(&preferred).await;
     if let Reply::Caller(caller) = call.reply {
         // The caller may have stopped waiting.
         let _ = caller.send(outcome.map(|outcome| Answered { outcome, session: 0 }));
@@ -79,10 +80,14 @@ impl<'a> PendingCall<'a> {
     /// Asks one replica after another until one answers, or until the deadline. A silent replica may have stopped, or
     /// be cut off, so the client asks the next one as well, and still accepts an answer from the first. The cell
     /// executes the call once, because all copies have the same key.
-    async fn answer(&self) -> Result<Outcome, Error> {
+    ///
+    /// It begins at the address that answered last, whose index is `preferred`, so that a silent replica does not delay
+    /// every call.
+    async fn answer(&self, preferred: &AtomicUsize) -> Result<Outcome, Error> {
         let mut addresses = Addresses::new(self.settings.addresses.clone(), 0);
         let (mut unasked, mut asked) =
             ((0..addresses.len()).collect::<VecDeque<_>>(), FuturesUnordered::new());
+        unasked.rotate_left(preferred.load(Relaxed));
         let mut failures = 0;
         while Instant::now() < self.call.deadline {
             if let Some(index) = unasked.pop_front() {
@@ -95,9 +100,13 @@ impl<'a> PendingCall<'a> {
             let error = match answer {
                 Ok(Outcome::Failure(failure)) if is_transient(failure.code()) => failure.message,
                 Ok(Outcome::Failure(failure)) => {
+                    preferred.store(index, Relaxed);
                     return Err(Error::from_failure(failure, self.is_uncertain()));
                 }
-                Ok(outcome) => return Ok(outcome),
+                Ok(outcome) => {
+                    preferred.store(index, Relaxed);
+                    return Ok(outcome);
+                }
                 Err(error) => error,
             };
             let address = addresses.get(index).to_owned();

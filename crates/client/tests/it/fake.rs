@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bramah_client::transport::{Transport, incoming};
 use bramah_client::{Client, ClientBuilder};
+use bramah_wire::leader::leadership_server::{Leadership, LeadershipServer};
+use bramah_wire::leader::{FollowRequest, LeaderReport};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
 use bramah_wire::v1::failure::Code;
@@ -94,6 +96,8 @@ pub(crate) struct State {
     streams: Vec<Subscriber>,
     /// While this is set, the cell reports no events and no lock states.
     pub(crate) mute: bool,
+    /// Everybody who has asked a replica who leads.
+    pub(crate) lookups: Vec<(u64, mpsc::UnboundedSender<Result<LeaderReport, Status>>)>,
     /// The `authorization` of each stream and call.
     pub(crate) tokens: Vec<Option<String>>,
 }
@@ -157,7 +161,8 @@ impl Cell {
         self.state().behaviours.insert(replica, usual);
         let listener = self.network.listen(&address(replica)).await.unwrap();
         let service = BramahServer::new(Replica { cell: self.clone(), replica });
-        let server = tonic::transport::Server::builder().add_service(service);
+        let reports = LeadershipServer::new(Replica { cell: self.clone(), replica });
+        let server = tonic::transport::Server::builder().add_service(service).add_service(reports);
         tokio::spawn(server.serve_with_incoming(incoming(listener, 100)));
     }
 
@@ -195,6 +200,17 @@ impl Cell {
     pub(crate) fn tell(&self, replica: u64, reply: &v1::SessionReply) {
         for stream in self.state().streams.iter().filter(|stream| stream.replica == replica) {
             let _ = stream.replies.send(Ok(reply.clone()));
+        }
+    }
+
+    /// The replicas that are not stopped name this leader from now on.
+    pub(crate) fn elect(&self, leader: &v1::Leader) {
+        let State { behaviours, lookups, .. } = &mut *self.state();
+        for behaviour in behaviours.values_mut().filter(|behaviour| !behaviour.stopped) {
+            behaviour.leader = Some(leader.clone());
+        }
+        for (replica, reports) in lookups.iter().filter(|(replica, _)| !behaviours[replica].stopped) {
+            let _ = reports.send(Ok(report(*replica, leader.clone())));
         }
     }
 
@@ -404,6 +420,26 @@ impl Bramah for Replica {
     ) -> Result<Response<v1::ChangeMembersReply>, Status> {
         Err(Status::unimplemented("the client's session has no use for it"))
     }
+}
+
+#[tonic::async_trait]
+impl Leadership for Replica {
+    type FollowStream = UnboundedReceiverStream<Result<LeaderReport, Status>>;
+
+    async fn follow(&self, _: Request<FollowRequest>) -> Result<Response<Self::FollowStream>, Status> {
+        let (reports, outgoing) = mpsc::unbounded_channel();
+        let mut state = self.cell.state();
+        let behaviour = &state.behaviours[&self.replica];
+        if !behaviour.stopped {
+            let _ = reports.send(Ok(report(self.replica, behaviour.leader.clone().unwrap_or_default())));
+        }
+        state.lookups.push((self.replica, reports));
+        Ok(Response::new(UnboundedReceiverStream::new(outgoing)))
+    }
+}
+
+fn report(replica: u64, leader: v1::Leader) -> LeaderReport {
+    LeaderReport { replica, leader: leader.replica, term: leader.term, leader_address: leader.address }
 }
 
 /// The stream of one client to one replica.

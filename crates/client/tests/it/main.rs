@@ -12,6 +12,7 @@ mod locks;
 mod network;
 mod outside;
 mod places;
+mod silent_leader;
 mod spreading;
 mod watches;
 mod world;

@@ -214,10 +214,10 @@ async fn a_replica_tells_its_status() {
 }
 
 /// A replica may be cut off from the others but not from its clients. The client leaves it when it has known of no
-/// leader for longer than an election takes, whether it was the leader or not, and whatever it answers meanwhile.
+/// leader for longer than an election takes, whatever it answers meanwhile. It leaves a replaced leader sooner.
 #[tokio::test(start_paused = true)]
 async fn a_replica_without_a_leader_is_left() {
-    for (led_by, route) in [(1, Route::Leader), (3, Route::Fixed(0))] {
+    for (led_by, route, millis) in [(1, Route::Leader, 150), (3, Route::Fixed(0), 1_000)] {
         let cell = Cell::start(3).await;
         cell.behave(1, |replica| replica.leader = Some(leader(led_by, 5)));
         cell.behave(2, |replica| replica.leader = Some(leader(2, 6)));
@@ -230,7 +230,7 @@ async fn a_replica_without_a_leader_is_left() {
         let start = Instant::now();
         assert_eq!(client.counter("/c").increment(1).await.unwrap(), 1);
         let took = start.elapsed();
-        assert!(took >= Duration::from_secs(1) && took < Duration::from_millis(1100), "{took:?}");
+        assert!((millis..millis + 100).contains(&took.as_millis()), "{took:?}");
         let info = client.session().unwrap();
         assert!(info.session == session && info.replica != 1, "{info:?}");
         cell.act(|world| assert_eq!(world.set("/f", "new"), 1));
@@ -306,6 +306,8 @@ async fn a_single_call_asks_another_replica_too() {
     assert_eq!(client.counter("/c").increment(1).await.unwrap(), 1);
     let took = start.elapsed();
     assert!(took >= Duration::from_secs(2) && took < Duration::from_millis(2100), "{took:?}");
+    client.counter("/c").get().await.unwrap();
+    assert_eq!(cell.network.attempts(&address(1)), 1, "the next call begins where the last one was answered");
     cell.behave(3, |replica| replica.stopped = true);
     let error = client.counter("/c").increment(1).await.unwrap_err();
     assert!(error.may_have_been_done(), "{error:?}");

@@ -3,10 +3,10 @@
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bramah_client::transport::Tcp;
 use bramah_client::{ClientBuilder, ReplicaStatus};
 use bramah_server::probe::{PeerAnswer, PeerProbe, Standing};
 use futures_util::future::join_all;
-use bramah_client::transport::Tcp;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 

@@ -13,6 +13,7 @@ use super::placement::Destination;
 use super::state::{Attempt, Purpose, Session};
 use crate::session::calls::is_transient;
 use crate::session::events::{Leader, SessionEvent};
+use crate::session::leader_lookup::Successor;
 use crate::session::link::{self, Link, OpenError, OpenReply};
 use crate::session::view::SessionView;
 
@@ -26,6 +27,10 @@ impl Session {
             return;
         }
         self.attempt.take_if(|attempt| attempt.purpose == Purpose::FindMajority);
+        self.leader_updated(learned);
+    }
+
+    fn leader_updated(&mut self, learned: LeaderUpdate) {
         if learned == LeaderUpdate::NothingNew {
             return;
         }
@@ -36,6 +41,45 @@ impl Session {
         }
         // The cell refused some calls because it had no leader. They can be sent again now.
         self.calls.end_backoffs();
+    }
+
+    /// The term of the leader and when to doubt that it still leads, if the session is there and waits for answers. A
+    /// follower reports a new leader by itself, and behind a proxy, which hides the address, the proxy does this work.
+    fn doubt(&self) -> Option<(u64, Instant)> {
+        let at = self.silence.doubt_at()?;
+        let link = self.link.as_ref()?;
+        let leader = self
+            .leader
+            .get()
+            .filter(|leader| leader.replica == link.replica && !leader.address.is_empty())?;
+        Some((leader.term, at))
+    }
+
+    /// Asks another replica who leads while the leader is silent. The session stays until there is a successor.
+    pub(super) fn check_leader(&mut self, now: Instant) {
+        match self.doubt().filter(|(_, at)| now >= *at) {
+            None => self.lookup = None,
+            Some(_) if self.lookup.is_some() => {}
+            Some((term, _)) => {
+                let others = || self.addresses.other_replicas();
+                self.lookup = Some(self.settings.leader_lookups.after(term, &self.settings.pool, others));
+            }
+        }
+    }
+
+    pub(super) fn looked_up(&mut self, found: Option<Successor>, now: Instant) {
+        self.lookup = None;
+        let Some(Successor { leader, named_at }) = found else { return };
+        let is_reelected = self.link.as_ref().is_some_and(|link| link.replica == leader.replica);
+        let learned = self.leader.learn_from_other(leader, now);
+        self.leader_updated(learned);
+        let is_news = learned != LeaderUpdate::NothingNew;
+        if !is_news || is_reelected || self.end.is_ending() || self.end.refused_since().is_some() {
+            return;
+        }
+        tracing::debug!(%named_at, "the leader is silent, and another replica names its successor");
+        // This replica is known to be reachable, unlike the leader. A busy session moves on from there.
+        self.start_attempt(named_at, Purpose::FindMajority);
     }
 
     /// Starts to connect if the session has no connection, or should use another replica.
@@ -304,7 +348,9 @@ impl Session {
         let may_move = settled && self.leader_elsewhere(link).is_some();
         let search = self.next_search().filter(|_| settled).map(|(_, at)| at);
         let overdue = self.lease.overdue().filter(|_| !self.end.is_ending());
-        let times = [self.silence.next_check(), may_move.then_some(self.leader.next_move()), search, overdue];
+        let doubt = self.doubt().filter(|_| self.lookup.is_none()).map(|(_, at)| at);
+        let times =
+            [self.silence.next_check(), may_move.then_some(self.leader.next_move()), search, overdue, doubt];
         times.into_iter().chain(keep_alives).flatten().min()
     }
 }

@@ -55,6 +55,11 @@ impl KnownLeader {
             return LeaderUpdate::NoLeader;
         }
         self.leaderless_since = None;
+        self.learn_from_other(leader, now)
+    }
+
+    /// Takes the leader that a replica other than the current one names.
+    pub(super) fn learn_from_other(&mut self, leader: v1::Leader, now: Instant) -> LeaderUpdate {
         let learned = match &self.leader {
             Some(known) if known.term > leader.term || *known == leader => return LeaderUpdate::NothingNew,
             Some(_) => LeaderUpdate::Changed,

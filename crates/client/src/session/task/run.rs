@@ -14,6 +14,7 @@ use tonic::Status;
 use super::state::{Attempt, Session};
 use crate::error::Error;
 use crate::session::calls::is_transient;
+use crate::session::leader_lookup::{Lookup, Successor};
 use crate::session::link::{self, Link, OpenError, OpenReply};
 use crate::session::lock_state::Ended;
 use crate::session::queue::{MAX_BATCH_BYTES, TaskRequest};
@@ -21,6 +22,7 @@ use crate::session::queue::{MAX_BATCH_BYTES, TaskRequest};
 enum Event {
     Reply(Result<Option<v1::SessionReply>, Status>),
     Attempted(Result<(Link, OpenReply), OpenError>),
+    LookedUp(Option<Successor>),
     Calls,
     Room,
     Time,
@@ -47,6 +49,7 @@ impl Session {
             biased;
             reply = next_reply(&mut self.link) => Event::Reply(reply),
             result = next_attempt(&mut self.attempt) => Event::Attempted(result),
+            found = next_lookup(&mut self.lookup) => Event::LookedUp(found),
             () = room(blocked) => Event::Room,
             () = self.queue.woken() => Event::Calls,
             () = self.timer.fired() => Event::Time,
@@ -59,6 +62,7 @@ impl Session {
             Event::Reply(Ok(None)) => self.stream_ended("the replica ended the stream".into(), now),
             Event::Reply(Err(status)) => self.stream_ended(link::describe(&status), now),
             Event::Attempted(result) => self.attempted(result, now),
+            Event::LookedUp(found) => self.looked_up(found, now),
             Event::Calls | Event::Room | Event::Time => {}
         }
     }
@@ -78,6 +82,7 @@ impl Session {
         self.cache.tick(self.leader.get().filter(|_| self.link.is_some()), now);
         self.flush(now);
         self.connect(now);
+        self.check_leader(now);
         self.queue.release(self.calls.take_released());
         self.timer.arm(self.next_due(), now);
     }
@@ -147,7 +152,7 @@ impl Session {
     // Messages from the replica.
 
     fn replied(&mut self, reply: v1::SessionReply, now: Instant) {
-        self.silence.heard(now);
+        self.silence.replied(!reply.answers.is_empty(), now);
         self.link.iter().for_each(|link| link.connection.note_heard(now));
         self.reconnect.replied();
         if let Some(leader) = reply.leader {
@@ -229,6 +234,9 @@ impl Session {
             if batch.is_empty() && watches.is_empty() && unwatches.is_empty() && !keep_alive && !end {
                 return;
             }
+            if !batch.is_empty() {
+                self.silence.calls_sent(now);
+            }
             let confirmed = self.calls.confirmed();
             place.send(Box::new(v1::SessionRequest {
                 open: None,
@@ -308,6 +316,13 @@ async fn next_reply(link: &mut Option<Link>) -> Result<Option<v1::SessionReply>,
 async fn next_attempt(attempt: &mut Option<Attempt>) -> Result<(Link, OpenReply), OpenError> {
     match attempt {
         Some(attempt) => (&mut attempt.link).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn next_lookup(lookup: &mut Option<Lookup>) -> Option<Successor> {
+    match lookup {
+        Some(lookup) => lookup.await,
         None => std::future::pending().await,
     }
 }

@@ -9,6 +9,9 @@ use tokio::time::Instant;
 const ROUND_TRIPS_OF_SILENCE: u32 = 10;
 /// The shortest and the longest such limit.
 const SILENCE: (Duration, Duration) = (Duration::from_millis(900), Duration::from_millis(2500));
+/// A leader that leaves calls unanswered for this long, plus twice the usual wait, may have been replaced. The other
+/// replicas take a little longer to elect a successor.
+const DOUBT_AFTER: Duration = Duration::from_millis(150);
 /// After this fraction of the limit the client sends a keep-alive to see whether the replica still answers.
 const PROBE_AFTER: f64 = 0.4;
 /// After the limit the client waits this much longer, because a client that was itself suspended has unread replies.
@@ -18,8 +21,12 @@ const SUSPICION_GRACE: Duration = Duration::from_millis(100);
 pub(super) struct Silence {
     /// When the connection last brought a message.
     heard: Instant,
-    /// How long it may bring nothing while an answer is due.
-    limit: Duration,
+    /// How long it took to connect: about one round trip.
+    round_trip: Duration,
+    /// How long calls have recently waited for answers. It rises at once, and falls by an eighth with each answer.
+    usual_wait: Duration,
+    /// Since when calls have waited without any answer.
+    calls_wait_since: Option<Instant>,
     /// Since when an answer has been due.
     owed_since: Option<Instant>,
     /// When the client first noticed that the limit had passed.
@@ -28,19 +35,51 @@ pub(super) struct Silence {
 
 impl Silence {
     pub(super) fn new(now: Instant) -> Self {
-        Self { heard: now, limit: Duration::ZERO, owed_since: None, suspected: None }
+        Self {
+            heard: now,
+            round_trip: Duration::ZERO,
+            usual_wait: Duration::ZERO,
+            calls_wait_since: None,
+            owed_since: None,
+            suspected: None,
+        }
     }
 
-    pub(super) fn connected(&mut self, connected_in: Duration, now: Instant) {
-        let limit = (connected_in * ROUND_TRIPS_OF_SILENCE).clamp(SILENCE.0, SILENCE.1);
-        *self = Self { heard: now, limit, owed_since: None, suspected: None };
+    pub(super) fn connected(&mut self, round_trip: Duration, now: Instant) {
+        *self = Self { round_trip, usual_wait: round_trip, ..Self::new(now) };
+    }
+
+    /// How long the connection may bring nothing while an answer is due. The replica may be near and its majority far.
+    fn limit(&self) -> Duration {
+        (self.round_trip * ROUND_TRIPS_OF_SILENCE).max(self.usual_wait * 3).clamp(SILENCE.0, SILENCE.1)
     }
 
     pub(super) fn nothing_owed(&mut self) {
-        (self.owed_since, self.suspected) = (None, None);
+        self.owed_since = None;
+        self.suspected = None;
+        self.calls_wait_since = None;
     }
 
-    pub(super) fn heard(&mut self, now: Instant) {
+    /// To be called when calls are sent.
+    pub(super) fn calls_sent(&mut self, now: Instant) {
+        self.calls_wait_since.get_or_insert(now);
+    }
+
+    /// To be called for each reply on the stream of this session.
+    pub(super) fn replied(&mut self, has_answers: bool, now: Instant) {
+        if let Some(since) = self.calls_wait_since.filter(|_| has_answers) {
+            self.usual_wait = (now - since).min(SILENCE.0).max(self.usual_wait * 7 / 8);
+            self.calls_wait_since = Some(now);
+        }
+        self.heard(now);
+    }
+
+    /// When to ask another replica who leads; `None`: no calls wait.
+    pub(super) fn doubt_at(&self) -> Option<Instant> {
+        Some(self.calls_wait_since?.max(self.heard) + DOUBT_AFTER + self.usual_wait * 2)
+    }
+
+    fn heard(&mut self, now: Instant) {
         (self.heard, self.suspected) = (now, None);
     }
 
@@ -64,13 +103,14 @@ impl Silence {
         last_keep_alive: Option<Instant>,
         now: Instant,
     ) -> Option<Duration> {
+        self.calls_wait_since = self.calls_wait_since.filter(|_| is_awaiting_answers);
         if !is_awaiting_answers && last_keep_alive.is_none_or(|last_keep_alive| last_keep_alive <= self.heard)
         {
             self.nothing_owed();
             return None;
         }
         self.owes(now);
-        if now < self.since() + self.limit {
+        if now < self.since() + self.limit() {
             return None;
         }
         let suspected = *self.suspected.get_or_insert(now);
@@ -88,13 +128,13 @@ impl Silence {
         self.owed_since?;
         let silent = self.since();
         let was_sent = last_keep_alive.is_some_and(|last_keep_alive| last_keep_alive > silent);
-        (!was_sent).then_some(silent + self.limit.mul_f64(PROBE_AFTER))
+        (!was_sent).then_some(silent + self.limit().mul_f64(PROBE_AFTER))
     }
 
     /// When [`Silence::check`] is due next.
     pub(super) fn next_check(&self) -> Option<Instant> {
         let confirmed_at = self.suspected.map(|at| at + SUSPICION_GRACE);
-        confirmed_at.or_else(|| self.owed_since.map(|_| self.since() + self.limit))
+        confirmed_at.or_else(|| self.owed_since.map(|_| self.since() + self.limit()))
     }
 }
 
@@ -118,6 +158,23 @@ mod tests {
         assert_eq!(silence.check(true, None, at(1150)), Some(Duration::from_millis(1100)));
         silence.heard(at(1150));
         assert_eq!(silence.check(true, None, at(1150)), None);
+    }
+
+    #[test]
+    fn the_limits_follow_how_long_answers_take() {
+        let mut now = Instant::now();
+        let mut silence = Silence::new(now);
+        let mut limits_after = |calls, millis| {
+            for _ in 0..calls {
+                silence.calls_sent(now);
+                now += Duration::from_millis(millis);
+                silence.replied(true, now);
+            }
+            ((silence.doubt_at().unwrap() - now).as_millis(), silence.limit().as_millis())
+        };
+        assert_eq!(limits_after(1, 1), (152, 900));
+        assert_eq!(limits_after(1, 600), (1_350, 1_800));
+        assert_eq!(limits_after(50, 1), (152, 900));
     }
 
     #[test]

@@ -23,6 +23,7 @@ use crate::session::cache::store::Store;
 use crate::session::calls::Calls;
 use crate::session::events::SessionEvent;
 use crate::session::handles::Handles;
+use crate::session::leader_lookup::Lookup;
 use crate::session::lease::Lease;
 use crate::session::link::{Link, OpenError, OpenReply};
 use crate::session::queue::{Drained, Queue};
@@ -56,8 +57,8 @@ pub(super) enum Purpose {
     MoveToLeader,
     /// The same for a move to the session's own replica, or away from a slow one.
     Spread,
-    /// The current replica knows of no leader, and may be cut off from the others: the session moves to a replica
-    /// that knows of one. Such a replica takes over the session only after a leader has confirmed it, so the session
+    /// The current replica knows of no leader or was replaced as leader, and may be cut off: the session moves to a
+    /// replica that knows the leader. Such a replica takes over the session only after a leader has confirmed it, so the session
     /// never leaves a usable replica for a useless one.
     FindMajority,
 }
@@ -94,6 +95,8 @@ pub(crate) struct Session {
     pub(super) addresses: Addresses,
     pub(super) reconnect: Reconnect,
     pub(super) leader: KnownLeader,
+    /// The search for a newer leader, while the current one is silent.
+    pub(super) lookup: Option<Lookup>,
     pub(super) placement: Placement,
     pub(super) silence: Silence,
     /// Messages wait for the connection, which accepts no further ones for now.
@@ -151,6 +154,7 @@ impl Session {
             addresses,
             reconnect: Reconnect::new(now),
             leader: KnownLeader::new(now),
+            lookup: None,
             placement,
             silence: Silence::new(now),
             blocked: false,
