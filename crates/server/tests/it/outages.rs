@@ -5,13 +5,14 @@
 mod gated_disk;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_cell::{Cell, OutageCause, WallClock, World};
 use bramah_client::transport::Tcp;
 use bramah_client::{Client, Route};
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Code, Requests, Responses, Status, methods, pb};
-use bramah_server::InPlace;
+use bramah_server::{InPlace, ServerConfig, Tuning};
 use bramah_wire::grpc_health::health_check_response::ServingStatus;
 use bramah_wire::grpc_health::health_client::HealthClient;
 use bramah_wire::grpc_health::{HealthCheckRequest, HealthCheckResponse};
@@ -62,14 +63,14 @@ impl Drop for Replica {
 }
 
 /// A cell of three. The first replica is a follower.
-async fn three(folder: &std::path::Path) -> [Replica; 3] {
+async fn three(folder: &std::path::Path, tuning: Tuning) -> [Replica; 3] {
     let mut replicas = Vec::new();
     for config in configs_of_three(folder) {
         let disk = GatedDisk::default();
         let world =
             World { disk: Arc::new(disk.clone()), transport: Arc::new(Tcp), clock: WallClock::system() };
         let address = config.clients_listen.clone();
-        let running = InPlace::start(config, world).await.unwrap();
+        let running = InPlace::start(ServerConfig { tuning: tuning.clone(), ..config }, world).await.unwrap();
         replicas.push(Replica { cell: running.cell().clone(), running: Some(running), address, disk });
     }
     let etcd = replicas[0].etcd().await;
@@ -188,7 +189,14 @@ async fn idle_session(address: &str) -> Streaming<v1::SessionReply> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     let folder = tempfile::tempdir().unwrap();
-    let [hung, well, _third] = three(folder.path()).await;
+    // A replica whose disk hangs cannot follow a new leader, so a busy machine must not cause an election.
+    let tuning = Tuning {
+        election_min: Duration::from_millis(2_500),
+        election_max: Duration::from_secs(3),
+        slow_disk: Duration::ZERO,
+        ..Tuning::default()
+    };
+    let [hung, well, _third] = three(folder.path(), tuning).await;
     let mut waiters = Waiters::at(&hung).await;
     let client = Client::builder().addresses(&hung.address).route(Route::Any).deadline(LIMIT);
     let client = client.connect().await.unwrap();
@@ -228,7 +236,7 @@ async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_a_replica_without_a_leader_are_told() {
     let folder = tempfile::tempdir().unwrap();
-    let [alone, others @ ..] = three(folder.path()).await;
+    let [alone, others @ ..] = three(folder.path(), Tuning::default()).await;
     let mut waiters = Waiters::at(&alone).await;
     let etcd = alone.etcd().await;
     let lease = grant(&etcd).await;
