@@ -1,5 +1,6 @@
 //! Starting a replica: checks its settings, opens its folder, and builds its parts and its tasks.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -18,12 +19,13 @@ use super::{Cell, Inner};
 use crate::caches::{CacheLinks, Relay};
 use crate::clock::CellTime;
 use crate::config::{CellConfig, World};
+use crate::consensus::ReplicaId;
 use crate::election::Elections;
 use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
 use crate::peer_service::PeerService;
-use crate::peers::{LeaderTransfer, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork};
+use crate::peers::{LeaderTransfer, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_history};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -35,7 +37,7 @@ use crate::storage::data_folder::{DataFolder, Entrance, Owner};
 use crate::storage::disk;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
-use crate::upkeep::{DiskHealth, StateDigests};
+use crate::upkeep::{DiskHealth, StateDigests, parse_addresses};
 
 impl Cell {
     /// Starts a replica on the runtime of the caller. That runtime should have a thread of its own, so that
@@ -103,6 +105,7 @@ struct Opened {
     log: Log,
     snapshots: SnapshotStore,
     state_machine: StateMachineAdapter,
+    found: BTreeMap<ReplicaId, Target>,
 }
 
 /// Opens the data folder. This reads and checks whole files, so it runs where blocking is allowed.
@@ -122,7 +125,8 @@ async fn open(
         let state_machine =
             StateMachineAdapter::open(disk, snapshots.clone(), bounds, config.tuning.newest_version)
                 .map_err(StartError::Snapshot)?;
-        Ok(Opened { folder, log, snapshots, state_machine })
+        let found = parse_addresses(&folder.addresses());
+        Ok(Opened { folder, log, snapshots, state_machine, found })
     };
     let opened = disk::run(&world.disk, move || Ok(open_all())).await;
     let engine = |error: io::Error| StartError::Engine(error.to_string());
@@ -148,7 +152,7 @@ async fn build(
     opened: Opened,
     spans: SpanRecorder,
 ) -> Result<(Cell, Tasks), StartError> {
-    let Opened { folder, log, snapshots, state_machine } = opened;
+    let Opened { folder, log, snapshots, state_machine, found } = opened;
     let entrance = entrance_of(&folder);
     let machine = state_machine.machine();
     if spans.is_on() {
@@ -163,6 +167,7 @@ async fn build(
         peer_address: addresses.configured(config.replica).unwrap_or_default().peer_address,
         transport: Arc::clone(&world.transport),
         tuning: config.tuning.clone(),
+        found: watch::Sender::new(found),
     };
     let network = PeerNetwork {
         cell_id,

@@ -15,7 +15,9 @@ use crate::raft::Leadership;
 use crate::replica::Replica;
 use crate::requests::{BarrierRequest, Proposer, ReadIndexes};
 use crate::storage::data_folder::Entrance;
-use crate::upkeep::{beat, compact_log, compare_states, forget_confirmed_answers, stop_if_wrong, watch_disk};
+use crate::upkeep::{
+    beat, compact_log, compare_states, forget_confirmed_answers, stop_if_wrong, store_addresses, watch_disk,
+};
 
 /// What the tasks need besides the parts of [`Inner`].
 pub(super) struct Tasks {
@@ -38,6 +40,7 @@ impl Tasks {
         let max_connections = config.tuning.max_peer_connections;
         let elections = || Arc::clone(&cell.replica.elections);
 
+        tokio::spawn(until_stop(stop(), store_addresses(replica(), network.links.local.found.subscribe())));
         let links = Arc::clone(&network.links).run(raft.clone(), network.addresses.clone());
         tokio::spawn(until_stop(stop(), links));
         // This one ends with openraft.

@@ -21,7 +21,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before a voter that is writing its vote to disk is asked again.
 const DISK_PAUSE: Duration = Duration::from_millis(5);
 
-/// For this long after it led without committing anything, a replica lets all others stand first. Otherwise two
+/// For this long after it resigned because of its links, a replica lets all others stand first. Otherwise two
 /// replicas that both lose large packets would take turns for ever.
 const STUCK_MEMORY: Duration = Duration::from_secs(600);
 

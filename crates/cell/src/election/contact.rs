@@ -7,7 +7,7 @@ use openraft::type_config::alias::LeaderIdOf;
 use tokio::time::Instant;
 
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::{Link, PeerNetwork};
+use crate::peers::{Link, Links, PeerNetwork};
 
 /// A leader that says in answer to a probe that it leads may be without heartbeats for this much longer. This
 /// covers a few retransmissions, but not a leader whose heartbeats never arrive.
@@ -103,7 +103,7 @@ impl Contact {
         let confirmed = link.as_ref().and_then(|link| link.condition().led_at);
         let lost = match heard.resigned {
             true => Some("has resigned".to_owned()),
-            false => link.as_ref().and_then(|link| unreachable(link, heard.first)),
+            false => link.as_ref().and_then(|link| unreachable(link, heard.first, &network.links)),
         };
         Assessment {
             leader: Some(leader),
@@ -115,11 +115,15 @@ impl Contact {
 }
 
 /// Why a leader cannot be reached. Its heartbeats may still arrive, but nothing can be forwarded to it.
-fn unreachable(link: &Link, leads_since: Instant) -> Option<String> {
+fn unreachable(link: &Link, leads_since: Instant, links: &Links) -> Option<String> {
+    // If the links to the other voters drop them too, no other leader would do better.
+    if link.drops_large_packets() && links.of_majority(Link::cost).is_some() {
+        return Some("receives no large packets from this replica".to_owned());
+    }
     let outage = link.outage()?;
     // A refusal from before the election concerns an earlier process of this member.
     if outage.refused && outage.since >= leads_since {
-        return Some("is gone".to_owned());
+        return Some("refuses connections".to_owned());
     }
     let lasts = outage.since.max(leads_since).elapsed() >= link.answer_limit();
     lasts.then(|| "cannot be reached".to_owned())

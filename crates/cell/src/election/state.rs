@@ -34,7 +34,7 @@ pub(crate) struct Elections {
     pub(super) leads: AtomicBool,
     /// The latest candidate whose pre-vote this replica granted, and when.
     pub(super) supported: Mutex<Option<(ReplicaId, Instant)>>,
-    /// When this replica last led without committing anything.
+    /// When this replica last resigned although its heartbeats were answered.
     pub(super) stuck_at: Mutex<Option<Instant>>,
     /// Why this replica names no leader.
     pub(super) reason: Mutex<Option<String>>,

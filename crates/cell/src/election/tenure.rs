@@ -1,4 +1,4 @@
-//! The failure detector of a leader: whether it has a majority, and commits what it proposes.
+//! The failure detector of a leader: whether a majority can use it, and whether it commits what it proposes.
 //!
 //! openraft cannot step down by itself, and keeps sending heartbeats that hold the followers back. So a leader
 //! *resigns*: it marks its messages, and its followers take that as the signal to elect another. It keeps
@@ -42,7 +42,7 @@ pub(super) struct Doubt {
     pub(super) reason: String,
     /// Whether it tells its followers to elect another.
     pub(super) resigns: bool,
-    /// Its heartbeats pass and its entries do not, which would be the same if it were elected again.
+    /// Its heartbeats pass and other messages do not, which would be the same if it were elected again.
     pub(super) is_stuck: bool,
 }
 
@@ -91,13 +91,23 @@ impl Tenure {
         self.without_majority = Duration::ZERO;
         let is_late =
             self.without_commit > COMMIT_LIMIT && self.without_commit > commit_limit(network, tuning);
-        (is_late && others_could_commit(raft, network)).then(|| Doubt {
-            reason: "it commits nothing although its heartbeats are answered: the network may drop large \
-                     packets"
-                .to_owned(),
-            resigns: true,
-            is_stuck: true,
-        })
+        let reason = if is_late {
+            "it commits nothing although its heartbeats are answered: the network may drop large packets"
+        } else if !is_majority(membership, &self.able_to_forward(answering, network)) {
+            "no majority can forward requests to it"
+        } else {
+            return None;
+        };
+        let doubt = || Doubt { reason: reason.to_owned(), resigns: true, is_stuck: true };
+        others_could_commit(raft, network).then(doubt)
+    }
+
+    /// Those of `voters` whose clients this leader can serve. What a voter said before this term may be outdated.
+    fn able_to_forward(&self, mut voters: BTreeSet<ReplicaId>, network: &PeerNetwork) -> BTreeSet<ReplicaId> {
+        let is_unable =
+            |link: &Link| link.condition().cannot_forward && self.began.elapsed() > link.answer_limit();
+        voters.retain(|id| !network.links.to(*id).is_ok_and(|link| is_unable(&link)));
+        voters
     }
 
     /// Whether a voter has acknowledged something that this leader sent recently.

@@ -437,7 +437,8 @@ impl PeerService {
         if request.replica != *replica && request.cell_id == *cell_id {
             self.participation.note_call();
         }
-        if let Ok(link) = links.to(request.replica) {
+        let link = links.to(request.replica).ok();
+        if let Some(link) = &link {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }
         let may_lead = self.elections.may_stand() && self.disk_health.report().is_none();
@@ -448,6 +449,7 @@ impl PeerService {
             leads: self.elections.leads(),
             sync_us: Some(log.longest_sync().as_micros() as u64),
             majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
+            cannot_forward: link.is_some_and(|link| link.is_unusable()),
             ..IntroduceReply::default()
         }
     }

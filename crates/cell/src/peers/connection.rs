@@ -1,6 +1,7 @@
 //! One connection to a member. It carries no call until the other end has proved to be that member, and it never
 //! reconnects by itself.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -28,6 +30,9 @@ const OPEN_LIMIT: Duration = Duration::from_secs(10);
 /// How long a member may take to answer a call, before the allowance for its link is added.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
+/// The padding of a large probe. It fills a packet even on a network with jumbo frames.
+const PADDING_BYTES: usize = 10_000;
+
 /// What all connections of a replica share.
 pub(crate) struct Local {
     pub(crate) cell: String,
@@ -37,6 +42,8 @@ pub(crate) struct Local {
     pub(crate) peer_address: String,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) tuning: Tuning,
+    /// Where each member with a host name was last found, also by an earlier process of this replica.
+    pub(crate) found: watch::Sender<BTreeMap<ReplicaId, Target>>,
 }
 
 impl Local {
@@ -48,11 +55,11 @@ impl Local {
 
 /// Where to connect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Target {
+pub(crate) struct Target {
     /// The peer address of the member, which may have a host name.
-    pub(super) address: String,
+    pub(crate) address: String,
     /// One of the socket addresses behind it.
-    pub(super) resolved: String,
+    pub(crate) resolved: String,
 }
 
 /// Why there is no connection.
@@ -136,6 +143,15 @@ impl Connection {
 
     /// Asks the other end who it is. Replicas of every release answer this call, without their disks.
     pub(super) async fn probe(&self, local: &Local, limit: Duration) -> Result<Probed, Failure> {
+        self.probe_with(Vec::new(), local, limit).await
+    }
+
+    /// Whether a probe that fills whole packets goes unanswered. The connection is of no use afterwards if so.
+    pub(super) async fn drops_large_packets(&self, local: &Local, limit: Duration) -> bool {
+        matches!(self.probe_with(vec![0; PADDING_BYTES], local, limit).await, Err(Failure::Silent(_)))
+    }
+
+    async fn probe_with(&self, padding: Vec<u8>, local: &Local, limit: Duration) -> Result<Probed, Failure> {
         let request = IntroduceRequest {
             cell: local.cell.clone(),
             cell_id: local.cell_id,
@@ -143,6 +159,7 @@ impl Connection {
             new: false,
             probe: true,
             peer_address: local.peer_address.clone(),
+            padding: padding.into(),
         };
         let began = Instant::now();
         let answer = timeout(limit, PeerClient::new(self.channel.clone()).introduce(request)).await;

@@ -83,7 +83,11 @@ impl Dialer<'_> {
                         self.report(&targets, &tried);
                     }
                 },
-                () = link.hurry.notified() => tried.values_mut().for_each(|attempts| attempts.next = began),
+                () = link.hurry.notified() => {
+                    // This keeps the order, so that the last addresses get their turn.
+                    let now = Instant::now();
+                    tried.values_mut().for_each(|attempts| attempts.next = attempts.next.min(now));
+                }
                 () = self.news.notified() => {
                     if self.resolvers.iter().any(|resolver| resolver.problem().is_some()) {
                         self.report(&targets, &tried);
@@ -97,11 +101,13 @@ impl Dialer<'_> {
     /// Everything that may lead to the member, the most promising first.
     fn targets(&self, all_addresses: bool) -> Vec<Target> {
         let resolvers = &self.resolvers[..if all_addresses { self.resolvers.len() } else { 1 }];
-        let is_member = |caller: &Target| resolvers.iter().any(|resolver| resolver.address == caller.address);
-        let caller = self.link.caller.lock().clone().filter(is_member);
+        let is_member = |hint: &Target| resolvers.iter().any(|resolver| resolver.address == hint.address);
+        let caller = self.link.caller.lock().clone();
+        let stored = self.link.local.found.borrow().get(&self.link.member).cloned();
+        let hints = caller.into_iter().chain(stored).filter(is_member);
         let resolved = resolvers.iter().flat_map(Resolver::targets);
         let mut targets = Vec::new();
-        for target in self.last_good.clone().into_iter().chain(resolved).chain(caller) {
+        for target in self.last_good.clone().into_iter().chain(resolved).chain(hints) {
             if !targets.contains(&target) {
                 targets.push(target);
             }

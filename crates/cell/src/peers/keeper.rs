@@ -1,6 +1,7 @@
 //! The task that keeps one link connected. It opens every lane in advance, also between followers, so that an
 //! election and the first write after it wait for no look-up and no handshake.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,13 +38,16 @@ pub(super) async fn keep_connected(link: Arc<Link>, addresses: Vec<String>) {
         loop {
             let (control, target) = dial_and_log(&mut dialer).await;
             let began = Instant::now();
+            let lane_broke = Notify::new();
             link.set_up(&target.address, control.channel.clone());
+            remember(&link, &target);
             let failure = tokio::select! {
                 biased;
                 () = control.closed() => Failure::Other("the connection was closed".to_owned()),
                 failure = probe(&link, &control) => failure,
-                never = keep_lane(&link, Lane::Data, &target, &control) => match never {},
-                never = keep_lane(&link, Lane::Sessions, &target, &control) => match never {},
+                never = keep_lane(&link, Lane::Data, &target, &control, &lane_broke) => match never {},
+                never = keep_lane(&link, Lane::Sessions, &target, &control, &lane_broke) => match never {},
+                never = check_large_packets(&link, &target, &lane_broke) => match never {},
             };
             drop(control);
             tracing::debug!(member = link.member, %failure, "the link to a member went down");
@@ -83,6 +87,14 @@ async fn dial_and_log(dialer: &mut Dialer<'_>) -> (Connection, Target) {
     }
 }
 
+fn remember(link: &Link, target: &Target) {
+    if target.address != target.resolved {
+        let is_new =
+            |found: &mut BTreeMap<_, _>| found.insert(link.member, target.clone()).as_ref() != Some(target);
+        link.local.found.send_if_modified(is_new);
+    }
+}
+
 /// Measures the round trip until a probe fails.
 async fn probe(link: &Link, control: &Connection) -> Failure {
     loop {
@@ -96,7 +108,13 @@ async fn probe(link: &Link, control: &Connection) -> Failure {
 
 /// Keeps a lane connected to where the control connection found the member. While no new connection can be made,
 /// the lane shares the control connection.
-async fn keep_lane(link: &Link, lane: Lane, target: &Target, control: &Connection) -> Infallible {
+async fn keep_lane(
+    link: &Link,
+    lane: Lane,
+    target: &Target,
+    control: &Connection,
+    broke: &Notify,
+) -> Infallible {
     let share = || link.set_channel(lane, Some(control.channel.clone()));
     loop {
         let mut opening = pin!(Connection::open(&link.local, link.member, target));
@@ -113,6 +131,7 @@ async fn keep_lane(link: &Link, lane: Lane, target: &Target, control: &Connectio
                 link.set_channel(lane, Some(connection.channel.clone()));
                 connection.closed().await;
                 link.set_channel(lane, None);
+                broke.notify_one();
                 pause.await;
             }
             Err(failure) => {
@@ -121,5 +140,27 @@ async fn keep_lane(link: &Link, lane: Lane, target: &Target, control: &Connectio
                 sleep(LANE_PAUSE).await;
             }
         }
+    }
+}
+
+/// A lane that breaks while the probes are answered suggests a wrong MTU. The check has a connection of its own,
+/// because a packet that is dropped holds up everything behind it.
+async fn check_large_packets(link: &Link, target: &Target, lane_broke: &Notify) -> Infallible {
+    loop {
+        if !link.drops_large_packets() {
+            lane_broke.notified().await;
+        }
+        let drops = match Connection::open(&link.local, link.member, target).await {
+            Ok((connection, _)) => connection.drops_large_packets(&link.local, link.answer_limit()).await,
+            Err(_) => false,
+        };
+        if link.set_drops_large_packets(drops) && drops {
+            tracing::warn!(
+                member = link.member,
+                at = target.resolved,
+                "large packets do not reach a member: check the MTU of the network"
+            );
+        }
+        sleep(PROBE_INTERVAL).await;
     }
 }

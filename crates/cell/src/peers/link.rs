@@ -38,7 +38,7 @@ pub struct LinkStatus {
     pub replica: ReplicaId,
     /// Its peer address.
     pub address: String,
-    /// Why the link is down; `None` while it is up.
+    /// Why the link is down, or cannot carry entries; `None` while it works.
     pub problem: Option<String>,
     /// Why the latest look-up of the host name gave no address. The link uses the last good address meanwhile.
     pub lookup_problem: Option<String>,
@@ -61,6 +61,8 @@ pub(crate) struct Condition {
     pub(crate) sync: Option<Duration>,
     /// The cost of its links to a majority, if it is fit to lead.
     pub(crate) majority_cost: Option<Duration>,
+    /// Its own link to this replica [is unusable](Link::is_unusable).
+    pub(crate) cannot_forward: bool,
 }
 
 /// An interruption of a link.
@@ -79,6 +81,8 @@ struct State {
     channels: [Option<Channel>; 3],
     /// Since when the link is up, or why it is not.
     up: Result<Instant, Outage>,
+    /// Small packets reach the member, and large ones do not.
+    drops_large_packets: bool,
     connects: u64,
 }
 
@@ -136,9 +140,20 @@ impl Link {
         self.round_trips.lock().allowance(&self.local.tuning)
     }
 
-    /// How bad the link is, for choosing a leader. `None` while it is down.
+    /// How bad the link is, for choosing a leader. `None` while it is down or drops large packets.
     pub(crate) fn cost(&self) -> Option<Duration> {
-        self.round_trips.lock().cost().filter(|_| self.is_up())
+        let carries_entries = self.is_up() && !self.drops_large_packets();
+        self.round_trips.lock().cost().filter(|_| carries_entries)
+    }
+
+    pub(crate) fn drops_large_packets(&self) -> bool {
+        self.state.borrow().drops_large_packets
+    }
+
+    /// Whether the link has been down for longer than a call may take, or drops large packets.
+    pub(crate) fn is_unusable(&self) -> bool {
+        let is_down = self.outage().is_some_and(|outage| outage.since.elapsed() >= self.answer_limit());
+        is_down || self.drops_large_packets()
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -194,10 +209,11 @@ impl Link {
     pub(crate) fn status(&self) -> LinkStatus {
         let state = self.state.borrow();
         let round_trips = self.round_trips.lock();
+        let dropped = || state.drops_large_packets.then(|| "large packets are dropped".to_owned());
         LinkStatus {
             replica: self.member,
             address: state.address.clone(),
-            problem: state.up.as_ref().err().map(|outage| outage.problem.clone()),
+            problem: state.up.as_ref().err().map(|outage| outage.problem.clone()).or_else(dropped),
             lookup_problem: self.lookup_problem.lock().clone(),
             since: state.up.as_ref().map_or_else(|outage| outage.since.elapsed(), Instant::elapsed),
             round_trip: round_trips.mean(),
@@ -211,7 +227,8 @@ impl Link {
 impl Link {
     pub(super) fn new(local: Arc<Local>, member: ReplicaId, changes: Arc<Notify>) -> Self {
         let up = Err(Outage::begin(String::new(), Instant::now()));
-        let state = State { address: String::new(), channels: Default::default(), up, connects: 0 };
+        let channels = Default::default();
+        let state = State { address: String::new(), channels, up, drops_large_packets: false, connects: 0 };
         Self {
             local,
             member,
@@ -246,9 +263,15 @@ impl Link {
         self.state.send_modify(|state| state.channels[lane as usize] = channel);
     }
 
+    /// Returns whether this is news.
+    pub(super) fn set_drops_large_packets(&self, drops: bool) -> bool {
+        self.state.send_if_modified(|state| std::mem::replace(&mut state.drops_large_packets, drops) != drops)
+    }
+
     pub(super) fn set_down(&self, problem: String, since: Instant) {
         self.state.send_modify(|state| {
             state.channels = Default::default();
+            state.drops_large_packets = false;
             state.up = Err(Outage::begin(problem, since));
         });
         self.changes.notify_one();
@@ -275,6 +298,7 @@ impl Link {
             led_at: reply.leads.then(Instant::now),
             sync: reply.sync_us.map(Duration::from_micros),
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
+            cannot_forward: reply.cannot_forward,
         };
     }
 }

@@ -19,7 +19,7 @@ use crate::raft::CellRaft;
 
 /// One link for each other member.
 pub(crate) struct Links {
-    pub(super) local: Arc<Local>,
+    pub(crate) local: Arc<Local>,
     links: Mutex<BTreeMap<ReplicaId, Arc<Link>>>,
     /// Two sets during a joint change of the members.
     voter_sets: Mutex<Vec<BTreeSet<ReplicaId>>>,

@@ -17,7 +17,7 @@ mod leader_transfer;
 mod reports;
 
 pub(crate) use addresses::PeerAddresses;
-pub(crate) use connection::Local;
+pub(crate) use connection::{Local, Target};
 pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, who_is_at};
 pub(crate) use leader_transfer::LeaderTransfer;
 pub use link::LinkStatus;

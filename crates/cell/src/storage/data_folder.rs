@@ -22,10 +22,12 @@ const LOCK: &str = "lock";
 /// part in everything.
 const REPLACING: &str = "replacing";
 const MARKER_NEW: &str = "replacing.new";
+const ADDRESSES: &str = "addresses";
+const ADDRESSES_NEW: &str = "addresses.new";
 const LOG: &str = "log";
 const SNAPSHOTS: &str = "snapshots";
 const FORMAT: u32 = 1;
-/// Lock files and identities are never longer than this.
+/// How much of a small file is read. Lock files and identities are never longer.
 const MAX_BYTES: u64 = 4096;
 
 /// Why a data folder can't be used.
@@ -373,6 +375,18 @@ impl DataFolder {
     /// Blocks.
     pub fn differs(&self, index: u64) -> Result<(), FolderError> {
         write_identity(&*self.disk, &self.path, &self.owner, Stage::Differs(index))
+    }
+
+    /// The text of the latest [`DataFolder::store_addresses`]. It is only a hint, so it is empty if it cannot be
+    /// read. Blocks.
+    pub(crate) fn addresses(&self) -> String {
+        let bytes = read_small(&*self.disk, &self.path.join(ADDRESSES)).unwrap_or_default();
+        String::from_utf8(bytes).unwrap_or_default()
+    }
+
+    /// Stores where the other members were last found. Blocks.
+    pub(crate) fn store_addresses(&self, text: &str) -> io::Result<()> {
+        replace_file(&*self.disk, &self.path, (ADDRESSES_NEW, ADDRESSES), text)
     }
 
     /// Whether no log has been opened in the folder yet, which means that the replica is new.

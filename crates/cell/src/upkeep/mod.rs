@@ -2,6 +2,7 @@
 
 mod confirmed_answers;
 mod disk_health;
+mod found_addresses;
 mod log_compaction;
 mod outage;
 mod pulse;
@@ -9,6 +10,7 @@ mod state_digests;
 
 pub(crate) use confirmed_answers::{Confirmations, forget_confirmed_answers};
 pub(crate) use disk_health::{DiskHealth, watch_disk};
+pub(crate) use found_addresses::{parse_addresses, store_addresses};
 pub(crate) use log_compaction::compact_log;
 pub(crate) use outage::watch_outage;
 pub use outage::{Outage, OutageCause};

@@ -224,3 +224,47 @@ async fn a_leader_that_its_followers_cannot_connect_to_is_replaced() {
     keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 5).await;
     until("another replica leads", || cell.replicas[1].leader().is_some_and(|id| id != leader)).await;
 }
+
+/// The leader commits with their acknowledgements, and its other follower refuses them its vote.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_half_of_the_voters_cannot_connect_to_is_replaced() {
+    let cell = settled(4).await;
+    let [leader, _, one, other] = ids(&cell);
+    for follower in [one, other] {
+        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
+        cell.wires.reset(follower, leader);
+    }
+    keep_serving(&cell.replicas[2..], SECOND * 5, SECOND * 10).await;
+}
+
+/// Makes large packets from these replicas to the leader vanish, and has each forward a large write.
+async fn forward_in_vain(cell: &PausedCell, followers: &[Replica]) {
+    for follower in followers {
+        cell.wires.set(follower.id, cell.replicas[0].id, Path { largest: Some(1_000), ..Path::default() });
+        assert!(follower.cell.propose(&large_write(5_000), Instant::now() + MS * 100).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_receives_no_large_packets_is_replaced() {
+    let cell = settled(3).await;
+    forward_in_vain(&cell, &cell.replicas[1..]).await;
+    until("another replica leads", || cell.replicas[1..].iter().any(|it| it.leader() == Some(it.id))).await;
+    serve_within(&cell.replicas[1..], SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_whose_large_packets_are_dropped_says_so_until_they_pass() {
+    let cell = settled(3).await;
+    let term = cell.term();
+    let follower = &cell.replicas[2];
+    forward_in_vain(&cell, &cell.replicas[2..]).await;
+    let says_why = || follower.cell.why_no_leader().is_some_and(|why| why.contains("no large packets"));
+    timeout(SECOND * 10, until("it says why", says_why)).await.expect("within seconds");
+    let problems: Vec<_> = follower.cell.links().into_iter().filter_map(|link| link.problem).collect();
+    assert_eq!(problems, ["large packets are dropped"]);
+    keep_serving(&cell.replicas[..2], MS * 20, SECOND * 5).await;
+    cell.wires.heal();
+    serve_within(&cell.replicas, SECOND * 3).await;
+    assert_eq!(cell.term(), term);
+}

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use bramah_cell::{CellConfig, LinkStatus, ReplicaId};
+use bramah_cell::{CellConfig, Change, LinkStatus, ReplicaId};
 use bramah_wire::transport::Transport;
+use futures_util::future::join_all;
 use tokio::io::AsyncReadExt;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::paused::{MS, PausedCell, Replica, Wires, config, member, socket_of, start, until, write};
+use crate::paused::{LIMIT, MS, PausedCell, Replica, Wires, config, member, socket_of, start, until, write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -35,14 +36,43 @@ async fn an_election_waits_for_no_look_up() {
     assert!(cell.crash_the_leader().await < MS * 100);
 }
 
-/// The others remember its address, and it learns theirs from their calls.
 #[tokio::test(start_paused = true)]
-async fn a_replica_restarts_while_dns_fails() {
+async fn a_replica_that_never_resolved_a_name_is_linked_by_calls() {
+    let wires = Wires::default();
+    wires.dns().fails_at = vec![1];
+    let cell = PausedCell::start_on(wires, &[MS; 3]).await;
+    all_links_are_up(&cell).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_cell_restarts_while_dns_fails() {
     let mut cell = PausedCell::start(&[MS; 3]).await;
     all_links_are_up(&cell).await;
+    sleep(SECOND).await;
     cell.wires.dns().fails_at = vec![1, 2, 3];
-    let restarted = cell.replicas.remove(0).move_to(&cell.wires, socket_of(1)).await;
-    write(&restarted.cell).await;
+    let restart = |replica: Replica| {
+        let socket = socket_of(replica.id);
+        replica.move_to(&cell.wires, socket)
+    };
+    [(1, 2), (1, 3), (2, 3)].into_iter().for_each(|(one, other)| cell.wires.block(one, other));
+    cell.replicas = join_all(cell.replicas.drain(..).map(restart)).await;
+    cell.wires.heal();
+    write(&cell.replicas[0].cell).await;
+}
+
+/// It has nobody to ask, so only the probes of the later members keep it from founding a second cell.
+#[tokio::test(start_paused = true)]
+async fn a_lone_founder_that_lost_its_folder_founds_no_second_cell() {
+    let mut cell = PausedCell::start(&[MS]).await;
+    let learner = start(&cell.wires, config(2, 1), MS).await.expect("no panic");
+    let add = Change::Add { id: 2, member: member(2) };
+    cell.replicas[0].cell.change_members(add, Instant::now() + LIMIT).await.expect("it is added");
+    write(&learner.cell).await;
+    cell.replicas.remove(0).kill().await;
+    sleep(SECOND * 3).await;
+    let wiped = start(&cell.wires, config(1, 1), MS).await.expect("no panic");
+    sleep(SECOND * 5).await;
+    assert_eq!(wiped.leader(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,7 +146,7 @@ async fn a_replica_says_why_it_has_no_leader() {
     let why = left.cell.why_no_leader().expect("it has none");
     let (gone, silent) = (leader.id, other.id);
     for part in [
-        format!("the last leader, replica {gone}, is gone"),
+        format!("the last leader, replica {gone}, refuses connections"),
         format!("replica {gone} at r{gone}.test:7000 is unreachable: the connection was refused"),
         format!("replica {silent} at r{silent}.test:7000 is unreachable: there was no answer"),
     ] {

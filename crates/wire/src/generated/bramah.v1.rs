@@ -2308,6 +2308,9 @@ pub struct IntroduceRequest {
     /// With `probe`: the sender's peer address according to its own settings.
     #[prost(string, tag = "6")]
     pub peer_address: ::prost::alloc::string::String,
+    /// With `probe`: bytes that make the probe fill whole packets.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceReply {
@@ -2345,6 +2348,9 @@ pub struct IntroduceReply {
     /// For probes: the round trip to its nearest majority, in microseconds. Missing: it is not fit to lead.
     #[prost(uint64, optional, tag = "12")]
     pub majority_cost_us: ::core::option::Option<u64>,
+    /// For probes: the answering replica has been unable to forward requests to the sender for seconds.
+    #[prost(bool, tag = "13")]
+    pub cannot_forward: bool,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {
