@@ -132,9 +132,8 @@ impl Tenure {
 fn others_could_commit(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork) -> bool {
     let matched = |id: &ReplicaId| raft.replication.as_ref().and_then(|all| *all.get(id)?);
     let voters = network.links.to_voters().into_iter();
-    let fit = voters.filter(|(id, link)| {
-        link.is_up() && link.condition().majority_cost.is_some() && matched(id) >= raft.purged
-    });
+    let fit = voters
+        .filter(|(id, link)| link.is_up() && link.condition().fit_to_commit && matched(id) >= raft.purged);
     is_majority(raft.membership_config.membership(), &fit.map(|(id, _)| id).collect())
 }
 

@@ -441,8 +441,8 @@ impl PeerService {
         if let Some(link) = &link {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }
-        let may_lead = self.elections.may_stand() && self.disk_health.report().is_none();
-        let majority_cost = links.of_majority(Link::cost).filter(|_| may_lead);
+        let cost = links.of_majority(Link::cost).filter(|_| self.elections.may_stand());
+        let majority_cost = cost.filter(|_| self.disk_health.report().is_none());
         IntroduceReply {
             cell_id: *cell_id,
             replica: *replica,
@@ -450,6 +450,7 @@ impl PeerService {
             sync_us: Some(log.longest_sync().as_micros() as u64),
             majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
             cannot_forward: link.is_some_and(|link| link.is_unusable()),
+            fit_to_commit: cost.is_some() && self.disk_health.takes_entries(),
             ..IntroduceReply::default()
         }
     }

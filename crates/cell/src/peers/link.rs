@@ -63,6 +63,8 @@ pub(crate) struct Condition {
     pub(crate) majority_cost: Option<Duration>,
     /// Its own link to this replica [is unusable](Link::is_unusable).
     pub(crate) cannot_forward: bool,
+    /// It could help another leader to commit.
+    pub(crate) fit_to_commit: bool,
 }
 
 /// An interruption of a link.
@@ -299,6 +301,7 @@ impl Link {
             sync: reply.sync_us.map(Duration::from_micros),
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
             cannot_forward: reply.cannot_forward,
+            fit_to_commit: reply.fit_to_commit,
         };
     }
 }

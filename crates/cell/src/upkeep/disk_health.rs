@@ -25,6 +25,9 @@ use crate::replica::Replica;
 use crate::storage::log::{Log, Space};
 use crate::storage::snapshots::SnapshotStore;
 
+/// A disk that keeps the log waiting for this long hangs, and is not merely slow.
+const HANG: Duration = Duration::from_secs(3);
+
 /// How often a replica checks its own disk.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -109,6 +112,11 @@ impl DiskHealth {
         // A disk may hang outside of a sync. An ordinary wait lasts fewer syncs than this.
         let sync = self.log.longest_sync().max(waited / 4);
         Some(DiskProblem { text: slow(waited), sync: Some(sync) })
+    }
+
+    /// Whether the disk is neither full nor hanging.
+    pub(crate) fn takes_entries(&self) -> bool {
+        !matches!(self.log.space(), Space::Short { .. }) && self.log.longest_wait() < HANG
     }
 
     /// Why this replica should not lead: what is wrong with its disk now, or was a moment ago.

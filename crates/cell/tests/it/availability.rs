@@ -1,5 +1,6 @@
 //! A connected majority serves, with the default timeouts (guarantees G-6 and G-13).
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bramah_cell::ReplicaId;
@@ -225,16 +226,19 @@ async fn a_leader_that_its_followers_cannot_connect_to_is_replaced() {
     until("another replica leads", || cell.replicas[1].leader().is_some_and(|id| id != leader)).await;
 }
 
-/// The leader commits with their acknowledgements, and its other follower refuses them its vote.
+/// The leader commits with their acknowledgements, and its other follower refuses them its vote. That follower has a
+/// slow disk, which is still good enough for the new majority.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_half_of_the_voters_cannot_connect_to_is_replaced() {
     let cell = settled(4).await;
     let [leader, _, one, other] = ids(&cell);
+    cell.replicas[1].sync_ms.store(1_100, Ordering::Relaxed);
+    write(&cell.replicas[0].cell).await;
     for follower in [one, other] {
         cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
         cell.wires.reset(follower, leader);
     }
-    keep_serving(&cell.replicas[2..], SECOND * 5, SECOND * 10).await;
+    keep_serving(&cell.replicas[2..], SECOND * 15, SECOND * 10).await;
 }
 
 /// Makes large packets from these replicas to the leader vanish, and has each forward a large write.

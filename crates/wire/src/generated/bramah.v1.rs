@@ -2351,6 +2351,9 @@ pub struct IntroduceReply {
     /// For probes: the answering replica has been unable to forward requests to the sender for seconds.
     #[prost(bool, tag = "13")]
     pub cannot_forward: bool,
+    /// For probes: it votes, reaches a majority, and its disk takes entries, even if slowly.
+    #[prost(bool, tag = "14")]
+    pub fit_to_commit: bool,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -19,7 +19,7 @@ use crate::snapshot::snapshot_of;
 use history::History;
 
 /// The versions of which a program was released.
-const RELEASED: [u32; 1] = [1];
+const RELEASED: [u32; 2] = [1, 4];
 
 /// What the first release told of an event: its `Debug` was recorded.
 #[derive(Debug)]
