@@ -58,6 +58,16 @@ tests:
         values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="audit_log"}'
         values: '1+0x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="other_cell"}'
+        values: '1+0x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="panic"}'
+        values: '1+0x60'
+      - series: 'bramah_backup_interval_seconds{job="bramah", instance="a"}'
+        values: '3600+0x60'
+      - series: 'bramah_backup_age_seconds{job="bramah", instance="a"}'
+        values: '7200+60x60'
+      - series: 'bramah_archive_lag_seconds{job="bramah", instance="a"}'
+        values: '0+60x60'
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -89,6 +99,14 @@ tests:
           - labels: '{alertname="BramahCertificateExpires"}'
             value: 1
           - labels: '{alertname="BramahBackupFailed"}'
+            value: 1
+          - labels: '{alertname="BramahBackupTooOld"}'
+            value: 1
+          - labels: '{alertname="BramahArchiveBehind"}'
+            value: 1
+          - labels: '{alertname="BramahTwoCells"}'
+            value: 1
+          - labels: '{alertname="BramahTaskPanicked"}'
             value: 1
           - labels: '{alertname="BramahAuditLogIncomplete"}'
             value: 1
@@ -198,6 +216,12 @@ tests:
         values: '0+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="audit_log"}'
         values: '0+0x60'
+      - series: 'bramah_backup_interval_seconds{job="bramah", instance="a"}'
+        values: '3600+0x60'
+      - series: 'bramah_backup_age_seconds{job="bramah", instance="a"}'
+        values: '0+60x60'
+      - series: 'bramah_archive_lag_seconds{job="bramah", instance="a"}'
+        values: '6+0x60'
       - series: 'bramah_supported_version{job="bramah", instance="a"}'
         values: '2+0x60'
       - series: 'bramah_cell_version{job="bramah", instance="a"}'

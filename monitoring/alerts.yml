@@ -149,8 +149,43 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The last scheduled backup of {{ $labels.instance }} failed"
+          summary: "{{ $labels.instance }} warns about its backups"
           runbook: docs/monitoring.md#bramahbackupfailed
+
+      - alert: BramahBackupTooOld
+        expr: bramah_backup_age_seconds > bramah_backup_interval_seconds + 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The newest backup that {{ $labels.instance }} knows of is overdue by more than an hour"
+          runbook: docs/monitoring.md#bramahbackuptooold
+
+      - alert: BramahArchiveBehind
+        expr: bramah_archive_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive of the log is {{ $value | humanizeDuration }} behind, as {{ $labels.instance }} sees it"
+          runbook: docs/monitoring.md#bramaharchivebehind
+
+      - alert: BramahTwoCells
+        expr: bramah_warnings{about="other_cell"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is in contact with another cell of the same name"
+          runbook: docs/monitoring.md#bramahtwocells
+
+      - alert: BramahTaskPanicked
+        expr: bramah_warnings{about="panic"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task of {{ $labels.instance }} has panicked"
+          runbook: docs/monitoring.md#bramahtaskpanicked
 
       - alert: BramahAuditLogIncomplete
         expr: bramah_warnings{about="audit_log"} > 0

@@ -153,7 +153,7 @@ pub enum Command {
     /// Show, add, replace and remove the replicas of the cell
     #[command(subcommand)]
     Member(MemberCommand),
-    /// Make a backup of the cell, check one, or start a new cell from one
+    /// Make, list and check backups, or start a new cell from them
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
     /// Show the keyspace that clients of etcd use, or fill it from etcd

@@ -5,6 +5,7 @@ mod start;
 mod stop;
 mod counts;
 mod health;
+mod backups;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use tokio::time::Instant;
 
 pub use self::counts::Counts;
 use self::tasks::until_stop;
-use crate::backup::{Backup, BackupHeader};
 use crate::caches::{CacheLink, CacheLinks};
 use crate::clock::LastTime;
 use crate::config::Tuning;
@@ -30,7 +30,7 @@ use crate::events::{EventStream, Follower};
 use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
 use crate::peers::{LinkStatus, PeerReport, Reports};
-use crate::raft::{AppliedState, Leadership, LongEntries};
+use crate::raft::{Leadership, LongEntries};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
 use crate::requests::{Barrier, Done, LeaseRenewal, Requests};
@@ -139,26 +139,6 @@ impl Cell {
         look: impl FnOnce(&State) -> R + Send + 'static,
     ) -> Result<R, ProposeError> {
         self.read_long(look).await
-    }
-
-    /// The current state of this replica as a backup, made at this time of day. It costs a few pointers, and log
-    /// entries are applied while it is written.
-    pub fn backup(&self) -> Backup {
-        let replica = &self.inner.replica;
-        let AppliedState { state, last, .. } = replica.machine.view();
-        let header = BackupHeader {
-            cell: replica.config.cell.clone(),
-            cell_id: replica.network.cell_id,
-            replica: replica.id(),
-            revision: state.revision(),
-            index: last.map_or(0, |last| last.index),
-            term: last.map_or(0, |last| last.leader_id.term),
-            time_ms: replica.world.clock.now_ms(),
-            version: state.version(),
-            nodes: state.node_count() as u64,
-            program: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        Backup::new(header, state)
     }
 
     /// Computes the digest of the current state in the background (guarantee G-9). Two replicas that have
@@ -322,6 +302,20 @@ impl Cell {
     /// The state of this replica's link to each other member.
     pub fn links(&self) -> Vec<LinkStatus> {
         self.inner.replica.network.links.all().iter().map(|link| link.status()).collect()
+    }
+
+    /// The peer address of a replica of another cell with the same name, if one was in contact in the last seconds.
+    pub fn namesake(&self) -> Option<String> {
+        self.inner.replica.network.links.local.gossip.namesake()
+    }
+
+    /// Runs a task that the replica cannot do without. If it panics, the replica [ends](Cell::failed) and names it.
+    pub fn supervise<T: Future<Output = ()>>(
+        &self,
+        name: &'static str,
+        task: T,
+    ) -> impl Future<Output = ()> + use<T> {
+        Arc::clone(&self.inner.replica).supervise(name, task)
     }
 
     /// Why this replica knows no leader, with the links at fault. `None` while it knows one.

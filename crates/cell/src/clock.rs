@@ -83,6 +83,11 @@ impl CellTime {
         Self { wall, term: 0, anchor: None, paused: None }
     }
 
+    /// The time of day, which never decides anything.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.wall.now_ms()
+    }
+
     /// Notes whether this replica leads. A leader that has lost its majority may get it back in the same term, and the
     /// time in between does not count, because no client could renew a lease.
     pub(crate) fn set_leading(&mut self, leads: bool) {

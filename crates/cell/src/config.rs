@@ -78,7 +78,7 @@ pub struct Tuning {
     /// How many connections from other replicas are accepted.
     pub max_peer_connections: usize,
     /// How long a replica of a new cell waits for members that don't answer before a majority starts the cell
-    /// without them.
+    /// without them. It waits six times as long for the member with the lowest number.
     pub founding_wait: Duration,
     /// How often the leader has the digests of the replicas' states compared; zero for never.
     pub digest_interval: Duration,
@@ -120,6 +120,11 @@ impl Default for Tuning {
 }
 
 impl CellConfig {
+    /// The lowest number among the members.
+    pub(crate) fn first_member(&self) -> ReplicaId {
+        self.members.iter().map(|(id, _)| *id).min().unwrap_or(self.replica)
+    }
+
     /// Finds mistakes in the settings before any file is opened.
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let problem = |text: String| Err(StartError::Config(text));

@@ -3,11 +3,13 @@
 //!
 //! A task gets this and the one service that it needs. Only [`Cell`](crate::Cell) knows all services.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{BatchError, Outcome, Request, SessionId, State};
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -251,11 +253,25 @@ impl Replica {
     /// entry or vote, and an idle leader would go on leading until then.
     pub(crate) async fn end_with_the_log(self: Arc<Self>) {
         let why = self.log.broken().await;
-        let _ = self.ended_because.set(format!(
+        self.end(format!(
             "the log cannot be written any more: {why}. Check the disk, then start the replica again"
         ));
+    }
+
+    /// Runs a task, and ends this replica if it panics. A replica without it would look healthy and not work.
+    pub(crate) async fn supervise(self: Arc<Self>, name: &'static str, task: impl Future<Output = ()>) {
+        if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+            tracing::error!(task = name, "a task has panicked, so this replica ends");
+            self.end(format!(
+                "the task for {name} has panicked. Start the replica again, and report this bug"
+            ));
+        }
+    }
+
+    fn end(self: Arc<Self>, why: String) {
+        let _ = self.ended_because.set(why);
         self.stop.send_replace(true);
-        // In a task of its own, because this one ends with the others.
+        // In a task of its own, because the calling one ends with the others.
         tokio::spawn(async move { self.shut_raft_down().await });
     }
 

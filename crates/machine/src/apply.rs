@@ -106,6 +106,11 @@ impl State {
 
     /// Executes a request, or finds the answer that its first copy got.
     fn answer(&mut self, request: Request, events: &mut Vec<Event>) -> Outcome {
+        if let Command::RaiseVersion(raise) = request.command
+            && let Some(history) = raise.history_in(&request.identity)
+        {
+            return raise.apply_with_history(history, self);
+        }
         check_sender(&request)?;
         match request.identity {
             Identity::Anonymous => {

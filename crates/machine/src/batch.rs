@@ -1,11 +1,12 @@
 //! The contents of a log entry: requests packed together, with the time of the leader (docs/formats.md).
 //!
 //! ```text
-//! version  u8      2
+//! version  u8      2, or 3 with the time of day
 //! time     u64 LE  milliseconds since the Unix epoch
 //! count    u32 LE  requests that follow
 //! count ×  u32 LE  length of the request in bytes
 //!          ...     the request, postcard
+//! wall     u64 LE  in version 3: the time of day at the leader, in milliseconds since the Unix epoch
 //! ```
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ pub const MAX_BATCH_REQUESTS: usize = 4096;
 pub const MAX_REQUEST_BYTES: usize = MAX_CONTENTS_BYTES + 16 * 1024;
 
 const VERSION: u8 = 2;
+const STAMPED_VERSION: u8 = 3;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
 
@@ -45,7 +47,7 @@ pub struct Batch {
 pub enum BatchError {
     /// This program does not know the version.
     #[error(
-        "the batch has format version {found}, but this program reads version {VERSION}; run the newer program"
+        "the batch has format version {found}, but this program reads versions {VERSION} and {STAMPED_VERSION}; run the newer program"
     )]
     UnknownVersion {
         /// The version found.
@@ -135,27 +137,38 @@ impl Batch {
         count.map_or(0, |count| u32::from_le_bytes(*count) as usize)
     }
 
+    /// The time of day at which the leader proposed an encoded batch, if it [says so](BatchBuilder::finish_at).
+    pub fn wall_time_ms(encoded: &[u8]) -> Option<u64> {
+        Some(u64::from_le_bytes(*encoded.strip_prefix(&[STAMPED_VERSION])?.last_chunk()?))
+    }
+
     /// Decodes a complete batch.
     pub fn decode(encoded: &[u8]) -> Result<Batch, BatchError> {
-        let truncated = || BatchError::Truncated { index: 0 };
-        let (&version, rest) = encoded.split_first().ok_or_else(truncated)?;
-        if version != VERSION {
-            return Err(BatchError::UnknownVersion { found: version });
-        }
-        let (time, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
-        let (count, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
-        let count = u32::from_le_bytes(*count) as usize;
-        if count > MAX_BATCH_REQUESTS || encoded.len() > max_batch_bytes(count) {
-            return Err(BatchError::Full { bytes: encoded.len(), requests: count });
-        }
-        let framed = run(count, rest)?;
+        let (time_ms, framed) = split(encoded)?;
         let requests = framed
             .iter()
             .enumerate()
             .map(|(index, framed)| decode_request(framed, index))
             .collect::<Result<_, _>>()?;
-        Ok(Batch { time_ms: u64::from_le_bytes(*time), requests })
+        Ok(Batch { time_ms, requests })
     }
+}
+
+/// The time of a batch, and its encoded requests.
+pub(crate) fn split(encoded: &[u8]) -> Result<(u64, Vec<&[u8]>), BatchError> {
+    let truncated = || BatchError::Truncated { index: 0 };
+    let rest = match encoded.split_first().ok_or_else(truncated)? {
+        (&VERSION, rest) => rest,
+        (&STAMPED_VERSION, rest) => rest.split_last_chunk::<8>().ok_or_else(truncated)?.0,
+        (&found, _) => return Err(BatchError::UnknownVersion { found }),
+    };
+    let (time, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let (count, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let count = u32::from_le_bytes(*count) as usize;
+    if count > MAX_BATCH_REQUESTS || HEADER_BYTES + rest.len() > max_batch_bytes(count) {
+        return Err(BatchError::Full { bytes: encoded.len(), requests: count });
+    }
+    Ok((u64::from_le_bytes(*time), run(count, rest)?))
 }
 
 /// Packs encoded requests into a batch.
@@ -226,8 +239,21 @@ impl BatchBuilder {
     }
 
     /// The finished batch, with the time of the leader in milliseconds since the Unix epoch.
-    pub fn finish(mut self, time_ms: u64) -> Bytes {
-        self.buffer[0] = VERSION;
+    pub fn finish(self, time_ms: u64) -> Bytes {
+        self.finish_as(VERSION, time_ms)
+    }
+
+    /// The same, and with the time of day. It has no effect on the state, and only serves to find a moment in the
+    /// log. Programs before [`HISTORY_VERSION`](crate::HISTORY_VERSION) cannot read such a batch.
+    pub fn finish_at(mut self, time_ms: u64, wall_time_ms: u64) -> Bytes {
+        // The buffer must not double for this.
+        self.buffer.reserve_exact(8);
+        self.buffer.extend_from_slice(&wall_time_ms.to_le_bytes());
+        self.finish_as(STAMPED_VERSION, time_ms)
+    }
+
+    fn finish_as(mut self, version: u8, time_ms: u64) -> Bytes {
+        self.buffer[0] = version;
         self.buffer[1..9].copy_from_slice(&time_ms.to_le_bytes());
         // At most MAX_BATCH_REQUESTS, which fits.
         self.buffer[9..HEADER_BYTES].copy_from_slice(&(self.count as u32).to_le_bytes());
@@ -410,8 +436,8 @@ mod tests {
             assert_eq!(Batch::decode(&good[..end]), Err(BatchError::Truncated { index: 0 }), "{end}");
         }
         let mut changed = good.clone();
-        changed[0] = 3;
-        assert_eq!(Batch::decode(&changed), Err(BatchError::UnknownVersion { found: 3 }));
+        changed[0] = 4;
+        assert_eq!(Batch::decode(&changed), Err(BatchError::UnknownVersion { found: 4 }));
         let mut changed = good.clone();
         changed.push(0);
         assert_eq!(Batch::decode(&changed), Err(BatchError::TrailingBytes { bytes: 1 }));

@@ -32,6 +32,7 @@ mod lock_delay;
 mod lock;
 mod declarations;
 pub mod keyspace;
+mod history;
 mod state;
 mod caller;
 mod command;
@@ -63,6 +64,7 @@ pub use event::{Change, Event};
 pub use handle::{
     HANDLES_SHARE, Handle, MAX_HANDLE_NAMES_BYTES, MAX_HANDLES, MAX_HANDLES_PER_SESSION, Mode, Place,
 };
+pub use history::History;
 pub use id::{HandleId, SessionId};
 pub use invalid::{Invalid, TxnPart};
 pub use keys::{
@@ -81,6 +83,7 @@ pub use path::{InvalidPath, MAX_COMPONENT_BYTES, MAX_DEPTH, MAX_PATH_BYTES, Path
 pub use permissions::Verdicts;
 pub use permissions::{Permissions, Readable};
 pub use quota::{Quota, Usage};
+pub use secrets::batch_without_secrets;
 pub use sequencer::Sequencer;
 pub use session::{
     Identity, KEPT_SHARE_BYTES, MAX_KEPT_ANSWERS, MAX_KEPT_BYTES, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD,
@@ -89,4 +92,4 @@ pub use session::{
 pub use snapshot::SnapshotError;
 pub use stat::{DirectoryEntry, FileContents, NodeKind, Stat};
 pub use state::State;
-pub use version::{NEWEST_VERSION, OLDEST_VERSION};
+pub use version::{HISTORY_VERSION, NEWEST_VERSION, OLDEST_VERSION};

@@ -2,65 +2,106 @@
 
 use std::sync::Arc;
 
-use crate::{Command, ExpireSession, Identity, Moment, Refusal, Request, SessionId, State};
+use crate::keys::Keys;
+use crate::{
+    Command, ExpireSession, HISTORY_VERSION, History, Identity, Moment, Refusal, Request, SessionId, State,
+};
 
-/// How far each count is moved ahead: further than it can have grown in the entries that are lost. Programs
-/// that store numbers as floating point still represent sums of many of these exactly.
+/// How far the counts move ahead if the time of day is unknown: further than they can have grown in the entries that
+/// are lost.
 const COUNT_GAP: u64 = 10_000_000_000;
 
-/// More changes than a cell can make in a millisecond.
-const CHANGES_PER_MS: u64 = 100;
+/// More changes than a cell can sustain in a millisecond. Counts that follow the clock at this rate stay below 2^53
+/// until the year 2255, so programs that store numbers as floating point represent them exactly.
+const CHANGES_PER_MS: u64 = 1_000;
 
 /// Ten years. A state that seems older comes from a machine with a wrong clock.
 const MAX_LOST_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
+/// The year 2200. A later time comes from a wrong clock.
+const LATEST_MS: u64 = 7_258_118_400_000;
+
 impl State {
-    /// Makes this the state of a new cell. Newer entries of the old cell may be lost. Therefore
+    /// Makes this the state of a new cell, with a [`History`] of its own. Newer entries of the old cell may be lost,
+    /// and other cells may have continued from it. Therefore
     ///
     /// - all sessions end, as if their clients had died: none of them can know which of its handles and locks
     ///   are lost;
-    /// - all counts move ahead, so that no revision, generation, instance or sequencer of the old cell is
-    ///   used again.
+    /// - the leases of the keyspace get new ids, so that their holders cannot renew them. Their keys stay for one
+    ///   more time to live;
+    /// - revisions, generations and all other counts continue at the time of day in microseconds, which no earlier
+    ///   history has reached. If the clock is evidently behind, they continue far ahead of those in this state.
+    ///
+    /// `random` is not 0.
     ///
     /// # Errors
-    /// If a session cannot be ended, which the invariants rule out.
-    pub fn begin_new_cell(&mut self) -> Result<(), Refusal> {
-        self.begin_new_cell_after(0)
+    /// If the state violates its invariants.
+    pub fn begin_history(&mut self, random: u64, now_ms: u64) -> Result<(), Refusal> {
+        let (highest, by_clock) = (self.highest_count(), now_ms.saturating_mul(CHANGES_PER_MS));
+        let is_plausible = (self.time_ms..LATEST_MS).contains(&now_ms) && by_clock > highest;
+        let by_state = highest.max(self.time_ms.min(LATEST_MS) * CHANGES_PER_MS) + COUNT_GAP;
+        self.continue_at(if is_plausible { by_clock } else { by_state }, random)
     }
 
-    /// The same for a state after which the old cell may have continued for this long, in milliseconds. The
-    /// counts move further ahead for each of them.
+    /// The same as [`State::begin_history`], without a clock.
     ///
     /// # Errors
-    /// As [`State::begin_new_cell`].
+    /// As [`State::begin_history`].
+    #[deprecated(note = "use `begin_history`")]
+    pub fn begin_new_cell(&mut self) -> Result<(), Refusal> {
+        self.continue_at(self.highest_count() + COUNT_GAP, self.digest().max(1))
+    }
+
+    /// The same for a state after which the old cell may have continued for this long, in milliseconds.
+    ///
+    /// # Errors
+    /// As [`State::begin_history`].
+    #[deprecated(note = "use `begin_history`")]
     pub fn begin_new_cell_after(&mut self, lost_ms: u64) -> Result<(), Refusal> {
         let gap = COUNT_GAP + lost_ms.min(MAX_LOST_MS) * CHANGES_PER_MS;
+        self.continue_at(self.highest_count() + gap, self.digest().max(1))
+    }
+
+    fn highest_count(&self) -> u64 {
+        let nodes = self.tree.nodes.values();
+        let generations =
+            nodes.map(|node| node.content_generation.max(node.lock_generation).max(node.acl_generation));
+        let revisions = [self.revision(), self.keyspace.store.revision.unsigned_abs()];
+        let others = [self.tree.instances, self.sessions.opened, self.handles.opened, self.locks.tickets];
+        generations.chain(revisions).chain(others).max().unwrap_or(0)
+    }
+
+    fn continue_at(&mut self, count: u64, random: u64) -> Result<(), Refusal> {
         let moment = Moment { time_ms: self.time_ms, term: self.highest_term };
         let sessions: Vec<SessionId> = self.sessions().map(|(session, _)| session).collect();
         for session in sessions {
             let command = Command::ExpireSession(ExpireSession { session, term: moment.term });
             self.apply(Request { identity: Identity::Anonymous, command }, moment, &mut Vec::new())?;
         }
-        self.keyspace.begin_new_cell(gap, self.time_ms);
+        self.nonces = Keys::of_openings();
+        // The ends of the sessions have counted, too.
+        let count = count.max(self.highest_count() + 2);
+        // Older rules allow an import only at the first revision.
+        let moves = self.version >= HISTORY_VERSION || self.keyspace.store.revision > 1;
+        let continued = self.keyspace.begin_new_cell(moves.then_some(count as i64), random, self.time_ms);
+        continued.map_err(|error| Refusal::invalid(error.to_string()))?;
         self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
-        let revisions = &mut self.tree.revisions.newest;
-        for count in [
-            revisions,
-            &mut self.tree.instances,
-            &mut self.sessions.opened,
-            &mut self.handles.opened,
-            &mut self.locks.tickets,
-        ] {
-            *count += gap;
-        }
-        let leapt = self.tree.nodes.iter().map(|(path, node)| {
+        self.tree.revisions.newest = count;
+        self.tree.instances = count;
+        self.sessions.opened = count;
+        self.handles.opened = count;
+        self.locks.tickets = count;
+        let moved = self.tree.nodes.iter().map(|(path, node)| {
             let mut node = (**node).clone();
-            node.content_generation += gap;
-            node.lock_generation += gap;
-            node.acl_generation += gap;
+            node.restart_generations(count);
             (path.clone(), Arc::new(node))
         });
-        self.tree.nodes = leapt.collect();
+        self.tree.nodes = moved.collect();
+        self.follow_root_generation();
+        // Under older rules, the first leader names the history when it raises the version.
+        if self.version >= HISTORY_VERSION {
+            self.history = History { id: random, began_empty: false };
+        }
         Ok(())
     }
 }
@@ -70,6 +111,8 @@ mod tests {
     use super::*;
     use crate::testing::*;
     use crate::{Answer, HandleId, OpenNode, Sequencer};
+
+    const NOW_MS: u64 = 1_800_000_000_000;
 
     fn sequencer(cell: &Cell, session: SessionId, handle: HandleId) -> Sequencer {
         cell.state.sequencer_of(cell.state.handle(session, handle).unwrap()).expect("it holds the lock")
@@ -91,7 +134,7 @@ mod tests {
             panic!("it is written")
         };
 
-        begun.begin_new_cell().unwrap();
+        begun.begin_history(7, NOW_MS).unwrap();
         begun.check_invariants().unwrap();
         cell.state = begun;
         assert_eq!(cell.value("/hits"), 7);
@@ -108,20 +151,37 @@ mod tests {
         cell.state.check_sequencer(&lost).unwrap_err();
     }
 
-    /// The old cell can go further in a week than in the moment before its disks were lost.
+    /// The old cell may have created it after the backup.
     #[test]
-    fn counts_move_further_for_an_older_state() {
-        let cell = Cell::with(&["/d"]);
-        let week_ms = 7 * 24 * 3_600_000;
-        let begun = |lost_ms| {
-            let mut state = cell.state.clone();
-            state.begin_new_cell_after(lost_ms).unwrap();
+    fn a_new_node_has_generations_that_no_earlier_history_had() {
+        let mut cell = Cell::newest();
+        cell.state.begin_history(7, NOW_MS).unwrap();
+        let mut bytes = Vec::new();
+        cell.state.write_snapshot(&mut bytes).unwrap();
+        cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
+        assert_eq!(cell.state.history(), History { id: 7, began_empty: false });
+        cell.run(set("/f", "new")).unwrap();
+        assert!(cell.run(set_with("/f", "late", Some(1), false)).is_err());
+        assert!(cell.state.node(&path("/f")).unwrap().lock_generation > 1_000_000_000);
+    }
+
+    #[test]
+    fn counts_rise_from_restore_to_restore_whichever_backup_it_is() {
+        let restored = |state: &State, now_ms| {
+            let mut state = state.clone();
+            state.begin_history(7, now_ms).unwrap();
             state.check_invariants().unwrap();
-            state.revision()
+            state
         };
-        assert_eq!(begun(0), cell.state.revision() + COUNT_GAP);
-        assert!(begun(week_ms) > begun(0) + 50 * week_ms);
-        assert_eq!(begun(u64::MAX), begun(MAX_LOST_MS));
+        let old = Cell::newest().state;
+        let first = restored(&old, NOW_MS);
+        let second = restored(&first, NOW_MS + 1_000);
+        let third = restored(&old, NOW_MS + 2_000);
+        assert!(first.revision() < second.revision() && second.revision() < third.revision());
+        assert_eq!(third.keyspace().store().revision() as u64, third.revision());
+        for wrong_ms in [0, NOW_MS - 1, u64::MAX] {
+            assert_eq!(restored(&first, wrong_ms).revision(), first.revision() + COUNT_GAP, "{wrong_ms}");
+        }
     }
 
     /// Sessions end with all that is theirs, and a lock whose holder had asked for a delay stays blocked for it.
@@ -136,7 +196,7 @@ mod tests {
         let waiting = cell.open(second, "/lock");
         cell.acquire(second, waiting).unwrap();
 
-        cell.state.begin_new_cell().unwrap();
+        cell.state.begin_history(7, NOW_MS).unwrap();
         cell.state.check_invariants().unwrap();
         assert_eq!(cell.state.session_count(), 0);
         assert!(cell.state.node(&path("/gone")).is_none());

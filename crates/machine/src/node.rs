@@ -16,7 +16,7 @@ pub struct Node {
     pub kind: Kind,
     /// Greater than that of any earlier node with this name: the whole cell has one count.
     pub instance: u64,
-    /// Grows with each change of the contents, and starts at 1 in each instance.
+    /// Grows with each change of the contents, and starts at 1 in each instance, or higher in a restored cell.
     pub content_generation: u64,
     /// Grows each time the lock is acquired.
     pub lock_generation: u64,
@@ -104,6 +104,13 @@ impl Node {
             ephemeral: properties.ephemeral.then_some(0),
             acl: properties.acl.unwrap_or_default(),
         }
+    }
+
+    /// Sets the generations as they are in a new node whose contents have this generation.
+    pub(crate) fn restart_generations(&mut self, first: u64) {
+        self.content_generation = first;
+        self.lock_generation = first.saturating_sub(1);
+        self.acl_generation = first.saturating_sub(1);
     }
 
     /// The metadata of the node.

@@ -1,7 +1,24 @@
-//! Removes what must not leave the cell with a copy of its state.
+//! Removes what must not leave the cell with a copy of its state or of its log.
+//!
+//! Both lose the same secrets in the same way. A log without secrets therefore leads from one state without secrets to
+//! the next.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use twox_hash::XxHash3_64;
+
+use crate::batch::split;
 use crate::keys::Keys;
-use crate::{SECRET_BYTES, Session, State};
+use crate::keyspace::{Operation, Origin, Token};
+use crate::{
+    Batch, BatchBuilder, BatchError, Command, Identity, MAX_KEY_BYTES, Request, SECRET_BYTES, Session, State,
+};
+
+/// The numbers of these variants in postcard.
+const OPEN_SESSION: u32 = 0;
+const KEYSPACE: u32 = 23;
+const SET_TOKEN_KEY: u32 = 9;
 
 impl State {
     /// Removes the secrets of all sessions, and the key of etcd's tokens, so that nobody who reads this copy of the
@@ -10,33 +27,152 @@ impl State {
         let sessions = self.sessions.sessions.iter();
         let without = |session: &Session| Session { secret: [0; SECRET_BYTES], ..session.clone() };
         self.sessions.sessions = sessions.map(|(id, session)| (*id, without(session))).collect();
-        // The key of an opening contains the secret of the session.
-        self.nonces = Keys::of_openings();
+        for (key, kept) in std::mem::replace(&mut self.nonces, Keys::of_openings()).kept {
+            self.nonces.insert(Arc::from(shortened(&key)), kept);
+        }
         self.keyspace.auth.token_key = None;
     }
+
+    /// A [digest](State::digest) that is the same for a state and for its copies without secrets.
+    pub fn digest_without_secrets(&self) -> u64 {
+        let mut copy = self.clone();
+        // Shortened keys that expire together are removed in another order.
+        copy.nonces = Keys::of_openings();
+        copy.remove_secrets();
+        copy.digest()
+    }
+}
+
+/// The key of a session's opening contains its secret. A hash of half the secret's length still identifies the copies
+/// of that opening, and leaves 2^64 candidates for the secret.
+fn shortened(key: &[u8]) -> Vec<u8> {
+    match key.len() {
+        9..=MAX_KEY_BYTES => XxHash3_64::oneshot(key).to_le_bytes().to_vec(),
+        _ => key.to_vec(),
+    }
+}
+
+/// An encoded batch without what [`State::remove_secrets`] removes. Most batches are neither decoded nor copied.
+///
+/// # Errors
+/// If the bytes are not a batch.
+pub fn batch_without_secrets(encoded: Bytes) -> Result<Bytes, BatchError> {
+    let (time_ms, requests) = split(&encoded)?;
+    if !requests.iter().any(|request| may_have_secret(request)) {
+        return Ok(encoded);
+    }
+    let mut batch = BatchBuilder::new();
+    for request in requests {
+        match may_have_secret(request) {
+            true => batch.push_encoded(&without_secret(Request::decode(request)?).encode()?)?,
+            false => batch.push_encoded(request)?,
+        }
+    }
+    Ok(match Batch::wall_time_ms(&encoded) {
+        Some(wall_time_ms) => batch.finish_at(time_ms, wall_time_ms),
+        None => batch.finish(time_ms),
+    })
+}
+
+/// Decodes only as much of a request as it takes to know its kind.
+fn may_have_secret(request: &[u8]) -> bool {
+    match postcard::take_from_bytes::<(Identity, u32)>(request) {
+        Ok(((_, KEYSPACE), call)) => match postcard::take_from_bytes::<(Origin, Option<Token>, u32)>(call) {
+            Ok(((_, _, operation), _)) => operation == SET_TOKEN_KEY,
+            Err(_) => true,
+        },
+        Ok(((_, command), _)) => command == OPEN_SESSION,
+        Err(_) => true,
+    }
+}
+
+fn without_secret(mut request: Request) -> Request {
+    match &mut request.command {
+        Command::OpenSession(open) => {
+            open.secret = [0; SECRET_BYTES];
+            if let Identity::Key(key) | Identity::Known { key: Some(key), .. } = &mut request.identity {
+                *key = shortened(key);
+            }
+        }
+        Command::Keyspace(call) => {
+            if let Operation::SetTokenKey(key) = &mut call.operation {
+                *key = [0; 32];
+            }
+        }
+        _ => {}
+    }
+    request
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::Answer;
+    use super::*;
+    use crate::keyspace::Call;
     use crate::testing::*;
+    use crate::{Answer, OpenSession};
+
+    fn reveals(bytes: &[u8]) -> bool {
+        bytes.windows(16).any(|window| window == [7; 16])
+    }
+
+    fn snapshot(state: &State) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        state.write_snapshot(&mut bytes).expect("a Vec takes all");
+        bytes
+    }
+
+    fn opening() -> Request {
+        let open = OpenSession { lease_ms: 5_000, client: String::new(), secret: [7; 16] };
+        Request { identity: Identity::Key(vec![7; 16]), command: Command::OpenSession(open) }
+    }
+
+    fn batch(request: &Request, time_ms: u64) -> Bytes {
+        let mut batch = BatchBuilder::new();
+        let pass = Request { identity: Identity::Anonymous, command: Command::PassTime };
+        [&pass, request].into_iter().for_each(|it| batch.push_encoded(&it.encode().unwrap()).unwrap());
+        batch.finish_at(time_ms, 99)
+    }
 
     /// The secret of a session is in the session, and in the key with which it was opened.
     #[test]
     fn a_copy_reveals_no_secret() {
         let mut cell = Cell::newest();
-        let opened = cell.apply(key(str::from_utf8(&[7; 16]).expect("ASCII")), open_session(5_000));
+        let opened = cell.apply(opening().identity, opening().command);
         let Ok(Answer::SessionOpened { session, .. }) = opened else { panic!("{opened:?}") };
-        let reveals = |state: &crate::State| {
-            let mut bytes = Vec::new();
-            state.write_snapshot(&mut bytes).expect("a Vec takes all");
-            bytes.windows(16).any(|window| window == [7; 16])
-        };
         let mut copy = cell.state.clone();
-        assert!(reveals(&copy));
         copy.remove_secrets();
         copy.check_invariants().expect("it is a state");
-        assert!(!reveals(&copy) && reveals(&cell.state), "only the copy is changed");
+        assert!(!reveals(&snapshot(&copy)) && reveals(&snapshot(&cell.state)), "only the copy is changed");
         assert!(copy.session(session).is_some());
+    }
+
+    #[test]
+    fn a_batch_reveals_no_secret_and_keeps_its_times() {
+        let call =
+            Call { origin: Origin::default(), token: None, operation: Operation::SetTokenKey([7; 32]) };
+        let token_key = Request { identity: Identity::Anonymous, command: Command::Keyspace(Box::new(call)) };
+        for request in [opening(), token_key] {
+            let without = batch_without_secrets(batch(&request, 5)).unwrap();
+            assert!(reveals(&batch(&request, 5)) && !reveals(&without));
+            let decoded = Batch::decode(&without).unwrap();
+            assert_eq!(
+                (decoded.time_ms, decoded.requests.len(), Batch::wall_time_ms(&without)),
+                (5, 2, Some(99))
+            );
+        }
+    }
+
+    /// Otherwise the replay would open a second session, and all later sessions would get other numbers.
+    #[test]
+    fn the_copy_of_an_opening_is_recognised_without_secrets() {
+        let mut state = Cell::newest().state;
+        let entry = batch(&opening(), state.time_ms());
+        state.apply_batch(&entry, 1, &mut Vec::new()).unwrap();
+        let mut copy = state.clone();
+        copy.remove_secrets();
+        state.apply_batch(&entry, 1, &mut Vec::new()).unwrap();
+        copy.apply_batch(&batch_without_secrets(entry).unwrap(), 1, &mut Vec::new()).unwrap();
+        assert_eq!(copy.session_count(), 1);
+        assert_eq!(copy.digest_without_secrets(), state.digest_without_secrets());
     }
 }

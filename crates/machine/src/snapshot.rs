@@ -18,6 +18,7 @@
 //! records           lock-delays of deleted nodes, in the order of their names; not in version 2
 //! records           the keyspace, from version 3 of the rules on: see `keyspace.rs`
 //! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
+//! record            the history, from version 5 on
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -49,7 +50,9 @@ use crate::quota::{Quota, Quotas};
 use crate::session::{Session, Sessions};
 use crate::tree::{Revisions, Tree};
 use crate::version::CACHING_VERSION;
-use crate::{NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, SECRET_BYTES, SessionId, State};
+use crate::{
+    HISTORY_VERSION, History, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, SECRET_BYTES, SessionId, State,
+};
 
 const MAGIC: [u8; 8] = *b"bramahST";
 const VERSION: u32 = 3;
@@ -221,6 +224,9 @@ impl State {
         if self.version >= CACHING_VERSION {
             declarations::write(&self.declarations, &mut records)?;
         }
+        if self.version >= HISTORY_VERSION {
+            records.record(&self.history)?;
+        }
         records.finish()
     }
 
@@ -311,6 +317,10 @@ impl State {
             CACHING_VERSION.. => declarations::read(&mut records)?,
             _ => Declarations::default(),
         };
+        let history = match rules.version {
+            HISTORY_VERSION.. => records.record("the history", 0)?,
+            _ => History::default(),
+        };
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
         let mut state = State {
@@ -325,9 +335,11 @@ impl State {
             time_ms,
             highest_term,
             version: rules.version,
+            history,
             work_left: 0,
             compares_left: 0,
         };
+        state.follow_root_generation();
         if planted::is(Bug::WaitersLostInSnapshot) {
             state.forget_all_waiters();
         }
@@ -367,7 +379,7 @@ fn read_tree(records: &mut RecordReader<'_, impl Read>, counts: &Counts) -> Resu
     let quotas = Quotas::over(quotas.into_iter(), nodes.iter().map(|(path, node)| (path, &**node)));
     let mut acls = AclFiles::default();
     nodes.iter().for_each(|(path, node)| acls.wrote(path, &node.kind));
-    Ok(Tree { nodes, revisions, quotas, instances: counts.instances, guarded, acls })
+    Ok(Tree { nodes, revisions, quotas, instances: counts.instances, first_generation: 1, guarded, acls })
 }
 
 fn read_quotas(

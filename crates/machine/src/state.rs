@@ -18,8 +18,8 @@ use crate::lock::Locks;
 use crate::session::Sessions;
 use crate::tree::Tree;
 use crate::{
-    Change, DirectoryEntry, Event, FileContents, Node, OLDEST_VERSION, Path, Quota, Refusal, Session,
-    SessionId, Stat, Usage,
+    Change, DirectoryEntry, Event, FileContents, HISTORY_VERSION, History, Node, OLDEST_VERSION, Path, Quota,
+    Refusal, Session, SessionId, Stat, Usage,
 };
 
 /// How many nodes and handles the commands of one entry may go through before larger commands are refused, because all
@@ -49,6 +49,7 @@ pub struct State {
     pub(crate) highest_term: u64,
     /// The version of the rules that apply.
     pub(crate) version: u32,
+    pub(crate) history: History,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
@@ -77,6 +78,7 @@ impl State {
             time_ms: 0,
             highest_term: 0,
             version: OLDEST_VERSION,
+            history: History::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
         }
@@ -128,6 +130,18 @@ impl State {
     /// at [`OLDEST_VERSION`], and only [`RaiseVersion`](crate::RaiseVersion) raises it.
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// The history that this state belongs to.
+    pub fn history(&self) -> History {
+        self.history
+    }
+
+    /// Makes new nodes begin with the generation of the root, if the rules say so. Only a restore changes that
+    /// generation, and it moves it past all generations of earlier histories.
+    pub(crate) fn follow_root_generation(&mut self) {
+        let root = self.node(&Path::root()).filter(|_| self.version >= HISTORY_VERSION);
+        self.tree.first_generation = root.map_or(1, |root| root.content_generation);
     }
 
     /// The number of nodes, including the root.

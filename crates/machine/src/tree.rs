@@ -47,6 +47,8 @@ pub(crate) struct Tree {
     pub(crate) quotas: Quotas,
     /// The number of the newest instance.
     pub(crate) instances: u64,
+    /// The content generation of a new node. Its other generations are one less.
+    pub(crate) first_generation: u64,
     /// The number of nodes with ACL names.
     pub(crate) guarded: u64,
     /// The principals in the files in `/acl`.
@@ -62,6 +64,7 @@ impl Tree {
             revisions: Revisions::default(),
             quotas: Quotas::default(),
             instances: 1,
+            first_generation: 1,
             guarded: 0,
             acls: AclFiles::default(),
         }
@@ -142,7 +145,8 @@ impl Tree {
         let revision = self.revisions.stamp();
         properties.acl =
             properties.acl.or_else(|| self.nodes.get(parent).map(|parent| Arc::clone(&parent.acl)));
-        let node = Node::new(kind, self.instances, revision, properties);
+        let mut node = Node::new(kind, self.instances, revision, properties);
+        node.restart_generations(self.first_generation);
         self.quotas.count(&path, Usage::default(), Usage::of(&node.kind));
         self.guarded += u64::from(node.is_guarded());
         self.acls.wrote(&path, &node.kind);

@@ -8,6 +8,8 @@
 /// The oldest version of the rules that this program supports, with which every cell begins.
 pub const OLDEST_VERSION: u32 = 1;
 /// The newest version of the rules that this program supports.
-pub const NEWEST_VERSION: u32 = 4;
+pub const NEWEST_VERSION: u32 = 5;
 /// From this version on, sessions can cache.
 pub(crate) const CACHING_VERSION: u32 = 4;
+/// From this version on, a cell knows its [`History`](crate::History), and log entries have the time of day.
+pub const HISTORY_VERSION: u32 = 5;

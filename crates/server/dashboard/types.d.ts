@@ -11,6 +11,7 @@ export interface Status {
   sessions: number;
   problems: Problem[];
   replicas: Replica[];
+  backups?: { age_ms: number | null; archive_lag_ms: number | null } | null;
 }
 
 export interface Problem {

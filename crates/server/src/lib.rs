@@ -4,6 +4,7 @@
 //! delay a heartbeat. A front uses only the public interface of the cell.
 
 mod process;
+mod panics;
 mod certificates;
 mod authority;
 mod principals;
@@ -35,11 +36,15 @@ pub use audit::AuditOptions;
 pub use authority::{Authority, AuthorityError, SignedCertificate};
 #[cfg(feature = "s3")]
 pub use backups::S3Bucket;
-pub use backups::{BackupSchedule, BackupTarget};
+pub use backups::{
+    BackupSchedule, BackupStore, BackupTarget, Deletion, Rebuilt, Span, Store, StoredBackup, StoredHistory,
+    Verified,
+};
 pub use certificates::CertificateInfo;
 pub use etcd_options::EtcdOptions;
 pub use in_place::InPlace;
 pub use options::{PortTls, ServerOptions};
+pub use panics::report_panics;
 pub use relay::{CellProxy, CellProxyConfig};
 pub use revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
 pub use traces::TraceOptions;

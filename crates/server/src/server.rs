@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bramah_cell::disk::RealDisk;
+use bramah_cell::recovery::{RestorePart, roll_call};
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, Member, ReplicaId, StartError, Status, Tuning, WallClock, World};
 use bramah_wire::transport::{Listener, Transport};
@@ -154,6 +155,18 @@ impl Server {
         Ok(server)
     }
 
+    /// Waits until it is clear whether a replica with an empty data folder is the one that restores a backup. All
+    /// members must call this. The replica does not run meanwhile.
+    ///
+    /// # Errors
+    /// If the peer port or a certificate cannot be used.
+    pub async fn roll_call(
+        config: &ServerConfig,
+        options: &ServerOptions,
+    ) -> Result<RestorePart, StartError> {
+        roll_call(&cell_config(config), &options.peer_transport(&config.cell)?).await
+    }
+
     /// The address for clients.
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
@@ -182,9 +195,8 @@ impl Server {
     ) -> Result<(), StartError> {
         let cell = self.cell.clone().expect("it is only taken when the server stops");
         let (work, thread) = BackupWork::new();
-        spawn("backups", move |runtime| {
-            runtime.block_on(thread.run(backups::follow(cell, schedule, reports)));
-        })?;
+        let following = backups::follow(cell, schedule, reports, WallClock::system());
+        spawn("backups", move |runtime| runtime.block_on(thread.run(following)))?;
         self.backups = Some(work);
         Ok(())
     }
@@ -416,8 +428,8 @@ fn front(
             next_instruction(&mut stop).await;
         };
         // The task ends with this runtime.
-        tokio::spawn(cell.dispatch_events());
-        let serving = port::serve(cell, listeners, options, stopping);
+        tokio::spawn(cell.supervise("events", cell.dispatch_events()));
+        let serving = cell.supervise("the client port", port::serve(cell.clone(), listeners, options, stopping));
         tokio::pin!(serving);
         tokio::select! {
             // First, because `serving` ends by the same instruction.
@@ -451,7 +463,7 @@ async fn open_fronts(
     let dns = bramah_dns::Server::start(settings, directory).await;
     let dns = dns.map_err(|error| StartError::Config(error.to_string()))?;
     // The task ends with this runtime.
-    tokio::spawn(front::directory::follow(cell.clone(), views));
+    tokio::spawn(cell.supervise("DNS", front::directory::follow(cell.clone(), views)));
     Ok((listeners, Some(dns)))
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bramah_cell::Cell;
 use bramah_wire::diagnosis::PLAIN_TEXT;
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
@@ -11,19 +12,22 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::audit::AuditLog;
-use crate::backups::BackupReports;
+use crate::backups::{self, BackupReports};
 use crate::certificates::CertificateInfo;
 use crate::options::PortTls;
+use crate::panics;
 
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";
-/// A scheduled backup that failed.
-const BACKUP: &str = "backup";
+/// Another cell with the same name.
+const OTHER_CELL: &str = "other_cell";
+/// A thread or task that has panicked.
+const PANIC: &str = "panic";
 /// An audit log that cannot be written or lacks records.
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 4] = [PLAIN_TEXT, CERTIFICATE, BACKUP, AUDIT_LOG];
+pub(crate) const TOPICS: [&str; 6] = [PLAIN_TEXT, CERTIFICATE, backups::TOPIC, AUDIT_LOG, OTHER_CELL, PANIC];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
 const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
@@ -54,12 +58,22 @@ impl Warnings {
     }
 
     /// All warnings at this time.
-    pub(crate) async fn now(&self) -> Vec<Warning> {
+    pub(crate) async fn now(&self, cell: &Cell) -> Vec<Warning> {
+        let mut all = self.of_process().await;
+        all.extend(self.backups.warnings(cell).into_iter().map(|text| warning(backups::TOPIC, text)));
+        all.extend(cell.namesake().map(|address| {
+            let text = format!(
+                "the replica at {address} belongs to another cell with the same name, so clients may see two states: stop \
+                 the cell that lacks the data"
+            );
+            warning(OTHER_CELL, text)
+        }));
+        all
+    }
+
+    async fn of_process(&self) -> Vec<Warning> {
         let mut all = self.about_connections().await;
-        let failure = self.backups.latest().map(|backups| backups.failure);
-        if let Some(failure) = failure.filter(|failure| !failure.is_empty()) {
-            all.push(warning(BACKUP, format!("the last scheduled backup failed: {failure}")));
-        }
+        all.extend(panics::warning().map(|text| warning(PANIC, text)));
         let problem = self.audit.as_ref().and_then(AuditLog::problem);
         all.extend(problem.map(|problem| warning(AUDIT_LOG, problem)));
         all
@@ -144,21 +158,18 @@ mod tests {
         let options = AuditOptions::File { path: folder.path().join("audit"), max_bytes: 1 << 20, keep: 1 };
         let origin = Origin { cell: "west".to_owned(), replica: 1 };
         let audit = AuditLog::open(&options, origin).expect("the file is opened");
-        let backups = BackupReports::default();
         let plain_text = vec!["it is open".to_owned()];
-        let warnings = Warnings::new(plain_text, Vec::new(), backups.clone(), Some(audit.clone()));
+        let warnings = Warnings::new(plain_text, Vec::new(), BackupReports::default(), Some(audit.clone()));
         let now = async || -> Vec<(String, String)> {
-            warnings.now().await.into_iter().map(|warning| (warning.about, warning.text)).collect()
+            warnings.of_process().await.into_iter().map(|warning| (warning.about, warning.text)).collect()
         };
         let open = ("plain_text".to_owned(), "it is open".to_owned());
         assert_eq!(now().await, std::slice::from_ref(&open));
-        backups.failed("no room");
         audit.note_lost(3);
         let all = now().await;
-        assert_eq!((&all[0], all.len()), (&open, 3));
-        assert_eq!(all[1], ("backup".into(), "the last scheduled backup failed: no room".into()));
+        assert_eq!((&all[0], all.len()), (&open, 2));
         assert!(
-            all[2].0 == "audit_log" && all[2].1.contains("3 records of the audit log were lost"),
+            all[1].0 == "audit_log" && all[1].1.contains("3 records of the audit log were lost"),
             "{all:?}"
         );
         assert!(all.iter().all(|(about, _)| TOPICS.contains(&about.as_str())));
@@ -188,7 +199,8 @@ mod tests {
             let port = PortTls { certificate, authorities: Some(write("ca.pem", root)) };
             let warnings =
                 Warnings::new(Vec::new(), vec![port.clone(), port], BackupReports::default(), None);
-            let texts: Vec<String> = warnings.now().await.into_iter().map(|warning| warning.text).collect();
+            let texts: Vec<String> =
+                warnings.of_process().await.into_iter().map(|warning| warning.text).collect();
             assert_eq!(texts.len(), usize::from(expected.is_some()), "{texts:?}");
             assert!(expected.is_none_or(|expected| texts[0].contains(expected)), "{texts:?}");
         }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use bramah_server::backup::Until;
 use clap::{Args, Subcommand};
 
 use super::path::parse_path;
@@ -13,26 +14,96 @@ use crate::settings;
 pub enum SnapshotCommand {
     /// Write a backup of the cell to a file, while the cell keeps running
     Save {
-        /// The file; an existing one is replaced once the new backup is complete. '-' writes to standard output
+        /// The file or s3://BUCKET/NAME; an existing one is replaced once the new backup is complete. '-' writes to standard output
         #[arg(value_parser = parse_path())]
         file: PathBuf,
+        /// The object store.
+        #[command(flatten)]
+        store: StoreArgs,
     },
     /// Check a backup, and show what it contains
     Inspect {
-        /// The file; '-' reads standard input
+        /// The file or s3://BUCKET/NAME; '-' reads standard input
         #[arg(value_parser = parse_path())]
         file: PathBuf,
+        /// The object store.
+        #[command(flatten)]
+        store: StoreArgs,
     },
-    /// Create the data folder of a new cell that begins with a backup
+    /// Show the scheduled backups, and the times that can be restored
+    List {
+        /// The folder or s3://BUCKET/PREFIX of `backup.to`
+        #[arg(value_parser = parse_path())]
+        from: PathBuf,
+        /// The object store.
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Show the largest deletions in the archive, each with the moment to restore
+    Deletions(DeletionsArgs),
+    /// Check that everything can be restored: replay the archive, compare digests, and restore into a temporary folder
+    Verify(SearchArgs),
+    /// Create the data folder of a new cell that begins with a backup, or with a moment in the archive
     Restore(RestoreArgs),
+}
+
+/// How to reach the object store of an `s3://` address.
+#[derive(Debug, Args)]
+pub struct StoreArgs {
+    /// URL of an object store other than that of Amazon
+    #[arg(long, value_name = "URL", env = "BRAMAH_BACKUP_ENDPOINT")]
+    pub backup_endpoint: Option<String>,
+    /// Region of the bucket
+    #[arg(long, value_name = "REGION", env = "BRAMAH_BACKUP_REGION", default_value = "us-east-1")]
+    pub backup_region: String,
+}
+
+/// Which part of which history a command goes through.
+#[derive(Debug, Args)]
+pub struct SearchArgs {
+    /// The folder or s3://BUCKET/PREFIX of `backup.to`
+    #[arg(value_parser = parse_path())]
+    pub from: PathBuf,
+    /// Begin at this time, such as 2026-12-22T10:00:00Z or '2h ago' [default: at the oldest backup]
+    #[arg(long, value_name = "TIME", value_parser = input::time)]
+    pub since: Option<u64>,
+    /// The history, as `bramah snapshot list` shows it [default: the latest]
+    #[arg(long, value_name = "ID", value_parser = input::history)]
+    pub history: Option<u64>,
+    /// The object store.
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// `bramah snapshot deletions`.
+#[derive(Debug, Args)]
+pub struct DeletionsArgs {
+    /// Where to search.
+    #[command(flatten)]
+    pub search: SearchArgs,
+    /// Only count nodes and keys whose names begin like this
+    #[arg(long)]
+    pub prefix: Option<String>,
+    /// How many deletions to show
+    #[arg(long, default_value = "20", value_parser = input::number)]
+    pub limit: u64,
 }
 
 /// `bramah snapshot restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// The backup; '-' reads standard input and needs --yes
-    #[arg(value_parser = parse_path())]
+    /// A backup, or the folder or s3://BUCKET/PREFIX of `backup.to`; '-' reads standard input and needs --yes
+    #[arg(value_name = "FROM", value_parser = parse_path())]
     pub file: PathBuf,
+    /// The moment: a time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N [default: as late as possible]
+    #[arg(long, value_name = "MOMENT", value_parser = input::moment)]
+    pub until: Option<Until>,
+    /// The history, as `bramah snapshot list` shows it [default: the one that the cell had at that moment]
+    #[arg(long, value_name = "ID", value_parser = input::history)]
+    pub history: Option<u64>,
+    /// The object store.
+    #[command(flatten)]
+    pub store: StoreArgs,
     /// The data folder of the first replica; it must be empty or missing
     #[arg(long, env = "BRAMAH_DATA", value_parser = parse_path())]
     pub data: PathBuf,

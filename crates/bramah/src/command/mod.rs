@@ -8,6 +8,7 @@ mod holding;
 pub mod connect;
 mod service_manager;
 pub mod scheduled_backups;
+pub mod snapshot;
 pub mod server;
 pub mod cert;
 pub mod dev;
@@ -32,7 +33,6 @@ pub mod top;
 pub mod check;
 pub mod recover;
 pub mod member;
-pub mod snapshot;
 pub mod etcd;
 pub mod man_pages;
 

@@ -1,37 +1,56 @@
-//! The schedule for the backups of a replica, from its settings.
+//! Turns settings and variables into the place for backups, and into their schedule.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use bramah_server::{BackupSchedule, BackupTarget, S3Bucket};
 
+use crate::input;
 use crate::output::Failure;
 use crate::settings::backups::{BackupPlace, BackupSettings};
 
-/// The schedule. The keys of an object store come from the same variables as for other programs.
+/// The schedule.
 pub fn schedule(
     settings: BackupSettings,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<BackupSchedule, Failure> {
     let BackupSettings { to, every, keep } = settings;
-    let target = match to {
-        BackupPlace::Folder(folder) => BackupTarget::folder(folder),
-        BackupPlace::S3 { bucket, prefix, endpoint, region } => {
-            let text = |name: &str| variable(name).and_then(|value| value.into_string().ok());
-            let given = |name: &str| text(name).filter(|value| !value.trim().is_empty());
-            let required = |name: &str| {
-                given(name).ok_or_else(|| {
-                    Failure::usage(format!("`backup.to` is a bucket, but the variable {name} is not set"))
-                        .with_next("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the replica")
-                })
-            };
-            let (id, secret) = (required("AWS_ACCESS_KEY_ID")?, required("AWS_SECRET_ACCESS_KEY")?);
-            let mut place = S3Bucket::new(&bucket, id.trim(), secret.trim());
-            (place.prefix, place.endpoint, place.region) = (prefix, endpoint, region);
-            place.session_token = given("AWS_SESSION_TOKEN");
-            BackupTarget::s3(&place).map_err(|error| Failure::usage(format!("`backup.to`: {error}")))?
-        }
+    Ok(BackupSchedule::new(target(to, variable)?, every, usize::try_from(keep).unwrap_or(usize::MAX)))
+}
+
+/// The keys of an object store come from the same variables as for other programs.
+pub(super) fn target(
+    place: BackupPlace,
+    variable: impl Fn(&str) -> Option<OsString>,
+) -> Result<BackupTarget, Failure> {
+    let shown = place.to_string();
+    let (bucket, prefix, endpoint, region) = match place {
+        BackupPlace::Folder(folder) => return Ok(BackupTarget::folder(folder)),
+        BackupPlace::S3 { bucket, prefix, endpoint, region } => (bucket, prefix, endpoint, region),
     };
-    Ok(BackupSchedule::new(target, every, usize::try_from(keep).unwrap_or(usize::MAX)))
+    let text = |name: &str| variable(name).map(|value| input::bare(&value.to_string_lossy()).to_owned());
+    let given = |name: &str| text(name).filter(|value| !value.is_empty());
+    let required = |name: &str| {
+        given(name).ok_or_else(|| {
+            Failure::usage(format!("{shown} is a bucket, but the variable {name} is not set"))
+                .with_next("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE")
+        })
+    };
+    let mut settings = match given("AWS_SHARED_CREDENTIALS_FILE")
+        .filter(|_| given("AWS_ACCESS_KEY_ID").is_none())
+    {
+        Some(file) => {
+            let mut settings = S3Bucket::new(&bucket, "", "");
+            let profile = given("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+            settings.credentials_file = Some((file.into(), profile));
+            settings
+        }
+        None => S3Bucket::new(&bucket, &required("AWS_ACCESS_KEY_ID")?, &required("AWS_SECRET_ACCESS_KEY")?),
+    };
+    (settings.prefix, settings.endpoint, settings.region) = (prefix, endpoint, region);
+    settings.session_token = given("AWS_SESSION_TOKEN");
+    settings.authorities = given("AWS_CA_BUNDLE").map(PathBuf::from);
+    BackupTarget::s3(&settings).map_err(|error| Failure::usage(format!("{shown}: {error}")))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::scheduled_backups::schedule;
+use super::snapshot::restore_at_start;
 pub use super::tied::exit_with_parent;
 use super::{job::is_ignored, service_manager};
 use crate::cli::ServerArgs;
@@ -28,6 +29,7 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let settings =
         values.and_then(Settings::from_values).map_err(|error| Failure::usage(error.to_string()))?;
     raise_open_files_limit();
+    bramah_server::report_panics();
     log::start(&settings.log_level, log_format(&settings))?;
     for warning in settings.warnings.iter().chain(&settings.unreachable()) {
         tracing::warn!("{warning}");
@@ -40,8 +42,16 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let backups = settings.backups.clone();
     options.backups =
         backups.map(|settings| schedule(settings, |name| std::env::var_os(name))).transpose()?;
+    let restore = settings.restore.clone();
+    let mut config = server_config(settings);
+    let starting = async {
+        if let Some(restore) = restore {
+            restore_at_start(restore, &mut config, &options).await?;
+        }
+        Ok::<_, Failure>(Server::start_with(config, options).await?)
+    };
     let server = tokio::select! {
-        server = Server::start_with(server_config(settings), options) => server?,
+        server = starting => server?,
         () = signals.next() => return Ok(()),
     };
     tracing::info!(clients = %server.client_address(), peers = %server.peer_address(), "the replica is running");
@@ -194,7 +204,11 @@ fn server_config(settings: Settings) -> ServerConfig {
 
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Self {
-        Failure::refused(with_causes(&error))
+        match error {
+            // Starting again does not help, and a service manager does not try it after this exit code.
+            StartError::Config(_) => Failure::usage(with_causes(&error)),
+            _ => Failure::refused(with_causes(&error)),
+        }
     }
 }
 

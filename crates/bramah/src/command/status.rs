@@ -104,8 +104,7 @@ impl View<'_> {
         );
         let problems: String = self.survey.problems.iter().map(problem).collect();
         let upgrade = upgrade(replicas, best).map_or_else(String::new, |upgrade| format!("{upgrade}\n"));
-        let backups =
-            newest_backup(replicas).map_or_else(String::new, |name| format!("newest backup: {name}\n"));
+        let backups = backups(replicas);
         let keyspace = best.keyspace.as_ref().and_then(keyspace).unwrap_or_default();
         format!(
             "cell {}: {leader}; {counted}; version {}\n{keyspace}{problems}{upgrade}{backups}{}{}",
@@ -164,6 +163,7 @@ impl View<'_> {
         json!({
             "cell": best.cell,
             "cell_version": best.cell_version,
+            "history": (best.history != 0).then(|| format!("{:016x}", best.history)),
             "leader": self.survey.leader,
             "revision": best.revision,
             "nodes": best.nodes,
@@ -191,11 +191,25 @@ fn keyspace(keyspace: &KeyspaceStatus) -> Option<String> {
     })
 }
 
-/// The newest scheduled backup that any replica knows.
-fn newest_backup(replicas: &[Replica]) -> Option<&str> {
-    let known = replicas.iter().filter_map(|replica| replica.status()?.scheduled_backups.as_ref());
-    let newest = known.max_by_key(|backups| backups.newest_ms)?;
-    Some(&*newest.newest).filter(|name| !name.is_empty())
+/// Lines about the newest scheduled backup and the archive, as far as any replica knows them.
+fn backups(replicas: &[Replica]) -> String {
+    let known = || replicas.iter().filter_map(|replica| replica.status()?.scheduled_backups.as_ref());
+    let newest = known().max_by_key(|backups| backups.newest_ms).filter(|backups| !backups.newest.is_empty());
+    let newest = newest.map(|backups| {
+        let age = backups.age_ms.map(|age_ms| format!(", {} old", roughly(age_ms))).unwrap_or_default();
+        format!("newest backup: {}{age}\n", backups.newest)
+    });
+    let lag = known().filter_map(|backups| backups.archive_lag_ms).min();
+    let archive = lag.map(|lag_ms| format!("archive of the log: {} behind\n", roughly(lag_ms)));
+    newest.into_iter().chain(archive).collect()
+}
+
+fn roughly(milliseconds: u64) -> String {
+    match milliseconds / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
 }
 
 fn number(replica: &Replica) -> String {

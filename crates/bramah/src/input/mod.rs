@@ -4,6 +4,7 @@
 mod amount;
 mod address;
 mod level;
+mod moment;
 mod node;
 mod path;
 mod text;
@@ -15,6 +16,7 @@ pub use address::{
 };
 pub use amount::{bytes, choice, duration, number, seconds, switch};
 pub use level::log_filter;
+pub use moment::{history, moment, time};
 pub use node::node;
 pub use path::{path, path_in_settings};
 pub use text::{look_alike, read_at_most, text};

@@ -1,10 +1,14 @@
-//! The settings of scheduled backups.
+//! The settings of scheduled backups, and of a restore.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bramah_server::backup::Until;
+
 use super::source::{SettingError, Values};
 use super::value;
+use crate::input;
 
 /// More frequent backups would mostly copy the same data again.
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,53 +46,107 @@ impl BackupSettings {
     /// Parses and checks the values. `None`: no backups are scheduled.
     pub(super) fn from_values(values: &Values, data: &Path) -> Result<Option<Self>, SettingError> {
         let Some(to) = values.get("backup.to") else { return Ok(None) };
-        let endpoint = values.get("backup.endpoint").map(|given| given.value);
         let every = values.parse("backup.every", value::duration)?;
         let keep = values.parse("backup.keep", value::number)?;
         if every < SHORTEST_INTERVAL {
             return Err(SettingError::new(format!("`backup.every` is {every:?}; it must be at least 1m")));
         }
-        let to = match to.value.strip_prefix("s3://") {
-            Some(place) => {
-                let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-                if bucket.is_empty() {
-                    return Err(SettingError::new(
-                        "`backup.to` names no bucket; write s3://BUCKET or s3://BUCKET/PREFIX",
-                    ));
-                }
-                check_endpoint(endpoint.as_deref())?;
-                let region = values.require("backup.region")?.value;
-                BackupPlace::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned(), endpoint, region }
-            }
-            None => BackupPlace::Folder(folder(&to.value, data)?),
-        };
+        let to = BackupPlace::of_setting(&to.value, values)
+            .map_err(|why| SettingError::new(format!("`backup.to`: {why}")))?;
+        if matches!(&to, BackupPlace::Folder(folder) if folder.starts_with(data)) {
+            return Err(SettingError::new(
+                "`backup.to` is inside `data`, so the backups would be lost together with the data: choose a folder on another disk",
+            ));
+        }
         Ok(Some(Self { to, every, keep }))
     }
 }
 
-fn check_endpoint(endpoint: Option<&str>) -> Result<(), SettingError> {
-    let is_url = |text: &str| text.starts_with("https://") || text.starts_with("http://");
-    match endpoint {
-        Some(text) if !is_url(text) => Err(SettingError::new(format!(
-            "`backup.endpoint`: {text:?} is not a URL; write https://HOST or https://HOST:PORT"
-        ))),
-        _ => Ok(()),
+/// The settings for beginning a cell from backups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreSettings {
+    /// A backup, or where the backups are.
+    pub from: BackupPlace,
+    /// The moment.
+    pub until: Until,
+    /// The history, if it is chosen.
+    pub history: Option<u64>,
+}
+
+impl RestoreSettings {
+    /// Parses and checks the values. `None`: nothing is restored.
+    pub(super) fn from_values(values: &Values) -> Result<Option<Self>, SettingError> {
+        let until =
+            values.get("restore.until").map(|_| values.parse("restore.until", input::moment)).transpose()?;
+        let history = values
+            .get("restore.history")
+            .map(|_| values.parse("restore.history", input::history))
+            .transpose()?;
+        let Some(from) = values.get("restore.from") else {
+            return match until.is_some() || history.is_some() {
+                true => Err(SettingError::new("`restore.until` and `restore.history` need `restore.from`")),
+                false => Ok(None),
+            };
+        };
+        if values.get("join").is_some() {
+            return Err(SettingError::new(
+                "`restore.from` and `join` are both set: a restore needs `members`, and no `join`",
+            ));
+        }
+        let from = BackupPlace::of_setting(&from.value, values)
+            .map_err(|why| SettingError::new(format!("`restore.from`: {why}")))?;
+        Ok(Some(Self { from, until: until.unwrap_or_default(), history }))
     }
 }
 
-fn folder(text: &str, data: &Path) -> Result<PathBuf, SettingError> {
-    if text.contains("://") {
-        return Err(SettingError::new(format!(
-            "`backup.to`: {text:?} is neither a folder nor a bucket; write a path or s3://BUCKET/PREFIX"
-        )));
+impl BackupPlace {
+    /// Parses a path or `s3://BUCKET/PREFIX`. The endpoint and the region matter only for the latter.
+    pub fn parse(path: &Path, endpoint: Option<&str>, region: &str) -> Result<Self, String> {
+        let Some((scheme, place)) = path.to_str().and_then(|text| text.split_once("://")) else {
+            return Ok(Self::Folder(path.to_owned()));
+        };
+        if !scheme.eq_ignore_ascii_case("s3") {
+            return Err(format!(
+                "{path:?} is neither a folder nor a bucket; write a path or s3://BUCKET/PREFIX"
+            ));
+        }
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        if bucket.is_empty() {
+            return Err(format!("{path:?} names no bucket; write s3://BUCKET or s3://BUCKET/PREFIX"));
+        }
+        if let Some(text) =
+            endpoint.filter(|text| !text.starts_with("https://") && !text.starts_with("http://"))
+        {
+            return Err(format!(
+                "`backup.endpoint`, {text:?}, is not a URL; write https://HOST or https://HOST:PORT"
+            ));
+        }
+        let endpoint = endpoint.map(str::to_owned);
+        Ok(Self::S3 {
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            endpoint,
+            region: region.to_owned(),
+        })
     }
-    let folder = PathBuf::from(text);
-    if folder.starts_with(data) {
-        return Err(SettingError::new(
-            "`backup.to` is inside `data`, so the backups would be lost together with the data: choose a folder on another disk",
-        ));
+
+    fn of_setting(text: &str, values: &Values) -> Result<Self, String> {
+        let value = |key| values.get(key).map(|given| given.value);
+        Self::parse(
+            Path::new(text),
+            value("backup.endpoint").as_deref(),
+            &value("backup.region").unwrap_or_default(),
+        )
     }
-    Ok(folder)
+}
+
+impl fmt::Display for BackupPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Folder(path) => path.display().fmt(f),
+            Self::S3 { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::backups::BackupSettings;
+use self::backups::{BackupSettings, RestoreSettings};
 pub use source::{SettingError, Values};
 pub use value::MemberAddresses;
 
@@ -73,6 +73,8 @@ pub struct Settings {
     pub dns_forward: Vec<std::net::SocketAddr>,
     /// Scheduled backups.
     pub backups: Option<BackupSettings>,
+    /// Where a cell whose data folders are empty begins.
+    pub restore: Option<RestoreSettings>,
     /// Time to stop properly.
     pub stop_timeout: Duration,
     /// The filter for log messages.
@@ -146,6 +148,7 @@ impl Settings {
             dns_ttl: values.parse("dns.ttl", value::duration)?,
             dns_forward: list("dns.forward")?,
             backups: BackupSettings::from_values(&values, &PathBuf::from(text("data")?))?,
+            restore: RestoreSettings::from_values(&values)?,
             stop_timeout: values.parse("stop_timeout", value::duration)?,
             log_level: text("log_level")?,
             log_json: text("log_format")? == "json",

@@ -362,7 +362,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "backup.to",
         kind: Kind::Path,
         default: Default::Derived("makes no backups"),
-        help: "Where the leader puts backups of the cell: an existing folder, or s3://BUCKET/PREFIX. Set it in the same way on each replica. The keys of a bucket come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        help: "Where the leader puts backups of the cell and the archive of its log: an existing folder, or s3://BUCKET/PREFIX. Set it in the same way on each replica. The keys of a bucket come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
     },
     Setting {
         key: "backup.every",
@@ -374,7 +374,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "backup.keep",
         kind: Kind::Number,
         default: Default::Value("7"),
-        help: "How many backups of this cell to keep; older ones are removed",
+        help: "How many backups of this cell to keep; older ones are removed, and so is the archive before the oldest one",
     },
     Setting {
         key: "backup.endpoint",
@@ -387,6 +387,24 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Text,
         default: Default::Value("us-east-1"),
         help: "Region of the bucket",
+    },
+    Setting {
+        key: "restore.from",
+        kind: Kind::Path,
+        default: Default::Derived("restores nothing"),
+        help: "A backup, or a folder or s3://BUCKET/PREFIX with backups. Set it on each replica: once all members run with empty data folders, they begin a cell from it. A replica that has data ignores it",
+    },
+    Setting {
+        key: "restore.until",
+        kind: Kind::Text,
+        default: Default::Derived("as late as possible"),
+        help: "The moment to restore: a time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N",
+    },
+    Setting {
+        key: "restore.history",
+        kind: Kind::Text,
+        default: Default::Derived("the one that the cell had at that moment"),
+        help: "The history to restore, as `bramah snapshot list` shows it",
     },
     Setting {
         key: "stop_timeout",

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
-use crate::support::{Layout, PATIENCE, Replica, TestCell, assert_fails, bramah, finish, json, run, stdout};
+use crate::support::{
+    Layout, PATIENCE, Replica, TestCell, assert_fails, bramah, finish, json, look_until, run, stdout,
+};
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("a plain path")
@@ -144,4 +146,63 @@ fn a_replica_makes_backups_by_its_settings() {
     };
     assert!(stdout(&cell.run(&["status"])).contains(&format!("newest backup: {newest}")));
     assert!(run(&["snapshot", "inspect", text(&backups.join(newest))]).status.success());
+}
+
+/// Guarantees B-7 and B-8: the way that docs/backups.md describes, from a wrong deletion to a cell of three voters.
+#[test]
+fn a_cell_is_restored_by_its_settings_to_the_moment_before_a_deletion() {
+    let (layout, folder) = (Layout::new(3), tempfile::tempdir().expect("a temporary folder"));
+    let store = tempfile::tempdir().expect("a temporary folder");
+    let backups = text(store.path());
+    let start = |layout: &Layout, data: &Path, more: &[&str]| -> Vec<Replica> {
+        let server = |replica: usize| layout.server(replica, &data.join(replica.to_string()));
+        (1..=3)
+            .map(|replica| Replica::spawn(server(replica).args(["--backup-to", backups]).args(more)))
+            .collect()
+    };
+    let mut cell = TestCell { replicas: start(&layout, &folder.path().join("old"), &[]), layout, folder };
+    cell.wait_for_leader();
+    let listed = look_until(|| run(&["snapshot", "list", backups]), |listed| listed.status.success());
+    assert!(stdout(&listed).contains("restorable"), "{}", stdout(&listed));
+    cell.json(&["set", "--parents", "/apps/shop", "precious"]);
+    cell.json(&["rm", "--recursive", "/apps"]);
+    let search = || {
+        json(&run(&["--json", "snapshot", "deletions", backups, "--prefix", "/apps", "--since", "1h ago"]))
+    };
+    let found = look_until(search, |found| found["deletions"][0]["count"] == 2);
+    let until = found["deletions"][0]["until"].as_str().expect("the deletion is archived");
+    let old = cell.json(&["status"]);
+    cell.replicas.clear();
+
+    let verified = json(&run(&["--json", "snapshot", "verify", backups]));
+    assert!(verified["entries"].as_u64() > Some(1), "{verified}");
+    let data = cell.folder.path().join("new");
+    cell.replicas = start(&cell.layout, &data, &["--restore-from", backups, "--restore-until", until]);
+    let count_voters = |members: &std::process::Output| stdout(members).matches("\"voter\":true").count();
+    let members =
+        look_until(|| cell.run(&["--json", "member", "list"]), |members| count_voters(members) == 3);
+    assert_eq!(count_voters(&members), 3, "{}", stdout(&members));
+    assert_eq!(stdout(&cell.run(&["get", "/apps/shop"])).trim_end(), "precious");
+    cell.wait_until_well();
+    assert_ne!(cell.json(&["status"])["history"], old["history"]);
+}
+
+/// A service manager does not start the replica again after this exit code.
+#[test]
+fn wrong_settings_end_a_replica_with_the_code_for_usage() {
+    let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
+    for (more, why) in [
+        (
+            &["--backup-to", "s3://my bucket", "--backup-endpoint", "http://127.0.0.1:9"][..],
+            "name of the bucket",
+        ),
+        (&["--restore-until", "etcd:5"], "need `restore.from`"),
+        (&["--tls-cert", "missing", "--tls-ca", "missing"], "missing"),
+        (&["--audit-file", "/missing/audit.log"], "audit log"),
+    ] {
+        let mut server = layout.server(1, folder.path());
+        server.args(more).envs([("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
+        let (status, log) = Replica::spawn(&mut server).wait();
+        assert!(status.code() == Some(2) && log.contains(why), "{status}: {log}");
+    }
 }

@@ -45,7 +45,22 @@ impl BackupFile {
             io::Error::new(io::ErrorKind::InvalidInput, text)
         })?;
         Self::remove_left_behind(folder_of(path), &format!("{}.", name.to_string_lossy()));
-        let mut name = name.to_owned();
+        Self::begin(path)
+    }
+
+    /// Writes a file that is no backup, such as a segment of the archive, with the same care.
+    ///
+    /// # Errors
+    /// If the disk is nearly full, or the operating system refuses an operation.
+    pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let mut file = Self::begin(path)?;
+        bytes.chunks(SYNC_BYTES as usize).try_for_each(|part| file.write_all(part))?;
+        file.sync()?;
+        file.place()
+    }
+
+    fn begin(path: &Path) -> io::Result<Self> {
+        let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}{PARTIAL}", std::process::id()));
         let partial = path.with_file_name(name);
         // An earlier process with this number may have left it.
@@ -63,12 +78,15 @@ impl BackupFile {
         self.sync()?;
         let written = File::open(&self.partial).map_err(|error| named("read", &self.partial, error))?;
         let header = Backup::verify(io::BufReader::new(written)).map_err(io::Error::other)?;
+        self.place().map(|()| header)
+    }
+
+    fn place(&mut self) -> io::Result<()> {
         std::fs::rename(&self.partial, &self.path).map_err(|error| named("rename", &self.partial, error))?;
         self.placed = true;
         let folder = folder_of(&self.path);
         let synced = File::open(folder).and_then(|folder| folder.sync_all());
-        synced.map_err(|error| named("sync", folder, error))?;
-        Ok(header)
+        synced.map_err(|error| named("sync", folder, error))
     }
 
     /// Whether a name is that of a file which was not finished.

@@ -1,8 +1,8 @@
-//! Fuzz test: backups of arbitrary bytes, once with the checksums as they are and once with correct ones.
+//! Fuzz test: backups and archive segments of arbitrary bytes, once with the checksums as they are and once with correct ones.
 
 use bramah_fuzz::{fuzz, within_bytes};
 
-use super::Backup;
+use super::{Backup, Segment};
 use crate::storage::snapshots::format::{CHUNK_HEAD_BYTES, END_BYTES, encode_chunk_head, encode_end};
 
 /// Memory for the largest text, chunk and record, and for what serde reserves for a list.
@@ -20,6 +20,21 @@ fn files() {
                 let (header, mut again) = (read.header().clone(), Vec::new());
                 read.write(&mut again).expect("a Vec takes all");
                 assert_eq!(Backup::read(&*again).expect("it was written now").header(), &header);
+            });
+        }
+    });
+}
+
+#[test]
+fn segments() {
+    fuzz!("segment", |bytes| {
+        for bytes in [bytes.to_vec(), repaired(bytes.to_vec())] {
+            within_bytes(MOST_BYTES + 256 * bytes.len(), || {
+                let Ok(read) = Segment::decode(&bytes) else { return };
+                assert!(read.first() <= read.last());
+                let _ = read.time_ms();
+                let again = read.encode().expect("a Vec takes all");
+                assert_eq!(Segment::decode(&again).expect("it was written now"), read);
             });
         }
     });

@@ -1,16 +1,14 @@
-//! The head of a backup: a few numbers, and text that says what the backup is.
+//! What a backup is, as its head says.
 
 use std::io::{self, Read};
 
+use bramah_machine::State;
+
 use super::error::BackupError;
+use super::head::Head;
 use crate::consensus::ReplicaId;
 
 const MAGIC: &[u8; 8] = b"brambak\n";
-const VERSION: u32 = 1;
-/// The bytes before the text. They are the same in every format.
-const START_BYTES: usize = 24;
-/// Without a limit, a damaged length could request any amount of memory.
-const MAX_TEXT_BYTES: u32 = 64 << 10;
 
 /// What a backup is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,86 +34,86 @@ pub struct BackupHeader {
     pub nodes: u64,
     /// The version of the program that made the backup.
     pub program: String,
+    /// The id of the cell's [history](bramah_machine::History); 0 before version 5 of the cell.
+    pub history: u64,
+    /// Whether that history began without any data.
+    pub began_empty: bool,
+    /// How many keys the keyspace has.
+    pub keys: u64,
+    /// The revision of the keyspace; 0 if the program that made the backup did not say.
+    pub keyspace_revision: i64,
 }
 
 impl BackupHeader {
+    /// Sets everything that follows from the state.
+    pub(crate) fn describing(self, state: &State) -> Self {
+        Self {
+            revision: state.revision(),
+            version: state.version(),
+            nodes: state.node_count() as u64,
+            history: state.history().id,
+            began_empty: state.history().began_empty,
+            keys: state.keyspace().store().key_count(),
+            keyspace_revision: state.keyspace().store().revision(),
+            ..self
+        }
+    }
+
     /// The head of the file.
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        let Self { cell, cell_id, replica, revision, index, term, time_ms, version, nodes, program } = self;
-        let text = format!(
-            "cell: {cell}\ncell id: {cell_id:016x}\nreplica: {replica}\nrevision: {revision}\nentry: {index}\n\
-             term: {term}\ntime: {time_ms}\nrules: {version}\nnodes: {nodes}\nprogram: {program}\n"
-        );
-        if cell.contains('\n') {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                "the name of the cell has several lines",
-            ));
-        }
-        let mut bytes = vec![0; START_BYTES];
-        bytes[..8].copy_from_slice(MAGIC);
-        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        bytes[16..20].copy_from_slice(&(text.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(text.as_bytes());
-        let checksum = checksum(&bytes);
-        bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-        Ok(bytes)
+        Head::encode(
+            MAGIC,
+            &[
+                ("cell", &self.cell),
+                ("cell id", &format!("{:016x}", self.cell_id)),
+                ("replica", &self.replica),
+                ("revision", &self.revision),
+                ("entry", &self.index),
+                ("term", &self.term),
+                ("time", &self.time_ms),
+                ("rules", &self.version),
+                ("nodes", &self.nodes),
+                ("program", &self.program),
+                ("history", &format!("{:016x}", self.history)),
+                ("began empty", &self.began_empty),
+                ("keys", &self.keys),
+                ("keyspace revision", &self.keyspace_revision),
+            ],
+        )
+    }
+
+    /// Reads and checks only the head of a backup. Blocks.
+    ///
+    /// # Errors
+    /// If the input does not begin like a backup.
+    pub fn read_from(mut input: impl Read) -> Result<Self, BackupError> {
+        Self::read(&mut input).map(|(header, _)| header)
     }
 
     /// Reads the head, and also returns its bytes.
     pub(super) fn read(input: &mut impl Read) -> Result<(Self, Vec<u8>), BackupError> {
-        let mut head = Vec::new();
-        input.by_ref().take(START_BYTES as u64).read_to_end(&mut head)?;
-        let begins = head.len().min(MAGIC.len());
-        if head[..begins] != MAGIC[..begins] {
-            return Err(BackupError::NotABackup);
-        }
-        if head.len() < START_BYTES {
-            return Err(BackupError::CutShort { bytes: head.len() as u64 });
-        }
-        let number = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (found, expected, length) = (number(8), number(12), number(16));
-        let damaged = |what| BackupError::Damaged { offset: 0, what };
-        if length > MAX_TEXT_BYTES {
-            return Err(damaged("the head does not match its checksum"));
-        }
-        let whole = START_BYTES + length as usize;
-        input.by_ref().take(length.into()).read_to_end(&mut head)?;
-        if head.len() < whole {
-            return Err(BackupError::CutShort { bytes: head.len() as u64 });
-        }
-        if checksum(&head) != expected {
-            return Err(damaged("the head does not match its checksum"));
-        }
-        if found != VERSION {
-            return Err(BackupError::Version { found, known: VERSION });
-        }
-        let text = str::from_utf8(&head[START_BYTES..]).map_err(|_| damaged("the head is not text"))?;
-        let header = Self::of_text(text).ok_or_else(|| damaged("the head lacks a line"))?;
-        Ok((header, head))
+        let head = Head::read(MAGIC, input)?;
+        Ok((Self::of(&head).ok_or(Head::LACKS_A_LINE)?, head.bytes))
     }
 
-    /// Lines that this program does not know are left out.
-    fn of_text(text: &str) -> Option<Self> {
-        let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-        let number = |name: &str| line(name)?.parse::<u64>().ok();
+    fn of(head: &Head) -> Option<Self> {
         Some(Self {
-            cell: line("cell")?.to_owned(),
-            cell_id: u64::from_str_radix(line("cell id")?, 16).ok()?,
-            replica: number("replica")?,
-            revision: number("revision")?,
-            index: number("entry")?,
-            term: number("term")?,
-            time_ms: number("time")?,
-            version: number("rules")?.try_into().ok()?,
-            nodes: number("nodes")?,
-            program: line("program")?.to_owned(),
+            cell: head.get("cell")?,
+            cell_id: head.hex("cell id")?,
+            replica: head.get("replica")?,
+            revision: head.get("revision")?,
+            index: head.get("entry")?,
+            term: head.get("term")?,
+            time_ms: head.get("time")?,
+            version: head.get("rules")?,
+            nodes: head.get("nodes")?,
+            program: head.get("program")?,
+            history: head.hex("history").unwrap_or(0),
+            began_empty: head.get("began empty").unwrap_or(false),
+            keys: head.get("keys").unwrap_or(0),
+            keyspace_revision: head.get("keyspace revision").unwrap_or(0),
         })
     }
-}
-
-fn checksum(head: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&head[..12]), &head[16..])
 }
 
 /// A time in milliseconds since 1970 as text: `2026-12-22 10:00:00 UTC`.
@@ -152,15 +150,5 @@ mod tests {
         ] {
             assert_eq!(utc_text(seconds * 1_000 + 999), text);
         }
-    }
-
-    /// A later program may write more lines in the same format.
-    #[test]
-    fn unknown_lines_are_left_out() {
-        let header = BackupHeader { cell: "west".to_owned(), program: "1".to_owned(), ..Default::default() };
-        let bytes = header.encode().expect("a name of one line");
-        let text = str::from_utf8(&bytes[START_BYTES..]).expect("text");
-        assert_eq!(BackupHeader::of_text(&format!("colour: blue\n{text}")), Some(header));
-        assert_eq!(BackupHeader::of_text(&text.replace("term", "turn")), None);
     }
 }

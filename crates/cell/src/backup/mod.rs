@@ -1,12 +1,17 @@
-//! Backups: the whole state of a cell at one revision, in a file from which a new cell can begin.
+//! Backups: the whole state of a cell at one revision, in a file from which a new cell can begin. The
+//! *archive* has the log entries between them, in [segments](Segment).
 //!
 //! `docs/formats.md` shows the bytes.
 
 mod error;
+mod head;
 mod header;
 mod read;
 mod write;
 mod file;
+mod segment;
+mod replay;
+mod progress;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
@@ -19,7 +24,10 @@ use bramah_machine::State;
 pub use self::error::BackupError;
 pub use self::file::BackupFile;
 pub use self::header::{BackupHeader, utc_text};
+pub use self::progress::BackupProgress;
 use self::read::ChunkReader;
+pub use self::replay::{Changes, Replay, ReplayError, Until};
+pub use self::segment::Segment;
 use self::write::ChunkWriter;
 
 /// The state of a cell at one revision, and what it is. Log entries are applied while it is written.
@@ -75,6 +83,9 @@ impl Backup {
         // If the file is damaged, the reader knows more than the decoder.
         let state = state.map_err(|error| body.failure().unwrap_or(BackupError::State(error)))?;
         body.expect_end()?;
+        // Earlier programs left the keyspace out of the head.
+        let store = state.keyspace().store();
+        let header = BackupHeader { keys: store.key_count(), keyspace_revision: store.revision(), ..header };
         Ok(Self { header, state })
     }
 

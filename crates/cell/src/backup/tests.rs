@@ -3,6 +3,7 @@
 use bramah_machine::{Command, Identity, Moment, OpenSession, Path, Request, SetContents};
 
 use super::*;
+use crate::storage::snapshots::format::END_BYTES;
 
 /// A state with more than one chunk of contents and a session.
 fn backup() -> Backup {
@@ -34,8 +35,9 @@ fn backup() -> Backup {
         version: state.version(),
         nodes: state.node_count() as u64,
         program: "0.1.0".to_owned(),
+        ..BackupHeader::default()
     };
-    Backup::new(header, state)
+    Backup::new(header.describing(&state), state)
 }
 
 fn bytes() -> Vec<u8> {
@@ -80,7 +82,7 @@ fn every_cut_and_flipped_bit_is_found() {
     assert!(matches!(Backup::verify(&*damaged), Err(BackupError::Damaged { .. })), "something follows it");
 }
 
-/// A file that an earlier program wrote is read, and this program writes the same bytes.
+/// A file that an earlier program wrote is read, and this program writes the same lines and the same state.
 #[test]
 fn the_format_stays() {
     let kept = include_bytes!("../../__fuzz__/backup/corpus/new-cell");
@@ -88,7 +90,13 @@ fn the_format_stays() {
     assert_eq!((read.header().cell.as_str(), read.header().revision), ("west", 18));
     let mut written = Vec::new();
     read.write(&mut written).expect("a Vec takes all");
-    assert!(written == kept, "the bytes differ");
+    let parts = |file: &[u8]| {
+        let head = BackupHeader::read(&mut &*file).expect("it is whole").1;
+        (head[24..].to_vec(), file[head.len()..file.len() - END_BYTES].to_vec())
+    };
+    let ((old_lines, old_body), (lines, body)) = (parts(kept), parts(&written));
+    assert!(lines.starts_with(&old_lines), "lines are only added");
+    assert!(body == old_body, "the states differ");
 }
 
 #[test]

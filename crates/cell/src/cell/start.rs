@@ -25,7 +25,7 @@ use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
 use crate::peer_service::PeerService;
-use crate::peers::{LeaderTransfer, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
+use crate::peers::{Gossip, LeaderTransfer, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_history};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -168,6 +168,8 @@ async fn build(
         transport: Arc::clone(&world.transport),
         tuning: config.tuning.clone(),
         found: watch::Sender::new(found),
+        machine: Arc::clone(&machine),
+        gossip: Gossip::new(world.clock.clone()),
     };
     let network = PeerNetwork {
         cell_id,

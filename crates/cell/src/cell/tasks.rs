@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bramah_wire::transport::Listener;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 
 use super::Inner;
@@ -39,42 +41,46 @@ impl Tasks {
         let Replica { raft, network, leader_transfer, leadership, config, .. } = &*cell.replica;
         let max_connections = config.tuning.max_peer_connections;
         let elections = || Arc::clone(&cell.replica.elections);
-
-        tokio::spawn(until_stop(stop(), store_addresses(replica(), network.links.local.found.subscribe())));
-        let links = Arc::clone(&network.links).run(raft.clone(), network.addresses.clone());
-        tokio::spawn(until_stop(stop(), links));
-        // This one ends with openraft.
-        tokio::spawn(follow_leadership(elections(), self.leadership));
-        tokio::spawn(until_stop(stop(), stand_for_election(elections())));
-        let placement = hand_over_to_better_links(elections(), leader_transfer.clone(), leadership.clone());
-        tokio::spawn(until_stop(stop(), placement));
-        // The proposer and the service for peers still have something to do when the replica stops.
-        tokio::spawn(self.proposer.run());
-        tokio::spawn(until_stop(stop(), self.read_indexes.run(self.barriers_asked)));
-        tokio::spawn(until_stop(stop(), self.relay.run()));
-        tokio::spawn(serve(self.peer_service, listener, max_connections, stop()));
-
-        tokio::spawn(until_stop(stop(), expire_sessions(replica(), Arc::clone(&cell.leases))));
-        tokio::spawn(until_stop(stop(), end_lock_delays(replica())));
-        tokio::spawn(until_stop(stop(), close_handles(replica())));
-        let confirmations = Arc::clone(&cell.confirmations);
-        tokio::spawn(until_stop(stop(), forget_confirmed_answers(replica(), confirmations)));
-
         let participation = || Arc::clone(&cell.participation);
         let reconfiguration = || Arc::clone(&cell.reconfiguration);
-        if let Some(entrance) = self.entrance {
-            tokio::spawn(until_stop(stop(), enter_cell(replica(), participation(), entrance)));
-        }
-        tokio::spawn(until_stop(stop(), reconcile(replica(), participation(), reconfiguration())));
+        let spawn_to_end =
+            |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(replica().supervise(name, task)));
+        let spawn = |name, task: BoxFuture<'static, ()>| spawn_to_end(name, until_stop(stop(), task).boxed());
 
-        tokio::spawn(until_stop(stop(), compare_states(replica(), Arc::clone(&cell.digests))));
-        tokio::spawn(until_stop(stop(), stop_if_wrong(replica(), Arc::clone(&cell.digests))));
-        tokio::spawn(until_stop(stop(), watch_disk(replica(), Arc::clone(&cell.disk_health))));
-        tokio::spawn(until_stop(stop(), raise_version_when_possible(replica(), reconfiguration())));
-        tokio::spawn(until_stop(stop(), replica().end_with_the_log()));
-        tokio::spawn(until_stop(stop(), compact_log(replica())));
-        tokio::spawn(until_stop(stop(), crate::upkeep::watch_outage(replica(), cell.outage.clone())));
-        tokio::spawn(until_stop(stop(), beat(Arc::clone(&cell.pulse))));
+        spawn("stored addresses", store_addresses(replica(), network.links.local.found.subscribe()).boxed());
+        spawn("peer links", Arc::clone(&network.links).run(raft.clone(), network.addresses.clone()).boxed());
+        // This one ends with openraft.
+        spawn_to_end("leadership", follow_leadership(elections(), self.leadership).boxed());
+        spawn("elections", stand_for_election(elections()).boxed());
+        let placement = hand_over_to_better_links(elections(), leader_transfer.clone(), leadership.clone());
+        spawn("leader placement", placement.boxed());
+        // The proposer and the service for peers still have something to do when the replica stops.
+        spawn_to_end("proposals", self.proposer.run().boxed());
+        spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
+        spawn("caches", self.relay.run().boxed());
+        spawn_to_end("the peer port", serve(self.peer_service, listener, max_connections, stop()).boxed());
+
+        spawn("session leases", expire_sessions(replica(), Arc::clone(&cell.leases)).boxed());
+        spawn("lock-delays", end_lock_delays(replica()).boxed());
+        spawn("revoked handles", close_handles(replica()).boxed());
+        spawn(
+            "confirmed answers",
+            forget_confirmed_answers(replica(), Arc::clone(&cell.confirmations)).boxed(),
+        );
+
+        if let Some(entrance) = self.entrance {
+            spawn("joining", enter_cell(replica(), participation(), entrance).boxed());
+        }
+        spawn("membership", reconcile(replica(), participation(), reconfiguration()).boxed());
+
+        spawn("digests", compare_states(replica(), Arc::clone(&cell.digests)).boxed());
+        spawn("a wrong state", stop_if_wrong(replica(), Arc::clone(&cell.digests)).boxed());
+        spawn("disk health", watch_disk(replica(), Arc::clone(&cell.disk_health)).boxed());
+        spawn("the cell version", raise_version_when_possible(replica(), reconfiguration()).boxed());
+        spawn("log failures", replica().end_with_the_log().boxed());
+        spawn("log compaction", compact_log(replica()).boxed());
+        spawn("outages", crate::upkeep::watch_outage(replica(), cell.outage.clone()).boxed());
+        spawn("the pulse", beat(Arc::clone(&cell.pulse)).boxed());
     }
 }
 

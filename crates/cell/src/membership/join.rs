@@ -71,6 +71,10 @@ const ESTABLISH_PAUSE: Duration = Duration::from_millis(50);
 /// How many election timeouts a replica that is to be the whole cell listens for other members.
 const ELECTIONS_OF_SILENCE: u32 = 3;
 
+/// How many times as long a new cell waits for its member with the lowest number. A backup is restored into that one,
+/// and it needs longer to start then.
+const FIRST_MEMBER_WAITS: u32 = 6;
+
 /// How often the log says that the other members don't help.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
@@ -160,7 +164,10 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
         participation.set_waits_for(format!(" (no answer yet from {silent:?})"));
         if new.len() + 1 >= majority {
             let waited = since.get_or_insert_with(Instant::now).elapsed();
-            if waited >= replica.config.tuning.founding_wait {
+            let misses_first = silent.contains(&replica.config.first_member());
+            if waited
+                >= replica.config.tuning.founding_wait * if misses_first { FIRST_MEMBER_WAITS } else { 1 }
+            {
                 tracing::warn!(
                     ?silent,
                     ?waited,
@@ -202,8 +209,8 @@ fn obstacle((id, answer): &(ReplicaId, Result<IntroduceReply, Status>)) -> Optio
     (status.code() == Code::FailedPrecondition).then(|| {
         (
             format!("replica {id} says: {}", status.message()),
-            "If the cell existed before with another list of members, move the data folder of this replica \
-             away and start it with --replace; otherwise correct the list",
+            "If the cell was restored, or existed before with another list of members, move the data folder of this \
+             replica away and start it with --replace; otherwise correct the list",
         )
     })
 }

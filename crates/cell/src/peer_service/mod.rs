@@ -6,10 +6,10 @@ mod forwarded;
 #[cfg(test)]
 mod fuzz;
 mod listener;
+mod probes;
 mod votes;
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
-use crate::peers::{Body, Link, PeerNetwork, Reports};
+use crate::peers::{Body, PeerNetwork, Reports};
 use crate::raft::CellRaft;
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
@@ -360,11 +360,11 @@ impl PeerApi for PeerService {
             let message = format!("this replica belongs to the cell {}, not to {}", self.cell, request.cell);
             return Err(Status::failed_precondition(message));
         }
+        if request.probe {
+            return self.answer_probe(&request, caller).map(Response::new);
+        }
         if request.cell_id != 0 {
             self.check(request.cell_id)?;
-        }
-        if request.probe {
-            return Ok(Response::new(self.answer_probe(&request, caller)));
         }
         let (participation, reconfiguration) = (&self.participation, &self.reconfiguration);
         if request.new && request.replica != self.network.replica {
@@ -432,29 +432,6 @@ impl PeerApi for PeerService {
 }
 
 impl PeerService {
-    fn answer_probe(&self, request: &IntroduceRequest, caller: Option<SocketAddr>) -> IntroduceReply {
-        let PeerNetwork { cell_id, replica, links, log, .. } = &self.network;
-        if request.replica != *replica && request.cell_id == *cell_id {
-            self.participation.note_call();
-        }
-        let link = links.to(request.replica).ok();
-        if let Some(link) = &link {
-            link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
-        }
-        let cost = links.of_majority(Link::cost).filter(|_| self.elections.may_stand());
-        let majority_cost = cost.filter(|_| self.disk_health.report().is_none());
-        IntroduceReply {
-            cell_id: *cell_id,
-            replica: *replica,
-            leads: self.elections.leads(),
-            sync_us: Some(log.longest_sync().as_micros() as u64),
-            majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
-            cannot_forward: link.is_some_and(|link| link.is_unusable()),
-            fit_to_commit: cost.is_some() && self.disk_health.takes_entries(),
-            ..IntroduceReply::default()
-        }
-    }
-
     /// Receives a snapshot, and returns it once all of it is on the disk.
     async fn receive(
         &self,

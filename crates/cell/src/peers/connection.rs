@@ -18,10 +18,12 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::gossip::Gossip;
 use super::round_trips::MAX_ALLOWANCE;
 use super::socket::SocketHandle;
 use crate::config::Tuning;
 use crate::consensus::ReplicaId;
+use crate::raft::StateMachine;
 
 /// The timeout for the TCP and TLS handshakes and the first probe together. Nothing waits for it, because further
 /// attempts start meanwhile.
@@ -44,9 +46,16 @@ pub(crate) struct Local {
     pub(crate) tuning: Tuning,
     /// Where each member with a host name was last found, also by an earlier process of this replica.
     pub(crate) found: watch::Sender<BTreeMap<ReplicaId, Target>>,
+    pub(crate) machine: Arc<StateMachine>,
+    pub(crate) gossip: Gossip,
 }
 
 impl Local {
+    /// The id of this replica's history; 0 if it has none yet.
+    pub(crate) fn history(&self) -> u64 {
+        self.machine.read(|state| state.history().id)
+    }
+
     /// The timeout for a call on a link without delay.
     pub(super) fn answer_limit(&self) -> Duration {
         ANSWER_LIMIT.max(self.tuning.election_max)
@@ -138,7 +147,11 @@ impl Connection {
             let probed = connection.probe(local, OPEN_LIMIT).await?;
             Ok((connection, probed))
         };
-        timeout(OPEN_LIMIT, opening).await.unwrap_or(Err(Failure::Silent(OPEN_LIMIT)))
+        let opened = timeout(OPEN_LIMIT, opening).await.unwrap_or(Err(Failure::Silent(OPEN_LIMIT)));
+        if let Err(Failure::Stranger(refusal)) = &opened {
+            local.gossip.hear_refusal(&target.address, refusal);
+        }
+        opened
     }
 
     /// Asks the other end who it is. Replicas of every release answer this call, without their disks.
@@ -160,6 +173,7 @@ impl Connection {
             probe: true,
             peer_address: local.peer_address.clone(),
             padding: padding.into(),
+            history: local.history(),
         };
         let began = Instant::now();
         let answer = timeout(limit, PeerClient::new(self.channel.clone()).introduce(request)).await;

@@ -84,7 +84,11 @@ async fn answer(
 }
 
 /// A connection of its own, which the first call makes.
-fn unlinked(transport: &Arc<dyn Transport>, address: &str, limit: Duration) -> Result<Channel, Status> {
+pub(crate) fn unlinked(
+    transport: &Arc<dyn Transport>,
+    address: &str,
+    limit: Duration,
+) -> Result<Channel, Status> {
     let timeouts = Timeouts { connect: limit, keep_alive_interval: limit / 2, keep_alive_timeout: limit };
     transport::channel_lazy(Arc::clone(transport), address, timeouts)
         .map_err(|error| Status::unavailable(format!("{address}: {error}")))

@@ -65,6 +65,8 @@ pub(crate) struct Condition {
     pub(crate) cannot_forward: bool,
     /// It could help another leader to commit.
     pub(crate) fit_to_commit: bool,
+    /// Whether it makes backups when it leads.
+    pub(crate) makes_backups: Option<bool>,
 }
 
 /// An interruption of a link.
@@ -302,7 +304,11 @@ impl Link {
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
             cannot_forward: reply.cannot_forward,
             fit_to_commit: reply.fit_to_commit,
+            makes_backups: reply.makes_backups,
         };
+        if let Some(backups) = &reply.backups {
+            self.local.gossip.hear_of_backups(backups);
+        }
     }
 }
 

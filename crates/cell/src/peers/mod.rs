@@ -5,6 +5,7 @@ mod messages;
 mod addresses;
 mod round_trips;
 mod socket;
+mod gossip;
 mod connection;
 mod link;
 mod resolver;
@@ -18,7 +19,8 @@ mod reports;
 
 pub(crate) use addresses::PeerAddresses;
 pub(crate) use connection::{Local, Target};
-pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, who_is_at};
+pub(crate) use gossip::Gossip;
+pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, unlinked, who_is_at};
 pub(crate) use leader_transfer::LeaderTransfer;
 pub use link::LinkStatus;
 pub(crate) use link::{Lane, Link};

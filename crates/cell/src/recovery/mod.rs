@@ -7,16 +7,19 @@
 
 mod beginning;
 mod restore;
+mod roll_call;
 
 use std::path::Path;
 use std::sync::Arc;
 
-use bramah_machine::{NEWEST_VERSION, Refusal};
+use bramah_machine::{NEWEST_VERSION, Refusal, State};
 use futures_util::TryStreamExt;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use self::beginning::InitialState;
-pub use self::restore::{Restored, restore};
+pub use self::restore::{Restored, rehearse, restore};
+pub use self::roll_call::{RestorePart, roll_call};
+use crate::clock::WallClock;
 use crate::consensus::{Members, ReplicaId};
 use crate::events::Bounds;
 use crate::raft::{AppliedState, StateMachineAdapter};
@@ -67,6 +70,16 @@ pub enum RecoveryError {
     /// A session can't be ended.
     #[error("the state cannot be used for a new cell: {0}")]
     State(#[from] Refusal),
+    /// A data folder does not give back the state that was written to it.
+    #[error(
+        "the restored data folder has the digest {found:016x}, and should have {expected:016x}; check the disk"
+    )]
+    Differs {
+        /// The digest of what was read.
+        found: u64,
+        /// The digest of what was written.
+        expected: u64,
+    },
 }
 
 /// What the replica's data contains.
@@ -162,7 +175,7 @@ impl Survivor {
         let Survivor { disk, folder, log, applied, remains: SurvivingData { owner, members, .. } } = self;
         log.close().await;
         let mut state = applied.state;
-        let state = disk::run(&disk, move || Ok(state.begin_new_cell().map(|()| state))).await??;
+        let state = disk::run(&disk, move || Ok(begin_history(&mut state).map(|()| state))).await??;
         let member = members.into_iter().find(|(id, ..)| *id == owner.replica);
         let (Some((_, member, _)), Some(after)) = (member, applied.last) else {
             return Err(RecoveryError::Empty { replica: owner.replica });
@@ -172,6 +185,22 @@ impl Survivor {
         InitialState { owner, member, state, after }.write(&disk, prepared).await?;
         Ok(disk::run(&disk, move || Ok(folder.succeed())).await??)
     }
+}
+
+/// Whether a folder belongs to a replica. A restore that was interrupted in its last steps is [finished](finish) first.
+///
+/// # Errors
+/// If the folder cannot be read.
+pub async fn has_data(path: &Path) -> Result<bool, RecoveryError> {
+    finish(path).await?;
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let path = path.to_owned();
+    Ok(disk::run(&disk, move || Ok(DataFolder::owner_of(&RealDisk, &path))).await??.is_some())
+}
+
+/// Blocks.
+fn begin_history(state: &mut State) -> Result<(), Refusal> {
+    state.begin_history(rand::random_range(1..=u64::MAX), WallClock::system().now_ms())
 }
 
 /// Completes a recovery that was interrupted while it put the new cell in place. Returns `None` if there was

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use bramah_machine::State;
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf};
 
 use super::beginning::InitialState;
-use super::{Owner, RecoveryError};
+use super::{Owner, RecoveryError, Survivor, begin_history};
 use crate::backup::Backup;
-use crate::clock::WallClock;
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::data_folder::EmptyFolder;
 use crate::storage::disk::{self, Disk, RealDisk};
@@ -32,14 +32,34 @@ pub struct Restored {
 /// The folder is then as it was before. Only if the last steps were interrupted, [`super::finish`] has to
 /// complete them.
 pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owner, RecoveryError> {
+    fill(backup, into, path).await.map(|(owner, _)| owner)
+}
+
+/// Restores a backup into an empty folder for a trial, opens the folder again, and compares the digests.
+///
+/// # Errors
+/// As [`restore`], and if the digests differ.
+pub async fn rehearse(backup: Backup, path: &Path) -> Result<(), RecoveryError> {
+    let member = Member { peer_address: "localhost:2".to_owned(), client_address: "localhost:1".to_owned() };
+    let into = Restored { cell: backup.header().cell.clone(), replica: 1, member };
+    let (_, written) = fill(backup, into, path).await?;
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let expected = disk::run(&disk, move || Ok(written.digest())).await?;
+    let Survivor { log, applied, .. } = Survivor::open(path).await?;
+    log.close().await;
+    let found = disk::run(&disk, move || Ok(applied.state.digest())).await?;
+    if found == expected { Ok(()) } else { Err(RecoveryError::Differs { found, expected }) }
+}
+
+/// Also returns the state that it has written.
+async fn fill(backup: Backup, into: Restored, path: &Path) -> Result<(Owner, State), RecoveryError> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let Restored { cell, replica, member } = into;
     let (header, mut state) = backup.into_parts();
-    let lost_ms = WallClock::system().now_ms().saturating_sub(header.time_ms);
     let (shared, path) = (Arc::clone(&disk), path.to_owned());
     let prepare = move || {
         let folder = EmptyFolder::open(shared, &path)?;
-        state.begin_new_cell_after(lost_ms)?;
+        begin_history(&mut state)?;
         let prepared = folder.prepare()?;
         Ok::<_, RecoveryError>((folder, prepared, state))
     };
@@ -47,6 +67,6 @@ pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owne
     let owner = Owner { cell, cell_id: rand::random(), replica };
     let leader_id = CommittedLeaderIdOf::<TypeConfig> { term: header.term, node_id: replica };
     let after = LogIdOf::<TypeConfig> { leader_id, index: header.index };
-    InitialState { owner, member, state, after }.write(&disk, prepared).await?;
-    Ok(disk::run(&disk, move || Ok(folder.fill())).await??)
+    InitialState { owner, member, state: state.clone(), after }.write(&disk, prepared).await?;
+    Ok((disk::run(&disk, move || Ok(folder.fill())).await??, state))
 }

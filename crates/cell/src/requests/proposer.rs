@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{BatchBuilder, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes};
+use bramah_machine::{
+    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes,
+};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::errors::ClientWriteError;
@@ -238,10 +240,10 @@ impl Proposer {
         }
     }
 
-    /// Whether the first requests of a new cell have to wait. They would be executed by the oldest rules if
+    /// Whether the first requests of a new or restored cell have to wait. They would be executed by older rules if
     /// they came before the leader has tried to raise the version.
     fn awaits_version(&self) -> bool {
-        !self.version_attempted.load(Ordering::Relaxed) && self.machine.read(State::revision) == 0
+        !self.version_attempted.load(Ordering::Relaxed) && self.machine.read(|state| state.history().id == 0)
     }
 
     fn batch_is_due(&mut self) -> bool {
@@ -257,8 +259,7 @@ impl Proposer {
             return self.gate.settled(passed);
         }
         self.scheduler.entry_sent(builder.len(), submissions.len());
-        let state_ms = self.machine.read(State::time_ms);
-        let batch = EncodedBatch(builder.finish(self.time.lock().now_ms(term, state_ms)));
+        let batch = self.stamp(builder, term);
         let raft = self.raft.clone();
         let too_early = planted::is(Bug::AnswerBeforeCommit).then(|| self.guess(&batch, term));
         self.proposed.add(submissions, move |id| {
@@ -270,6 +271,16 @@ impl Proposer {
                 (id, passed, execute(&raft, leader, batch).await)
             })
         });
+    }
+
+    fn stamp(&self, builder: BatchBuilder, term: u64) -> EncodedBatch {
+        let (state_ms, version) = self.machine.read(|state| (state.time_ms(), state.version()));
+        let mut time = self.time.lock();
+        let now_ms = time.now_ms(term, state_ms);
+        EncodedBatch(match version {
+            HISTORY_VERSION.. => builder.finish_at(now_ms, time.wall_ms()),
+            _ => builder.finish(now_ms),
+        })
     }
 
     /// The outcomes if the batch were applied to the present state. See [`Bug::AnswerBeforeCommit`].

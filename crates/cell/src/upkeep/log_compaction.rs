@@ -9,13 +9,18 @@ use openraft::type_config::alias::LogIdOf;
 
 use crate::consensus::TypeConfig;
 use crate::replica::Replica;
+use crate::storage::disk;
 
 /// How often the size of the log is checked.
 const TICK: Duration = Duration::from_millis(500);
 
+/// The most log that is kept only because the archive lacks it.
+const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
+
 /// Runs for as long as it is polled.
 pub(crate) async fn compact_log(replica: Arc<Replica>) {
-    let mut tick = tokio::time::interval(TICK);
+    // Not at once, because the replica does not know yet whether it has an archive.
+    let mut tick = tokio::time::interval_at(tokio::time::Instant::now() + TICK, TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut asked_at = None;
     loop {
@@ -38,16 +43,33 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
                 return;
             }
         }
-        let upto = purge_point(&replica, purged, snapshot);
+        let mut upto = purge_point(&replica, purged, snapshot, replica.config.tuning.log_keep_bytes);
+        if let Some(archived) = archived_index(&replica).filter(|archived| upto > purged.max(*archived)) {
+            upto =
+                upto.min(archived.max(purge_point(&replica, purged, snapshot, hold_bytes(&replica).await)));
+        }
         if upto > purged && replica.raft.trigger().purge_log(upto).await.is_err() {
             return;
         }
     }
 }
 
-/// The last entry that is in the snapshot and has enough log behind it, so that it can be deleted.
-fn purge_point(replica: &Replica, purged: u64, snapshot: u64) -> u64 {
-    let keep = replica.config.tuning.log_keep_bytes;
+/// `None` if this replica keeps no archive. Followers wait for it, too, because each may be the next leader.
+fn archived_index(replica: &Replica) -> Option<u64> {
+    let local = &replica.network.links.local;
+    let progress = *local.gossip.backups.lock();
+    progress.filter(|_| local.history() != 0).map(|progress| progress.archived_index)
+}
+
+/// How much log may wait for the archive. A store that is unreachable must not fill the disk.
+async fn hold_bytes(replica: &Replica) -> u64 {
+    let (shared, folder) = (Arc::clone(&replica.world.disk), replica.config.data.clone());
+    let free = disk::run(&replica.world.disk, move || shared.free_bytes(&folder)).await;
+    ARCHIVE_HOLD_BYTES.min(free.unwrap_or(0) / 4)
+}
+
+/// The last entry that is in the snapshot and has `keep` bytes of log behind it, so that it can be deleted.
+fn purge_point(replica: &Replica, purged: u64, snapshot: u64, keep: u64) -> u64 {
     let (mut low, mut high) = (purged, snapshot.max(purged));
     while low < high {
         let middle = high - (high - low) / 2;

@@ -1,5 +1,6 @@
 //! Tests of the cell from outside.
 
+mod archive;
 mod availability;
 mod backups;
 mod comparison;
@@ -10,6 +11,7 @@ mod forwarding;
 mod founding;
 mod fuzz;
 mod health;
+mod histories;
 mod late_answers;
 mod links;
 mod membership;

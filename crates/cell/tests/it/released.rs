@@ -110,9 +110,11 @@ async fn data_of_released_versions_opens() {
             let cell = start(&data, newest_version).await;
             until("it leads", || cell.leadership().borrow().here).await;
             holds_everything(&cell).await;
-            let goes_on = || cell.read(State::version) == newest_version;
-            until(&format!("{:?} is at version {newest_version}", released.file_name()), goes_on).await;
-            holds_everything(&cell).await;
+            assert_eq!(
+                cell.read(State::version),
+                newest_version,
+                "a lone member raises it before any request"
+            );
             cell.stop().await;
         }
         folders += 1;

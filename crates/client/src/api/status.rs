@@ -98,6 +98,8 @@ pub struct ReplicaStatus {
     pub traffic: Option<Traffic>,
     /// The keyspace that clients of etcd use; `None` if the replica's version has none.
     pub keyspace: Option<KeyspaceStatus>,
+    /// The random identity that the cell got when it was founded or restored; 0 before version 5 of the cell.
+    pub history: u64,
 }
 
 /// The keyspace that clients of etcd use, as one replica has it.
@@ -132,7 +134,7 @@ pub struct KeyspaceStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Warning {
-    /// `plain_text`, `certificate`, `backup` or `audit_log`; later versions may add others.
+    /// `plain_text`, `certificate`, `backup`, `audit_log`, `other_cell` or `panic`; later versions may add others.
     pub about: String,
     /// The warning, for people.
     pub text: String,
@@ -148,6 +150,14 @@ pub struct ScheduledBackups {
     pub newest_ms: u64,
     /// Why the last attempt failed; empty: it did not.
     pub failure: String,
+    /// The time from one backup to the next, in milliseconds; 0: the replica's version reports neither this nor the
+    /// fields below.
+    pub every_ms: u64,
+    /// The age of the newest backup of the cell, in milliseconds; `None`: the replica knows of none.
+    pub age_ms: Option<u64>,
+    /// The archive of the log has all changes that are older than this, in milliseconds; `None` before version 5 of
+    /// the cell.
+    pub archive_lag_ms: Option<u64>,
 }
 
 /// The settings of a replica for elections, in microseconds.
@@ -215,6 +225,7 @@ impl From<v1::StatusReply> for ReplicaStatus {
             election_times: reply.election_times.map(ElectionTimes::from),
             traffic: reply.traffic.map(Traffic::from),
             keyspace: reply.keyspace.map(KeyspaceStatus::from),
+            history: reply.history,
         }
     }
 }
@@ -246,8 +257,8 @@ impl From<v1::Warning> for Warning {
 
 impl From<v1::ScheduledBackups> for ScheduledBackups {
     fn from(backups: v1::ScheduledBackups) -> Self {
-        let v1::ScheduledBackups { newest, newest_ms, failure } = backups;
-        Self { newest, newest_ms, failure }
+        let v1::ScheduledBackups { newest, newest_ms, failure, every_ms, age_ms, archive_lag_ms } = backups;
+        Self { newest, newest_ms, failure, every_ms, age_ms, archive_lag_ms }
     }
 }
 

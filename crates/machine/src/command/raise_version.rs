@@ -2,10 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Answer, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
+use crate::{Answer, HISTORY_VERSION, History, Identity, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
 
 /// Raises the version of the rules, beginning within this entry. The leader sends it once every member
 /// supports the version: a replica that does not cannot read the entry, and stops.
+///
+/// From [`HISTORY_VERSION`] on, the request has [an identity](RaiseVersion::identity) with a random number, which
+/// becomes the id of the cell's [`History`] unless it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseVersion {
     /// The version, at most [`NEWEST_VERSION`]. A version that is not newer than that of the state changes
@@ -14,6 +17,29 @@ pub struct RaiseVersion {
 }
 
 impl RaiseVersion {
+    /// The identity with which the leader sends this command. `random` is not 0.
+    pub fn identity(self, random: u64) -> Identity {
+        match self.to {
+            HISTORY_VERSION.. => Identity::Key(random.to_le_bytes().to_vec()),
+            _ => Identity::Anonymous,
+        }
+    }
+
+    /// The random number in the [identity](RaiseVersion::identity).
+    pub(crate) fn history_in(self, identity: &Identity) -> Option<u64> {
+        let Identity::Key(key) = identity else { return None };
+        Some(u64::from_le_bytes(key[..].try_into().ok()?)).filter(|_| self.to >= HISTORY_VERSION)
+    }
+
+    pub(crate) fn apply_with_history(self, id: u64, state: &mut State) -> Outcome {
+        let answer = self.apply(state)?;
+        if state.history.id == 0 {
+            let began_empty = state.revision() == 0 && state.keyspace.store.revision == 1;
+            state.history = History { id, began_empty };
+        }
+        Ok(answer)
+    }
+
     /// Whether this program supports the version.
     pub(crate) fn is_known(self) -> bool {
         self.to <= NEWEST_VERSION
@@ -24,6 +50,7 @@ impl RaiseVersion {
             return Err(Refusal::Invalid(Invalid::UnknownRules { known: NEWEST_VERSION, to: self.to }));
         }
         state.version = state.version.max(self.to);
+        state.follow_root_generation();
         Ok(Answer::Done)
     }
 }
@@ -32,7 +59,7 @@ impl RaiseVersion {
 mod tests {
     use super::*;
     use crate::testing::*;
-    use crate::{Batch, BatchBuilder, BatchError, Command, Identity, OLDEST_VERSION, Request};
+    use crate::{Batch, BatchBuilder, BatchError, Command, OLDEST_VERSION, Request};
 
     fn raise(to: u32) -> Command {
         Command::RaiseVersion(RaiseVersion { to })
@@ -66,6 +93,20 @@ mod tests {
         let entry = builder.finish(1);
         assert_eq!(Batch::decode(&entry), Err(refused.clone()));
         assert_eq!(cell.state.apply_batch(&entry, 1, &mut Vec::new()), Err(refused));
+    }
+
+    #[test]
+    fn the_first_raise_to_its_version_names_the_history() {
+        for (mut cell, began_empty) in [(Cell::new(), true), (Cell::with(&["/d"]), false)] {
+            for (to, random, id) in [(4, 6, 0), (5, 7, 7), (5, 8, 7)] {
+                cell.apply(RaiseVersion { to }.identity(random), raise(to)).unwrap();
+                assert_eq!(cell.state.history().id, id);
+            }
+            let mut bytes = Vec::new();
+            cell.state.write_snapshot(&mut bytes).unwrap();
+            let read = State::read_snapshot(&mut &bytes[..]).unwrap();
+            assert_eq!(read.history(), History { id: 7, began_empty });
+        }
     }
 
     #[test]

@@ -7,8 +7,9 @@ use super::auth::AuthChange;
 use super::error::Error;
 use super::leases::{LEASE_BYTES, MAX_TTL};
 use super::records::{Record, Totals};
+use super::store::Store;
 use super::txn::{Applied, Context, Reply, Step, Txn};
-use super::version::KeyEvent;
+use super::version::{KeyEvent, Version};
 use super::{Alarm, Import, Keyspace};
 use crate::acl::Principal;
 use crate::planted::{self, Bug};
@@ -112,6 +113,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) acls_allow: bool,
     pub(crate) now_ms: u64,
+    /// The revision of a keyspace that was not written to in this history.
+    pub(crate) first_revision: i64,
     /// Maximum of [`Keyspace::bytes`].
     pub(crate) quota_bytes: u64,
     /// How many more keys the comparisons and deletions of this entry may cover.
@@ -141,6 +144,9 @@ impl Keyspace {
         };
         self.store.begin();
         let permitted = self.permit(&operation, token.as_ref(), &around);
+        if permitted.is_ok() && matches!(operation, Operation::Import(_, ImportStep::Begin)) {
+            self.rewind_if_unused(around.first_revision);
+        }
         let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
         *around.work_left = context.work_left;
         let ttl = match &result {
@@ -293,17 +299,36 @@ impl Keyspace {
         *self = Keyspace { senders: std::mem::take(&mut self.senders), ..Keyspace::default() };
     }
 
-    /// Makes this the keyspace of a new cell, although the old one may have had up to `gap` further revisions. Clients
-    /// that remember one of those find it compacted, and read everything again.
-    pub(crate) fn begin_new_cell(&mut self, gap: u64, now_ms: u64) {
+    /// Makes this the keyspace of a new cell, which continues at `revision`. Clients that remember an earlier one
+    /// find it compacted, and read everything again. Those that remember a lease do not find it.
+    pub(crate) fn begin_new_cell(
+        &mut self,
+        revision: Option<i64>,
+        random: u64,
+        now_ms: u64,
+    ) -> Result<(), Error> {
         if self.is_importing() {
             self.clear();
         }
-        if self.store.revision > 1 {
-            self.store.revision += gap as i64;
-            self.store.compacted = self.store.revision;
-        }
         self.auth.token_key = None;
-        self.leases.renew_all(now_ms);
+        let mask = (random >> 1 | 1 << 62) as i64;
+        let renamed = |lease: i64| if lease == 0 || lease == mask { lease } else { lease ^ mask };
+        for (id, lease) in std::mem::take(&mut self.leases).iter() {
+            self.leases.grant(renamed(id), lease.ttl, now_ms)?;
+        }
+        let Some(revision) = revision else { return Ok(()) };
+        let mut old = std::mem::take(&mut self.store);
+        old.compacted = revision;
+        for version in old.versions() {
+            self.store.restore(Version { lease: renamed(version.lease), ..(**version).clone() })?;
+        }
+        self.store.restore_revisions(revision, revision)
+    }
+
+    /// Lets an import begin in a restored cell whose keyspace is still at the revision with which it began.
+    fn rewind_if_unused(&mut self, first_revision: i64) {
+        if first_revision > 1 && self.store.revision == first_revision && self.bytes() == 0 {
+            self.store = Store::default();
+        }
     }
 }

@@ -58,6 +58,7 @@ impl State {
             principal,
             acls_allow: self.acls_open_keyspace(principal),
             now_ms: self.time_ms,
+            first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),
             work_left: &mut self.compares_left,
         };

@@ -46,6 +46,15 @@ function feed({ changes, samples: [first] }) {
   </ol>`;
 }
 
+/** @param {Status} status */
+function backups({ backups }) {
+  if (!backups) return "";
+  const { age_ms, archive_lag_ms } = backups;
+  const newest = age_ms === null ? "There is no backup yet." : `The newest backup is ${duration(age_ms)} old.`;
+  const archive = archive_lag_ms === null ? "" : ` The archive of the log is ${duration(archive_lag_ms)} behind.`;
+  return html`<section><h2>Backups</h2><p class="soft">${newest}${archive}</p></section>`;
+}
+
 /** @param {{ cell: Polled<Status> }} props */
 export function Overview({ cell }) {
   const cellId = cell.data ? `${cell.data.cell} ${cell.data.cell_id}` : "";
@@ -60,6 +69,7 @@ export function Overview({ cell }) {
         <div>
           <section><h2>Counters</h2><${Counters} /></section>
           <section><h2>What just happened</h2>${feed(past)}</section>
+          ${live(cell, backups)}
         </div>
       </div>`}`;
 }

@@ -1,4 +1,5 @@
-//! Backups that a replica makes: streams for clients, and scheduled ones in a folder or in an object store.
+//! Backups: streams for clients, scheduled ones with the archive of the log in a folder or an object store, and the
+//! way back from those to a state.
 
 mod pieces;
 mod name;
@@ -8,13 +9,23 @@ mod s3;
 mod target;
 mod report;
 mod work;
+mod archive;
 mod schedule;
+mod catalog;
+mod rebuild;
+mod verify;
+mod deletions;
 
+pub use catalog::{Span, StoredHistory};
+pub use deletions::{Deletion, Store};
+pub use name::StoredBackup;
 pub(crate) use pieces::Pieces;
-pub(crate) use report::BackupReports;
+pub use rebuild::Rebuilt;
+pub(crate) use report::{BackupReports, TOPIC};
 #[cfg(feature = "s3")]
 pub use s3::S3Bucket;
 pub use schedule::BackupSchedule;
 pub(crate) use schedule::follow;
-pub use target::BackupTarget;
+pub use target::{BackupStore, BackupTarget};
+pub use verify::Verified;
 pub(crate) use work::BackupWork;

@@ -1,50 +1,136 @@
-//! The names of scheduled backups: the cell with its number, the time and the revision. Alphabetical order is that of
-//! time.
+//! The names of scheduled backups and of the segments of the archive (docs/formats.md).
 
-use bramah_cell::backup::{BackupHeader, utc_text};
+use bramah_cell::backup::{BackupHeader, Segment, utc_text};
 
-const END: &str = ".backup";
-
-/// A complete backup in the target. The order is that of time.
+/// A complete backup in a target, as its name describes it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Stored {
-    pub(super) time_ms: u64,
-    pub(super) revision: u64,
-    pub(super) name: String,
+#[non_exhaustive]
+pub struct StoredBackup {
+    /// The name of its cell.
+    pub cell: String,
+    /// The id of its history, or of its cell if it has no `index`.
+    pub history: u64,
+    /// Its last log entry. Backups from before version 5 of the cell do not say, and have no archive.
+    pub index: Option<u64>,
+    /// When it was made, in milliseconds since 1970, rounded down to a second.
+    pub time_ms: u64,
+    /// The revision of the tree.
+    pub revision: u64,
+    /// The number of keys in the keyspace, if it has an `index`.
+    pub keys: u64,
+    /// The name of its file.
+    pub name: String,
 }
 
-/// Recognises the backups of one cell. A restored cell has another number, so it never removes those of the old
-/// cell.
-#[derive(Clone, Debug)]
-pub(super) struct Names {
-    begin: String,
-}
-
-impl Names {
+impl StoredBackup {
     pub(super) fn of(header: &BackupHeader) -> Self {
-        Self { begin: format!("{}-{:016x}-", header.cell, header.cell_id) }
-    }
-
-    /// A backup of this revision, made at this time, with its name.
-    pub(super) fn at(&self, time_ms: u64, revision: u64) -> Stored {
-        let name = format!("{}{}-{revision}{END}", self.begin, stamp(time_ms));
-        Stored { time_ms, revision, name }
-    }
-
-    /// The complete backups among these names, oldest first.
-    pub(super) fn backups(&self, names: impl IntoIterator<Item = String>) -> Vec<Stored> {
-        let parse = |name: String| {
-            let (time, revision) = name.strip_prefix(&*self.begin)?.strip_suffix(END)?.split_once('-')?;
-            Some(self.at(time_of(time)?, revision.parse().ok()?)).filter(|stored| stored.name == name)
+        let has_history = header.history != 0;
+        let unnamed = Self {
+            cell: header.cell.clone(),
+            history: if has_history { header.history } else { header.cell_id },
+            index: has_history.then_some(header.index),
+            time_ms: header.time_ms / 1_000 * 1_000,
+            revision: header.revision,
+            keys: if has_history { header.keys } else { 0 },
+            name: String::new(),
         };
-        let mut found: Vec<Stored> = names.into_iter().filter_map(parse).collect();
+        unnamed.named()
+    }
+
+    fn named(self) -> Self {
+        let Self { cell, history, index, time_ms, revision, keys, .. } = &self;
+        let more = index.map_or_else(String::new, |index| format!("-{keys}keys-entry{index}"));
+        Self { name: format!("{cell}-{history:016x}-{}-{revision}{more}.backup", stamp(*time_ms)), ..self }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut parts: Vec<&str> = name.strip_suffix(".backup")?.split('-').collect();
+        let (index, keys) = match parts.pop_if(|last| last.starts_with("entry")) {
+            Some(entry) => {
+                (Some(entry["entry".len()..].parse().ok()?), parts.pop()?.strip_suffix("keys")?.parse().ok()?)
+            }
+            None => (None, 0),
+        };
+        let [cell @ .., history, time, revision] = &parts[..] else { return None };
+        let unnamed = Self {
+            cell: cell.join("-"),
+            history: u64::from_str_radix(history, 16).ok()?,
+            index,
+            time_ms: time_of(time)?,
+            revision: revision.parse().ok()?,
+            keys,
+            name: String::new(),
+        };
+        Some(unnamed.named()).filter(|stored| stored.name == name)
+    }
+
+    /// The complete backups among these names. Those of one history follow each other, the oldest first.
+    pub(super) fn among(names: &[String]) -> Vec<Self> {
+        let mut found: Vec<Self> = names.iter().filter_map(|name| Self::parse(name)).collect();
         found.sort();
         found
     }
 
-    /// What the names of all backups of this cell begin with.
-    pub(super) fn begin(&self) -> &str {
-        &self.begin
+    pub(super) fn shares_history_with(&self, other: &Self) -> bool {
+        (&self.cell, self.history, self.index.is_some())
+            == (&other.cell, other.history, other.index.is_some())
+    }
+
+    /// The folder with the segments of its history.
+    pub(super) fn archive(&self) -> String {
+        format!("{}-{:016x}.archive", self.cell, self.history)
+    }
+}
+
+/// A complete segment in a target, as its name describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StoredSegment {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// The time of its last change, rounded down to a second.
+    pub(super) time_ms: u64,
+}
+
+impl StoredSegment {
+    pub(super) fn of(segment: &Segment, now_ms: u64) -> Self {
+        let time_ms = segment.time_ms().unwrap_or(now_ms) / 1_000 * 1_000;
+        Self { first: segment.first(), last: segment.last(), time_ms }
+    }
+
+    /// The last entry comes first, so that a listing can skip the segments that end before an entry.
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}-{}.log", Self::name_from(self.last), self.first, stamp(self.time_ms))
+    }
+
+    /// Sorts just before the names of the segments that end at this entry or later.
+    pub(super) fn name_from(last: u64) -> String {
+        format!("{last:020}")
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let [last, first, time] = name.strip_suffix(".log")?.split('-').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let stored = Self { first: first.parse().ok()?, last: last.parse().ok()?, time_ms: time_of(time)? };
+        Some(stored).filter(|_| stored.name() == name && (1..=stored.last).contains(&stored.first))
+    }
+
+    /// The complete segments among these names, in the order of their first entries. Two leaders may have written some
+    /// entries twice.
+    pub(super) fn among(names: &[String]) -> Vec<Self> {
+        let mut found: Vec<Self> = names.iter().filter_map(|name| Self::parse(name)).collect();
+        found.sort();
+        found
+    }
+
+    /// Those of `segments` that continue a state after the entry `index` without a gap.
+    pub(super) fn chain(segments: &[Self], mut index: u64) -> Vec<Self> {
+        let mut continues = |segment: &Self| {
+            let fits = segment.first - 1 <= index && index < segment.last;
+            index = if fits { segment.last } else { index };
+            fits
+        };
+        segments.iter().copied().filter(|segment| continues(segment)).collect()
     }
 }
 
@@ -70,28 +156,42 @@ fn time_of(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn names(cell: &str, cell_id: u64) -> Names {
+    fn stored(cell: &str, history: u64, index: u64) -> StoredBackup {
         let mut header = BackupHeader::default();
-        (header.cell, header.cell_id) = (cell.to_owned(), cell_id);
-        Names::of(&header)
+        header.cell = cell.to_owned();
+        (header.cell_id, header.history, header.index) = (0xbeef, history, index);
+        (header.time_ms, header.revision, header.keys) = (1_766_397_600_123, 88, 5);
+        StoredBackup::of(&header)
     }
 
     #[test]
-    fn only_complete_backups_of_the_same_cell_count() {
-        let names_of_cell = names("west", 0xbeef);
-        let first = names_of_cell.at(1_766_397_600_000, 88);
-        let second = names_of_cell.at(1_766_397_601_000, 9);
-        assert_eq!(first.name, "west-000000000000beef-20251222T100000Z-88.backup");
-        let others = [
-            names("west", 1).at(0, 1).name,
-            names("west-000000000000beef", 0xbeef).at(0, 1).name,
-            "west-000000000000beef-notes.backup".to_owned(),
-            "west-000000000000beef-20251322T100000Z-88.backup".to_owned(),
-            "west-000000000000beef-20251222T100000Z-+88.backup".to_owned(),
+    fn only_complete_backups_count_and_histories_stay_apart() {
+        let [old, first, second] =
+            [stored("eu-1", 0, 9), stored("eu-1", 0xbeef, 9), stored("eu-1", 0xbeef, 10)];
+        assert_eq!(old.name, "eu-1-000000000000beef-20251222T100000Z-88.backup");
+        assert_eq!(first.name, "eu-1-000000000000beef-20251222T100000Z-88-5keys-entry9.backup");
+        let names = [
+            second.name.clone(),
+            first.name.clone(),
+            old.name.clone(),
+            "eu-1-000000000000beef-notes.backup".to_owned(),
+            "eu-1-000000000000beef-20251322T100000Z-88.backup".to_owned(),
+            "eu-1-000000000000beef-20251222T100000Z-+88.backup".to_owned(),
             format!("{}.77.partial", second.name),
         ];
-        let all = [second.name.clone(), first.name.clone()].into_iter().chain(others);
-        assert_eq!(names_of_cell.backups(all), [first, second]);
+        assert!(first.shares_history_with(&second));
+        for other in [&old, &stored("eu-1", 7, 9), &stored("eu", 0xbeef, 9)] {
+            assert!(!first.shares_history_with(other), "{}", other.name);
+        }
+        assert_eq!(StoredBackup::among(&names), [old, first, second]);
+    }
+
+    #[test]
+    fn a_chain_passes_overlaps_and_ends_at_a_gap() {
+        let segment = |(first, last)| StoredSegment { first, last, time_ms: 0 };
+        let names = [(1, 4), (5, 9), (5, 7), (8, 12), (9, 10), (14, 20)].map(|range| segment(range).name());
+        let chain = StoredSegment::chain(&StoredSegment::among(&names), 4);
+        assert_eq!(chain, [(5, 7), (5, 9), (8, 12)].map(segment));
     }
 
     #[test]

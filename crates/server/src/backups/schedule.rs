@@ -1,14 +1,21 @@
-//! Makes backups at intervals. Only the leader does, so one replica at a time makes them.
+//! Makes backups at intervals, and removes what is no longer kept. Only the leader does, and it also runs the
+//! [archive](super::archive).
 
+use std::convert::Infallible;
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use bramah_cell::Cell;
-use tokio::time::Instant;
+use bramah_cell::backup::{BackupHeader, utc_text};
+use bramah_cell::{Cell, WallClock};
+use bramah_machine::HISTORY_VERSION;
+use futures_util::{FutureExt, TryStreamExt, stream};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::name::{Names, Stored};
-use super::pieces::Pieces;
-use super::report::BackupReports;
+use super::archive::Archiver;
+use super::name::{StoredBackup, StoredSegment};
+use super::report::{BackupReports, LeaderReport};
 use super::target::BackupTarget;
 
 /// How long to wait after a failure. The pause doubles with each further one, up to [`LONGEST_PAUSE`].
@@ -20,11 +27,16 @@ const BARRIER_LIMIT: Duration = Duration::from_secs(30);
 /// does not delay the next one.
 const CLOCK_DIFFERENCE_MS: u64 = 3_600_000;
 
+/// How long a new leader waits for the cell to get its history, before it makes a backup without one.
+const HISTORY_LIMIT: Duration = Duration::from_secs(3);
+/// How many segments are removed at the same time.
+const REMOVALS_AT_ONCE: usize = 8;
+
 /// When to make backups, where to put them, and how many to keep.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct BackupSchedule {
-    /// Where they go.
+    /// Where they go, with the archive of the log.
     pub target: BackupTarget,
     /// Time from one backup to the next.
     pub every: Duration,
@@ -39,96 +51,227 @@ impl BackupSchedule {
     }
 }
 
-/// Makes backups while this replica leads, until it stops.
-pub(crate) async fn follow(cell: Cell, schedule: BackupSchedule, reports: BackupReports) {
-    let (mut leads, mut leads_no_more) = (cell.leadership(), cell.leadership());
-    let mut pause = FIRST_PAUSE;
-    loop {
-        reports.begin();
-        if leads.wait_for(|leadership| leadership.here).await.is_err() {
-            return;
-        }
-        loop {
-            let made = make_if_due(&cell, &schedule, &reports).await;
-            if !leads.borrow().here {
-                break;
+/// Makes backups and archives the log while this replica leads, until it stops.
+pub(crate) fn follow(
+    cell: Cell,
+    schedule: BackupSchedule,
+    reports: BackupReports,
+    clock: WallClock,
+) -> impl Future<Output = ()> {
+    // At once, so that the replica keeps its log, and tells the others that it makes backups.
+    cell.report_backups(|_| {});
+    reports.begin(schedule.every, clock.clone());
+    async move {
+        let mut leadership = cell.leadership();
+        let mut backups =
+            Backups { cell: &cell, schedule: &schedule, reports: &reports, made: Vec::new(), extra_at: None };
+        while leadership.wait_for(|leadership| leadership.here).await.is_ok() {
+            let has_panicked = tokio::select! {
+                biased;
+                _ = leadership.wait_for(|leadership| !leadership.here).map(drop) => false,
+                _ = AssertUnwindSafe(backups.lead(&clock)).catch_unwind() => true,
+            };
+            reports.change(|report| *report = LeaderReport::default());
+            if has_panicked {
+                tracing::error!(again_in = ?FIRST_PAUSE, "the task for backups has panicked");
+                reports.change(|report| report.failure = "the task for backups has panicked".to_owned());
+                sleep(FIRST_PAUSE).await;
             }
-            let wait = match made {
+        }
+    }
+}
+
+struct Backups<'a> {
+    cell: &'a Cell,
+    schedule: &'a BackupSchedule,
+    reports: &'a BackupReports,
+    /// The backups without a history that this process has made. Nothing else shows that they are this cell's.
+    made: Vec<String>,
+    /// When this process last made a backup because of a gap in the archive.
+    extra_at: Option<Instant>,
+}
+
+impl Backups<'_> {
+    /// Runs for as long as it is polled.
+    async fn lead(&mut self, clock: &WallClock) -> Infallible {
+        let Self { cell, schedule, reports, .. } = *self;
+        if cell.tuning().newest_version >= HISTORY_VERSION {
+            let _ = timeout(HISTORY_LIMIT, history_known(cell)).await;
+        }
+        let resumed = Notify::new();
+        let archive = async {
+            history_known(cell).await;
+            let start = StoredBackup::of(cell.backup().header());
+            Archiver { cell, target: &schedule.target, reports, clock, start, resumed: &resumed }.run().await
+        };
+        tokio::select! {
+            biased;
+            never = archive => never,
+            never = self.make_on_schedule(&resumed) => never,
+        }
+    }
+
+    async fn make_on_schedule(&mut self, archive_resumed: &Notify) -> Infallible {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let had_history = has_history(self.cell);
+            let wait = match self.make_if_due().await {
                 Ok(wait) => {
-                    reports.succeeded();
+                    self.reports.change(|report| report.failure.clear());
                     pause = FIRST_PAUSE;
                     wait
                 }
                 Err(error) => {
-                    let wait = pause.min(schedule.every);
+                    let wait = pause.min(self.schedule.every);
                     pause = (pause * 2).min(LONGEST_PAUSE);
                     tracing::error!(%error, again_in = ?wait, "a scheduled backup failed");
-                    reports.failed(&error.to_string());
+                    self.reports.change(|report| report.failure = error.to_string());
                     wait
                 }
             };
             tokio::select! {
-                () = tokio::time::sleep(wait) => {}
-                _ = leads_no_more.wait_for(|leadership| !leadership.here) => break,
+                biased;
+                () = archive_resumed.notified() => {}
+                () = history_known(self.cell), if !had_history => {}
+                () = sleep(wait) => {}
             }
         }
     }
-}
 
-/// Makes a backup if the newest one is old enough, and removes those that are too many. Returns how long to wait for
-/// the next one.
-async fn make_if_due(
-    cell: &Cell,
-    schedule: &BackupSchedule,
-    reports: &BackupReports,
-) -> io::Result<Duration> {
-    let BackupSchedule { target, every, keep } = schedule;
-    let names = Names::of(cell.backup().header());
-    let mut known = target.backups(&names).await?;
-    // This comes after the list, so that the replica has everything that a backup in the list contains.
-    cell.read_barrier(Instant::now() + BARRIER_LIMIT).await.map_err(io::Error::other)?;
-    let header = cell.backup().header().clone();
-    check_is_continued(&known, header.revision)?;
-    let age = |made: &Stored| Duration::from_millis(header.time_ms.saturating_sub(made.time_ms));
-    let newest = known.iter().rfind(|made| made.time_ms <= header.time_ms + CLOCK_DIFFERENCE_MS);
-    let (newest, wait) = match newest.filter(|made| age(made) < *every) {
-        Some(made) => (made.clone(), *every - age(made)),
-        None => (make(cell, target, &names).await?, *every),
-    };
-    reports.made(&newest.name, newest.time_ms);
-    // The newest one stays, whatever the clocks said when the others were made.
-    known.retain(|older| older.name != newest.name);
-    let too_many = (known.len() + 1).saturating_sub((*keep).max(1));
-    for Stored { name, .. } in known.iter().take(too_many) {
-        let removed = target.remove(name).await;
-        removed.map_err(|error| io::Error::other(format!("can't remove the old backup {name}: {error}")))?;
+    /// Makes a backup if the newest one is old enough, or if the archive does not continue it. Returns how long to wait
+    /// until the next look.
+    async fn make_if_due(&mut self) -> io::Result<Duration> {
+        let BackupSchedule { target, every, .. } = self.schedule;
+        let all = target.backups().await?;
+        // This comes after the list, so that the replica has everything that a backup in the list contains.
+        self.cell.read_barrier(Instant::now() + BARRIER_LIMIT).await.map_err(io::Error::other)?;
+        let header = self.cell.backup().header().clone();
+        let now = StoredBackup::of(&header);
+        let lost_cell = lost_cell(&all, &header);
+        let look_again = if lost_cell.is_some() { FIRST_PAUSE } else { *every };
+        self.report_lost_cell(lost_cell.unwrap_or_default());
+        let mut own: Vec<StoredBackup> =
+            all.into_iter().filter(|backup| backup.shares_history_with(&now)).collect();
+
+        let age = |made: &StoredBackup| Duration::from_millis(header.time_ms.saturating_sub(made.time_ms));
+        let newest = own.iter().rfind(|made| made.time_ms <= header.time_ms + CLOCK_DIFFERENCE_MS);
+        let (newest, wait) = match newest.filter(|made| age(made) < *every) {
+            None => (self.make().await?, *every),
+            Some(made) => match self.gap_after(made).await? {
+                Some(end) => (self.make_after_gap(end).await?, *every),
+                None => (made.clone(), *every - age(made)),
+            },
+        };
+        self.cell.report_backups(|progress| progress.newest_backup_ms = newest.time_ms);
+        self.reports.change(|report| {
+            report.newest.clone_from(&newest.name);
+            report.newest_ms = newest.time_ms;
+        });
+        // The newest one stays, whatever the clocks said when the others were made.
+        own.retain(|older| older.name != newest.name && older.shares_history_with(&newest));
+        self.prune(own, &newest).await?;
+        Ok(wait.min(look_again))
     }
-    Ok(wait)
-}
 
-/// A cell that is founded again with the same members gets the number of the one whose data is lost. It must not take
-/// the backups of that cell for its own, and remove them one after the other.
-fn check_is_continued(known: &[Stored], revision: u64) -> io::Result<()> {
-    match known.iter().max_by_key(|made| made.revision) {
-        Some(made) if made.revision > revision => Err(io::Error::other(format!(
-            "the cell has lost its data: it is at revision {revision}, and {} is a backup of revision {}. Restore that \
-             backup, or move those of the lost cell away to begin without them",
-            made.name, made.revision
-        ))),
-        _ => Ok(()),
+    fn report_lost_cell(&self, text: String) {
+        self.reports.change(|report| {
+            if !text.is_empty() && report.lost_cell.is_empty() {
+                tracing::error!("{text}");
+            }
+            report.lost_cell = text;
+        });
+    }
+
+    /// The last entry that a restore from this backup reaches, if the archive goes on after a gap there.
+    async fn gap_after(&self, newest: &StoredBackup) -> io::Result<Option<u64>> {
+        let Some(index) = newest.index else { return Ok(None) };
+        let segments = self.schedule.target.segments(&newest.archive(), index + 1).await?;
+        let end = StoredSegment::chain(&segments, index).last().map_or(index, |segment| segment.last);
+        Ok(segments.iter().any(|segment| segment.last > end).then_some(end))
+    }
+
+    async fn make_after_gap(&mut self, end: u64) -> io::Result<StoredBackup> {
+        // A store that is too slow for the log would otherwise get nothing but backups.
+        if self.extra_at.is_some_and(|at| at.elapsed() < LONGEST_PAUSE) {
+            let why = format!(
+                "the archive has another gap, after log entry {end}, and gets one extra backup an hour"
+            );
+            return Err(io::Error::other(why));
+        }
+        tracing::warn!(after = end, "the archive has a gap, so a backup is made now");
+        let made = self.make().await?;
+        self.extra_at = Some(Instant::now());
+        Ok(made)
+    }
+
+    /// Makes a backup of the present state.
+    async fn make(&mut self) -> io::Result<StoredBackup> {
+        let backup = self.cell.backup();
+        let made = StoredBackup::of(backup.header());
+        let leadership = self.cell.leadership();
+        let check = || match leadership.borrow().here {
+            true => Ok(()),
+            false => Err(io::Error::other("another replica leads now and makes the backups")),
+        };
+        self.schedule.target.store(&made.name, backup, &check).await?;
+        tracing::info!(name = %made.name, revision = made.revision, "made a scheduled backup");
+        self.made.extend(made.index.is_none().then(|| made.name.clone()));
+        Ok(made)
+    }
+
+    /// Removes the oldest of the `older` backups of this history, and the segments that no other backup needs.
+    async fn prune(&mut self, mut older: Vec<StoredBackup>, newest: &StoredBackup) -> io::Result<()> {
+        let BackupSchedule { target, every, keep } = self.schedule;
+        older.retain(|backup| backup.index.is_some() || self.made.contains(&backup.name));
+        let others_kept = keep.saturating_sub(1);
+        // Backups after gaps must not shorten the time that can be restored.
+        let window_ms = (every.as_millis() as u64).saturating_mul(others_kept as u64);
+        let surplus = &older[..older.len().saturating_sub(others_kept)];
+        let too_old =
+            surplus.iter().take_while(|backup| backup.time_ms.abs_diff(newest.time_ms) >= window_ms).count();
+        for backup in older.drain(..too_old) {
+            target.remove(&backup.name).await?;
+            self.made.retain(|name| *name != backup.name);
+        }
+        if let Some(oldest) = older.iter().chain([newest]).filter_map(|backup| backup.index).min() {
+            let archive = &newest.archive();
+            let unneeded =
+                target.segments(archive, 0).await?.into_iter().filter(|segment| segment.last < oldest);
+            let remove = |segment: StoredSegment| async move {
+                target.remove(&format!("{archive}/{}", segment.name())).await
+            };
+            stream::iter(unneeded.map(Ok)).try_for_each_concurrent(REMOVALS_AT_ONCE, remove).await?;
+        }
+        target.tidy(newest).await
     }
 }
 
-/// Makes a backup of the present state.
-async fn make(cell: &Cell, target: &BackupTarget, names: &Names) -> io::Result<Stored> {
-    let backup = cell.backup();
-    let made = names.at(backup.header().time_ms, backup.header().revision);
-    let leadership = cell.leadership();
-    let check = || match leadership.borrow().here {
-        true => Ok(()),
-        false => Err(io::Error::other("another replica leads now and makes the backups")),
+fn has_history(cell: &Cell) -> bool {
+    cell.read(|state| state.history().id != 0)
+}
+
+/// Returns when the cell has reached the version at which it has a history.
+async fn history_known(cell: &Cell) {
+    let mut pause = Duration::from_millis(20);
+    while !has_history(cell) {
+        sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_secs(1));
+    }
+}
+
+/// The warning for a cell that began empty beside the backups of an earlier one. That happens when all data folders are
+/// lost while `bootstrap` is set.
+fn lost_cell(all: &[StoredBackup], header: &BackupHeader) -> Option<String> {
+    let now = StoredBackup::of(header);
+    let is_earlier = |backup: &&StoredBackup| match header.history {
+        0 => backup.shares_history_with(&now) && backup.revision > now.revision,
+        _ => header.began_empty && backup.cell == now.cell && !backup.shares_history_with(&now),
     };
-    target.store(&made.name, Pieces::of(backup, ()), &check).await?;
-    tracing::info!(name = %made.name, revision = made.revision, "made a scheduled backup");
-    Ok(made)
+    let newest = all.iter().filter(is_earlier).max_by_key(|backup| backup.time_ms)?;
+    Some(format!(
+        "the cell may have lost its data: it began empty, and {} is a backup of an earlier cell with its name, from {}. \
+         Restore that cell, or move its backups away to go on without them",
+        newest.name,
+        utc_text(newest.time_ms)
+    ))
 }

@@ -1,15 +1,43 @@
-//! Where scheduled backups go.
+//! Where backups and the archive are kept.
 
+use std::fmt::Debug;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+use bramah_cell::backup::{Backup, BackupHeader, Segment};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::folder::Folder;
-use super::name::{Names, Stored};
+use super::name::{StoredBackup, StoredSegment};
 use super::pieces::Pieces;
 #[cfg(feature = "s3")]
-use super::s3::{S3Bucket, Store};
+use super::s3::{Bucket, S3Bucket};
 
-/// Where scheduled backups go.
+/// No head of a backup is longer.
+const MAX_HEAD_BYTES: u64 = 65 << 10;
+
+/// No segment is nearly as long.
+const MAX_SEGMENT_BYTES: u64 = 256 << 20;
+
+/// A store of another kind, such as one in memory for tests. Each object passes through memory as a whole, and is
+/// encoded on the runtime of the caller. Names have at most one slash, after the name of a folder.
+pub trait BackupStore: Debug + Send + Sync {
+    /// The names of the objects in a folder, without that of the folder. `""` is the top.
+    fn names(&self, folder: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
+
+    /// Stores an object completely or not at all.
+    fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, io::Result<()>>;
+
+    /// Fetches an object.
+    fn get(&self, name: &str) -> BoxFuture<'static, io::Result<Bytes>>;
+
+    /// Removes an object.
+    fn remove(&self, name: &str) -> BoxFuture<'static, io::Result<()>>;
+}
+
+/// Where backups and the archive are kept.
 #[derive(Clone, Debug)]
 pub struct BackupTarget(Place);
 
@@ -17,13 +45,14 @@ pub struct BackupTarget(Place);
 enum Place {
     Folder(Folder),
     #[cfg(feature = "s3")]
-    Store(Store),
+    Bucket(Bucket),
+    Other(Arc<dyn BackupStore>),
 }
 
 impl BackupTarget {
     /// A folder, which must exist. It should not be on the disk of the replica.
     pub fn folder(path: impl Into<PathBuf>) -> Self {
-        Self(Place::Folder(Folder(path.into())))
+        Self(Place::Folder(Folder::new(path.into())))
     }
 
     /// A bucket in a store that speaks the protocol of S3.
@@ -32,7 +61,12 @@ impl BackupTarget {
     /// If the settings are wrong. Nothing is sent to the store yet.
     #[cfg(feature = "s3")]
     pub fn s3(bucket: &S3Bucket) -> io::Result<Self> {
-        Ok(Self(Place::Store(Store::new(bucket)?)))
+        Ok(Self(Place::Bucket(Bucket::new(bucket)?)))
+    }
+
+    /// A store of another kind.
+    pub fn other(store: Arc<dyn BackupStore>) -> Self {
+        Self(Place::Other(store))
     }
 
     /// Finds out, without changing anything, whether this process may write to the folder or list the bucket. With a
@@ -43,40 +77,134 @@ impl BackupTarget {
     pub async fn check(&self) -> io::Result<()> {
         match &self.0 {
             Place::Folder(folder) => folder.check(),
-            #[cfg(feature = "s3")]
-            Place::Store(store) => store.names().await.map(drop),
+            _ => self.backups().await.map(drop),
         }
     }
 
-    /// The backups of the cell, oldest first.
-    pub(super) async fn backups(&self, names: &Names) -> io::Result<Vec<Stored>> {
-        let found = match &self.0 {
-            Place::Folder(folder) => folder.names(names)?,
+    /// Reads and checks the backup with this name.
+    ///
+    /// # Errors
+    /// If it cannot be fetched, or is not a complete backup.
+    pub async fn read(&self, name: &str) -> io::Result<Backup> {
+        match &self.0 {
+            Place::Folder(folder) => folder.read(name).await,
             #[cfg(feature = "s3")]
-            Place::Store(store) => store.names().await?,
-        };
-        Ok(names.backups(found))
+            Place::Bucket(bucket) => bucket.read(name).await,
+            Place::Other(store) => Backup::read(&*store.get(name).await?).map_err(io::Error::other),
+        }
     }
 
-    /// Stores a backup completely or not at all. `check` can end this early.
+    /// Stores a backup under this name, completely or not at all.
+    ///
+    /// # Errors
+    /// Those of the folder or the store.
+    pub async fn write(&self, name: &str, backup: Backup) -> io::Result<()> {
+        self.store(name, backup, &|| Ok(())).await
+    }
+
+    /// The same. `check` can end this early.
     pub(super) async fn store(
         &self,
         name: &str,
-        pieces: Pieces,
-        check: &dyn Fn() -> io::Result<()>,
+        backup: Backup,
+        check: &(dyn Fn() -> io::Result<()> + Sync),
     ) -> io::Result<()> {
         match &self.0 {
-            Place::Folder(folder) => folder.store(name, pieces, check).await,
+            Place::Folder(folder) => folder.store(name, Pieces::of(backup, ()), check).await,
             #[cfg(feature = "s3")]
-            Place::Store(store) => store.store(name, pieces, check).await,
+            Place::Bucket(bucket) => bucket.store(name, backup, check).await,
+            Place::Other(store) => {
+                let mut bytes = Vec::new();
+                backup.write(&mut bytes)?;
+                store.put(name, bytes.into()).await
+            }
         }
     }
 
-    pub(super) async fn remove(&self, name: &str) -> io::Result<()> {
-        match &self.0 {
-            Place::Folder(folder) => folder.remove(name),
+    /// The scheduled backups of all cells.
+    pub(super) async fn backups(&self) -> io::Result<Vec<StoredBackup>> {
+        let names = match &self.0 {
+            Place::Folder(folder) => folder.names("").await?,
             #[cfg(feature = "s3")]
-            Place::Store(store) => store.remove(name).await,
+            Place::Bucket(bucket) => bucket.names().await?,
+            Place::Other(store) => store.names("").await?,
+        };
+        Ok(StoredBackup::among(&names))
+    }
+
+    pub(super) async fn header(&self, name: &str) -> io::Result<BackupHeader> {
+        BackupHeader::read_from(&*self.get(name, MAX_HEAD_BYTES).await?).map_err(io::Error::other)
+    }
+
+    /// The segments in an archive that end at the entry `from` or later.
+    pub(super) async fn segments(&self, archive: &str, from: u64) -> io::Result<Vec<StoredSegment>> {
+        let names = match &self.0 {
+            Place::Folder(folder) => folder.names(archive).await?,
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => bucket.names_within(archive, &StoredSegment::name_from(from)).await?,
+            Place::Other(store) => store.names(archive).await?,
+        };
+        Ok(StoredSegment::among(&names).into_iter().filter(|segment| segment.last >= from).collect())
+    }
+
+    pub(super) async fn put_segment(
+        &self,
+        archive: &str,
+        stored: StoredSegment,
+        bytes: Bytes,
+    ) -> io::Result<()> {
+        let name = stored.name();
+        match &self.0 {
+            Place::Folder(folder) => folder.put(archive, &name, bytes).await,
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => bucket.put(&format!("{archive}/{name}"), bytes).await,
+            Place::Other(store) => store.put(&format!("{archive}/{name}"), bytes).await,
+        }
+    }
+
+    /// The error names the segment.
+    pub(super) async fn segment(&self, archive: &str, stored: StoredSegment) -> io::Result<Segment> {
+        let name = format!("{archive}/{}", stored.name());
+        let bytes = self.get(&name, MAX_SEGMENT_BYTES).await;
+        let bytes = bytes.map_err(|error| io::Error::other(format!("{name} cannot be read: {error}")))?;
+        let segment = Segment::decode(&bytes).ok();
+        let segment =
+            segment.filter(|segment| (segment.first(), segment.last()) == (stored.first, stored.last));
+        segment.ok_or_else(|| io::Error::other(format!("{name} is damaged or incomplete")))
+    }
+
+    async fn get(&self, name: &str, most: u64) -> io::Result<Bytes> {
+        match &self.0 {
+            Place::Folder(folder) => folder.get(name, most).await,
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => bucket.get(name, most).await,
+            Place::Other(store) => store.get(name).await,
+        }
+    }
+
+    /// It is no error if another leader has removed it already.
+    pub(super) async fn remove(&self, name: &str) -> io::Result<()> {
+        let removed = match &self.0 {
+            Place::Folder(folder) => folder.remove(name).await,
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => bucket.remove(name).await,
+            Place::Other(store) => store.remove(name).await,
+        };
+        match removed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(io::Error::other(format!("can't remove {name}, which is no longer kept: {error}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes what replicas of the history of `like` left unfinished when they died.
+    pub(super) async fn tidy(&self, like: &StoredBackup) -> io::Result<()> {
+        match &self.0 {
+            Place::Folder(folder) => {
+                folder.tidy(format!("{}-{:016x}-", like.cell, like.history), like.archive()).await
+            }
+            _ => Ok(()),
         }
     }
 }

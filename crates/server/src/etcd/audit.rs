@@ -19,8 +19,7 @@ impl Audited {
     /// `None` if nobody wants to know of changes.
     pub(super) fn of(observer: &Observer, caller: &Caller, operation: &Operation) -> Option<Box<Audited>> {
         observer.wants_changes().then(|| {
-            let user = caller.token.as_ref().map(|token| token.user.clone()).filter(|user| !user.is_empty());
-            Box::new(Audited { sender: sender(caller), user, operation: operation.clone() })
+            Box::new(Audited { sender: sender(caller), user: user(caller), operation: operation.clone() })
         })
     }
 
@@ -51,6 +50,18 @@ impl Audited {
         observer
             .done(&self.sender, Change { operation, keyspace: Some(Box::new(change)), ..Change::default() });
     }
+}
+
+/// A snapshot changes nothing, but it gives away all keys.
+pub(super) fn report_snapshot(observer: &Observer, caller: &Caller, revision: i64) {
+    tracing::info!(principal = %caller.identity.principal, address = ?caller.address, "sending a snapshot to a client");
+    let keyspace =
+        Some(Box::new(KeyspaceChange { user: user(caller), revision, ..KeyspaceChange::default() }));
+    observer.done(&sender(caller), Change { operation: "etcd_snapshot", keyspace, ..Change::default() });
+}
+
+fn user(caller: &Caller) -> Option<String> {
+    caller.token.as_ref().map(|token| token.user.clone()).filter(|user| !user.is_empty())
 }
 
 pub(super) fn sender(caller: &Caller) -> Arc<Sender> {

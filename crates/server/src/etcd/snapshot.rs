@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::audit::report_snapshot;
 use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES};
 use super::service::Etcd;
@@ -39,6 +40,7 @@ impl Etcd {
             return Err(Error::TooManyRequests.into());
         };
         let keyspace = self.administered(caller).await?;
+        report_snapshot(&self.front.observer, caller, keyspace.store().revision());
         let header = self.header(keyspace.store().revision());
         let (sender, pieces) = mpsc::channel(QUEUED_PIECES);
         let written = tokio::task::spawn_blocking(move || (write(&keyspace, header, sender), drop(place)).0);

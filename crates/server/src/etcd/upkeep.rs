@@ -29,20 +29,21 @@ const STEPS_PER_AGE: u32 = 10;
 impl Etcd {
     /// Starts the tasks of the front on this runtime, with which they end. A cell can have only one such front.
     pub(crate) fn start(front: Arc<Front>, options: EtcdOptions, tls: bool) -> Arc<Etcd> {
-        let feed = front.cell.follow_keyspace().expect("a replica starts its fronts once");
+        let cell = front.cell.clone();
+        let feed = cell.follow_keyspace().expect("a replica starts its fronts once");
         let etcd = Arc::new(Etcd::new(front, options, tls, feed.sender()));
-        tokio::spawn(Arc::clone(&etcd).follow(feed));
-        tokio::spawn(Arc::clone(&etcd.writer).submit_calls());
-        tokio::spawn(Arc::clone(&etcd).keep_up());
-        tokio::spawn(Arc::clone(&etcd).catch_up());
         let writer = Arc::clone(&etcd.writer);
-        tokio::spawn(async move {
+        tokio::spawn(cell.supervise("watches of the keyspace", Arc::clone(&etcd).follow(feed)));
+        tokio::spawn(cell.supervise("calls of the keyspace", Arc::clone(&writer).submit_calls()));
+        tokio::spawn(cell.supervise("upkeep of the keyspace", Arc::clone(&etcd).keep_up()));
+        tokio::spawn(cell.supervise("catching up in the keyspace", Arc::clone(&etcd).catch_up()));
+        tokio::spawn(cell.supervise("deadlines in the keyspace", async move {
             loop {
                 sleep(TICK).await;
                 writer.deliver_late_renewals();
                 writer.expire();
             }
-        });
+        }));
         etcd
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bramah_wire::backup::backup_server::{Backup, BackupServer};
 use bramah_wire::backup::{BackupFetchRequest, BackupFetchResponse};
+use bramah_wire::transport::Caller;
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use futures_util::{Stream, StreamExt, stream};
@@ -12,6 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::calls::Front;
 use super::translate;
+use crate::audit::Sender;
 
 /// The service for backups.
 pub(super) struct BackupService(Arc<Front>);
@@ -31,8 +33,10 @@ impl Backup for BackupService {
         request: Request<BackupFetchRequest>,
     ) -> Result<Response<Self::FetchStream>, Status> {
         let principal = self.0.authenticator.principal_of(&request).map_err(status)?;
+        let address = request.extensions().get::<Caller>().map(|caller| caller.remote);
+        let sender = Sender { principal, address, ..Sender::default() };
         let deadline = translate::deadline(request.into_inner().deadline_ms);
-        let pieces = self.0.backup(&principal, deadline).await.map_err(status)?;
+        let pieces = self.0.backup(sender, deadline).await.map_err(status)?;
         let pieces = stream::unfold(pieces, |mut pieces| async move {
             let piece = pieces.next().await?;
             let reply = piece.map(|data| BackupFetchResponse { data });

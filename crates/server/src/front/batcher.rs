@@ -34,7 +34,7 @@ impl Batcher {
     /// Starts the task on this runtime. It runs until the batcher is dropped.
     pub(super) fn spawn(cell: Cell) -> Self {
         let (sender, queue) = mpsc::unbounded_channel();
-        tokio::spawn(run(cell, queue));
+        tokio::spawn(cell.supervise("single calls", run(cell.clone(), queue)));
         Self(sender)
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bramah_cell::{Cell, Done, Outage, Requests};
-use bramah_machine::{Identity, Principal, Request, SessionId};
+use bramah_machine::{Identity, Request, SessionId};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use super::observer::{Observer, describe_members};
 use super::pinned::PinnedStates;
 use super::status::{StatusSources, status};
 use super::translate::{self, Caller, Work, propose_failure};
-use crate::audit::Sender;
+use crate::audit::{Change, Sender};
 use crate::backups::Pieces;
 use crate::metrics::{RequestKind, RequestOutcome};
 
@@ -199,11 +199,8 @@ impl Front {
     }
 
     /// Begins a backup that contains everything that was acknowledged.
-    pub(crate) async fn backup(
-        &self,
-        principal: &Principal,
-        deadline: Instant,
-    ) -> Result<Pieces, v1::Failure> {
+    pub(crate) async fn backup(&self, sender: Sender, deadline: Instant) -> Result<Pieces, v1::Failure> {
+        let principal = &sender.principal;
         self.read_barrier(deadline).await?;
         let backup = self.cell.backup();
         // Its own ACLs decide: an ACL that was removed a moment later still hides what is in the backup.
@@ -220,6 +217,8 @@ impl Front {
             );
             translate::failure(Code::Overloaded, why)
         })?;
+        tracing::info!(%principal, address = ?sender.address, "sending a backup to a client");
+        self.observer.done(&Arc::new(sender), Change { operation: "backup", ..Change::default() });
         Ok(Pieces::of(backup, permit))
     }
 

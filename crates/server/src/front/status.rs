@@ -27,7 +27,7 @@ pub(super) async fn status(
     sources: &StatusSources,
     requests: &RequestCounts,
 ) -> v1::StatusReply {
-    let warnings = sources.warnings.now().await;
+    let warnings = sources.warnings.now(cell).await;
     let status = cell.status();
     v1::StatusReply {
         cell: status.cell,
@@ -60,13 +60,14 @@ pub(super) async fn status(
         sync_us: Some(status.sync_time.as_micros() as u64),
         process: sources.process,
         warnings,
-        scheduled_backups: sources.backups.latest(),
+        scheduled_backups: sources.backups.latest(cell),
         clock_ms: Some(sources.clock.now_ms()),
         election_times: Some(election_times(cell)),
         traffic: Some(requests.traffic()),
         keyspace: Some(keyspace_status(&cell.view())),
         links: cell.links().into_iter().map(link).collect(),
         no_leader_reason: cell.why_no_leader().unwrap_or_default(),
+        history: cell.read(|state| state.history().id),
     }
 }
 

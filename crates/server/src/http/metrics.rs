@@ -44,9 +44,10 @@ impl Metrics {
     }
 
     pub(super) async fn serve(&self, front: &Front, keyspace_watches: usize) -> Response {
-        let warnings = front.sources.warnings.now().await;
+        let warnings = front.sources.warnings.now(&front.cell).await;
         let sources = Sources {
             warnings: &warnings,
+            backups: front.sources.backups.latest(&front.cell),
             cell: &front.cell,
             requests: front.observer.requests(),
             traffic: &self.traffic,

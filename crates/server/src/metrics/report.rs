@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bramah_cell::{Cell, Counts, LinkStatus, Status};
 use bramah_metrics::{Kind, MetricsText};
-use bramah_wire::v1::Warning;
+use bramah_wire::v1::{ScheduledBackups, Warning};
 
 use super::{RequestCounts, Traffic, keyspace_status};
 use crate::process;
@@ -16,6 +16,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) requests: &'a RequestCounts,
     pub(crate) traffic: &'a Traffic,
     pub(crate) warnings: &'a [Warning],
+    pub(crate) backups: Option<ScheduledBackups>,
     /// How many connections clients may have.
     pub(crate) max_connections: usize,
     pub(crate) keyspace_watches: usize,
@@ -27,6 +28,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     let mut text = MetricsText::new("bramah_");
     write_replica(&mut text, &status);
     write_warnings(&mut text, sources.warnings);
+    write_backups(&mut text, sources.backups.as_ref(), &status);
     write_consensus(&mut text, &status, &counts);
     write_links(&mut text, &sources.cell.links());
     write_disk(&mut text, &status, &counts);
@@ -73,6 +75,29 @@ fn write_warnings(text: &mut MetricsText, warnings: &[Warning]) {
     for topic in TOPICS {
         let count = warnings.iter().filter(|warning| warning.about == topic).count();
         text.sample("warnings", &[("about", topic)], count);
+    }
+}
+
+/// A replica without `backup.to` has no samples.
+fn write_backups(text: &mut MetricsText, backups: Option<&ScheduledBackups>, status: &Status) {
+    let age_ms = backups.map(|backups| backups.age_ms.unwrap_or(status.uptime.as_millis() as u64));
+    for (name, help, value_ms) in [
+        (
+            "backup_interval_seconds",
+            "Time from one scheduled backup to the next",
+            backups.map(|it| it.every_ms),
+        ),
+        ("backup_age_seconds", "Age of the newest scheduled backup, or the uptime if there is none", age_ms),
+        (
+            "archive_lag_seconds",
+            "The archive has all changes that are older",
+            backups.and_then(|it| it.archive_lag_ms),
+        ),
+    ] {
+        text.begin(name, Kind::Gauge, help);
+        if let Some(value_ms) = value_ms {
+            text.sample(name, &[], value_ms as f64 / 1_000.0);
+        }
     }
 }
 

@@ -25,6 +25,32 @@ pub(crate) struct CellStatus {
     /// The worst comes first.
     problems: Vec<Finding>,
     replicas: Vec<Replica>,
+    /// Null if no replica has `backup.to`.
+    backups: Option<Backups>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct Backups {
+    /// The age of the newest scheduled backup; null if there is none.
+    age_ms: Option<u64>,
+    /// The archive of the log has all changes that are older; null before version 5 of the cell.
+    archive_lag_ms: Option<u64>,
+}
+
+impl Backups {
+    /// The leader knows best, and the others learn from it.
+    fn of(round: &Round) -> Option<Backups> {
+        let all = || {
+            round
+                .statuses()
+                .filter_map(|status| status.scheduled_backups.as_ref())
+                .filter(|it| it.every_ms > 0)
+        };
+        all().next().map(|_| Backups {
+            age_ms: all().filter_map(|backups| backups.age_ms).min(),
+            archive_lag_ms: all().filter_map(|backups| backups.archive_lag_ms).min(),
+        })
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -120,6 +146,7 @@ impl CellStatus {
             sessions: newest.sessions,
             problems: diagnosis.problems.into_iter().map(Finding::from).collect(),
             replicas,
+            backups: Backups::of(round),
         }
     }
 }

@@ -21,6 +21,7 @@ use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
+use super::liveness::Liveness;
 use super::places::{Place, Places, Silent};
 use crate::metrics::Traffic;
 
@@ -68,7 +69,7 @@ impl Beginning {
 
 enum Phase {
     Silent { beginning: Beginning, silent: Silent, deadline: Pin<Box<Sleep>> },
-    Served { _place: Place },
+    Served { _place: Place, pinged: Option<Liveness> },
 }
 
 /// An accepted connection.
@@ -103,7 +104,10 @@ impl<S> ClientConnection<S> {
         if let Phase::Silent { beginning, silent, .. } = &mut self.phase
             && let Some(protocol) = bytes.iter().find_map(|byte| beginning.push(*byte))
         {
-            self.phase = Phase::Served { _place: silent.take_place(protocol).ok_or(protocol)? };
+            let _place = silent.take_place(protocol).ok_or(protocol)?;
+            self.phase = Phase::Served { _place, pinged: (protocol == Version::HTTP_2).then(Liveness::new) };
+        } else if let Phase::Served { pinged: Some(liveness), .. } = &mut self.phase {
+            liveness.note_received();
         }
         Ok(())
     }
@@ -158,7 +162,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientConnection<S> {
         if let Poll::Ready(result) = result {
             self.stalled = None;
             if let Ok(result) = &result {
-                count(&self.traffic.sent_bytes, sent(result));
+                let sent = sent(result);
+                count(&self.traffic.sent_bytes, sent);
+                if sent > 0
+                    && let Phase::Served { pinged: Some(liveness), .. } = &mut self.phase
+                {
+                    liveness.note_sent(sent);
+                }
             }
             return Poll::Ready(result);
         }
@@ -203,6 +213,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
             && (silent.is_evicted(context) || deadline.as_mut().poll(context).is_ready())
         {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client sends no request")));
+        } else if read.is_pending()
+            && let Phase::Served { pinged: Some(liveness), .. } = &mut this.phase
+            && liveness.poll_gone(context).is_ready()
+        {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client answers no ping")));
         }
         read
     }
@@ -254,6 +269,22 @@ mod tests {
     fn connect(places: &Places, traffic: &Arc<Traffic>) -> (ClientConnection<DuplexStream>, DuplexStream) {
         let (server, client) = duplex(1_024);
         (ClientConnection::new(server, places.clone(), Arc::clone(traffic)), client)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_http2_client_is_dropped_when_it_should_have_read_everything() {
+        let (mut connection, mut client) = connect(&Places::of(4), &Arc::default());
+        client.write_all(HTTP2_BEGINNING).await.expect("there is room");
+        connection.read_exact(&mut [0; 24]).await.expect("it has arrived");
+        let began = Instant::now();
+        let (answer, mut taken) = (vec![0; 1_000_000], vec![0; 1_000_000]);
+        let (written, read) = tokio::join!(connection.write_all(&answer), client.read_exact(&mut taken));
+        written.and(read).expect("the buffers take it");
+        assert_eq!(
+            connection.read(&mut [0]).await.expect_err("it is silent").kind(),
+            io::ErrorKind::TimedOut
+        );
+        assert_eq!(began.elapsed().as_secs(), 50);
     }
 
     #[tokio::test(start_paused = true)]
@@ -356,7 +387,8 @@ mod tests {
         let (mut grpc, mut client) = connect(&places, &traffic);
         client.write_all(HTTP2_BEGINNING).await.expect("it is open");
         assert!(grpc.read(&mut [0; 64]).await.expect("it has sent something") > 0);
-        let waiting = tokio::time::timeout(BEGINNING_LIMIT * 10, async { grpc.read(&mut [0; 64]).await });
-        assert!(waiting.await.is_err(), "HTTP/2 has pings for this");
+        let began = Instant::now();
+        let error = grpc.read(&mut [0; 64]).await.expect_err("it answers no ping");
+        assert_eq!((error.kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 30));
     }
 }

@@ -1,6 +1,7 @@
 //! The port for clients: accepts connections, and serves gRPC and HTTP on them.
 
 mod places;
+mod liveness;
 mod connection;
 mod services;
 mod protocols;

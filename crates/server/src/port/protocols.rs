@@ -13,8 +13,11 @@ use tokio::sync::watch;
 
 use super::services::Services;
 
-/// How often an idle connection is checked, and how long the client may take to answer.
+/// How often an idle connection is pinged.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// hyper's timeout for the answer. It does not decide: [`liveness`](super::liveness) does.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Maximum number of calls under way on one connection. Clients queue further ones.
 const MAX_STREAMS: u32 = 16_384;
@@ -31,7 +34,7 @@ const STREAM_WINDOW: u32 = 1 << 20;
 pub(crate) fn grpc_server() -> tonic::transport::Server {
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .max_concurrent_streams(MAX_STREAMS)
         .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED))
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -54,7 +57,7 @@ impl Protocols {
             .timer(TokioTimer::new())
             // Without this, a client whose host vanished would keep its connection for ever.
             .keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .max_concurrent_streams(MAX_STREAMS)
             .max_pending_accept_reset_streams(MAX_CANCELLED)
             .initial_connection_window_size(CONNECTION_WINDOW)

@@ -52,7 +52,7 @@ pub(crate) async fn serve(
 ) {
     let ServeOptions { token_keys, by_certificate, sources, observer, http, etcd, records_history } = options;
     let (stop, token_keys) = (watch::Sender::new(false), Arc::new(token_keys));
-    tokio::spawn(Arc::clone(&token_keys).follow());
+    tokio::spawn(cell.supervise("token keys", Arc::clone(&token_keys).follow()));
     tokio::spawn(sources.warnings.clone().log());
     let authenticator =
         Authenticator::new(token_keys, revoked_tokens(&cell), by_certificate, sources.clock.clone());

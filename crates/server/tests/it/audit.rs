@@ -7,7 +7,7 @@ use bramah_client::{Client, Route};
 use bramah_server::{AuditOptions, Server, ServerConfig, ServerOptions};
 use serde_json::Value;
 
-use crate::raw::{LIMIT, config_in, configs_of_three, leader_among};
+use crate::raw::{LIMIT, config_in, configs_of_three, leader_among, reached};
 
 async fn start(config: ServerConfig, file: &Path) -> Server {
     let mut options = ServerOptions::default();
@@ -84,4 +84,19 @@ async fn the_files_of_all_replicas_have_every_change_across_a_change_of_leader()
     let increments = all.iter().filter(|record| record["operation"] == "increment");
     let revisions: BTreeSet<u64> = increments.filter_map(|record| record["revision"].as_u64()).collect();
     assert_eq!(revisions.len(), 40);
+}
+
+/// It changes nothing, but it gives away everything.
+#[tokio::test]
+async fn a_backup_that_a_client_fetches_has_a_record() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("audit.log");
+    let server = start(config_in(folder.path()), &file).await;
+    leader_among(&[&server]).await;
+    let address = server.client_address().to_string();
+    let builder = Client::builder().deadline(LIMIT);
+    drop(reached(async || builder.backup_from(&address).await).await.expect("everybody may"));
+    server.stop().await;
+    let record = &records(&file)[0];
+    assert!(record["operation"] == "backup" && record["address"].is_string(), "{record}");
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bramah_client::{AclNames, Client, Error};
-use bramah_server::backup::Backup;
+use bramah_server::backup::{Backup, Until};
 use bramah_server::{BackupSchedule, BackupTarget, Server, ServerConfig, ServerOptions, TokenKey};
 
 use crate::principals::key_file;
@@ -82,11 +82,12 @@ async fn reported(address: &str) -> (String, String) {
     status.scheduled_backups.map(|backups| (backups.failure, backups.newest)).unwrap_or_default()
 }
 
-/// The names of all files in a folder, sorted.
+/// The names of all files in a folder, sorted, without the archives.
 fn names(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).expect("a folder").flatten();
     let mut names: Vec<String> =
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| !name.ends_with(".archive"));
     names.sort();
     names
 }
@@ -147,7 +148,7 @@ async fn a_backup_that_fails_is_reported() {
     let address = alone.server.client_address().to_string();
     until("the failure is reported", async || reported(&address).await.0.contains("it must exist")).await;
     let status = status_of(&address).await;
-    let [warning] = &status.warnings[..] else { panic!("there is one: {:?}", status.warnings) };
+    let warning = &status.warnings[0];
     assert!(warning.about == "backup" && warning.text.contains("the last scheduled backup failed"));
     std::fs::create_dir(&target).expect("a new folder");
     until(
@@ -211,7 +212,53 @@ async fn the_backups_of_a_lost_cell_stay() {
     let kept = names(folder.path());
     let server = Server::start_with(again, schedule(folder.path(), 1)).await.expect("a new cell starts");
     let address = server.client_address().to_string();
-    until("the loss is reported", async || reported(&address).await.0.contains("has lost its data")).await;
-    assert_eq!(names(folder.path()), kept);
+    // Its revision passes that of the lost cell.
+    let client = Client::connect(&address).await.expect("it answers");
+    for number in 0..30 {
+        client.set(format!("/other-{number}"), "x").await.expect("it is written");
+    }
+    let mut made = std::collections::BTreeSet::new();
+    until("it has made and removed backups of its own", async || {
+        made.insert(reported(&address).await.1);
+        made.len() > 3
+    })
+    .await;
+    until("the loss is reported", async || {
+        status_of(&address)
+            .await
+            .warnings
+            .iter()
+            .any(|warning| warning.text.contains("may have lost its data"))
+    })
+    .await;
     server.stop().await;
+    assert!(kept.iter().all(|name| folder.path().join(name).exists()), "{kept:?}");
+    let refused =
+        BackupTarget::folder(folder.path()).history(None, Until::End).await.expect_err("there are two");
+    assert!(refused.to_string().contains("began empty"), "{refused}");
+}
+
+/// Their names have the id of the cell, which a lost cell had, too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_from_before_the_cell_had_a_history_stay() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let data = tempfile::tempdir().expect("a temporary folder");
+    let mut config = config_in(data.path());
+    let mut kept = Vec::new();
+    for version in [4, 4, 5] {
+        config.tuning.newest_version = version;
+        let server = Server::start_with(config.clone(), schedule(folder.path(), 1)).await.expect("it starts");
+        let (address, mut made) = (server.client_address().to_string(), std::collections::BTreeSet::new());
+        until("it has removed a backup of its own", async || {
+            made.extend(
+                Some(reported(&address).await.1).filter(|name| !name.is_empty() && !kept.contains(name)),
+            );
+            made.iter().any(|name| !folder.path().join(name).exists())
+        })
+        .await;
+        server.stop().await;
+        assert!(kept.iter().all(|name| folder.path().join(name).exists()), "{kept:?}");
+        kept = names(folder.path());
+        kept.retain(|name| name.ends_with(".backup"));
+    }
 }

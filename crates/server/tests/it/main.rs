@@ -1,6 +1,7 @@
 //! The front of a running replica, spoken to in its own protocol and by the client.
 
 mod api;
+mod archive;
 mod audit;
 mod backups;
 mod cache;

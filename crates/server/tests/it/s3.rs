@@ -1,105 +1,91 @@
-//! Scheduled backups in a store that others wrote: moto, which speaks the protocol of S3.
+//! Backups and the archive in a store that others wrote: rclone, which serves a folder by the protocol of S3.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bramah_client::Client;
-use bramah_server::backup::Backup;
-use bramah_server::{BackupSchedule, BackupTarget, S3Bucket, ServerOptions};
+use bramah_server::backup::Until;
+use bramah_server::{BackupTarget, S3Bucket, Server};
 
-use crate::raw::{LIMIT, LONG_LIMIT, alone_with_options, free_port, status_of};
+use crate::archive::{archived, daily};
+use crate::raw::{LIMIT, LONG_LIMIT, configs_of_three, eventually, free_port, leader_among};
 
-/// The server's process. It ends with this value.
-struct Store {
-    process: Child,
-    address: String,
-}
+/// The server's process. It is killed with this value.
+struct Store(Child);
 
 impl Drop for Store {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
 impl Store {
     /// `None` if it is not installed here.
-    fn start() -> Option<Self> {
-        // Python takes seconds to start, and the kernel could give one of its own ports to another test meanwhile.
-        let port = free_port().to_string();
-        let mut command = Command::new("moto_server");
-        command.args(["-H", "127.0.0.1", "-p", &port]).stdin(Stdio::null());
-        let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    fn start(folder: &Path, address: &str) -> Option<Self> {
+        let mut command = Command::new("rclone");
+        command
+            .args(["serve", "s3", "--config", "", "--auth-key", "id,secret", "--addr", address])
+            .arg(folder);
+        let started = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let left_out = |why: &str| {
-            let why = format!("moto_server {why}; pip has it in moto[server]");
+            let why = format!("`rclone serve s3` {why}; it needs rclone 1.65 or newer");
             // `cargo xtask test` counts such lines; the other is for people, past the test harness.
             println!("LEFT OUT: {why}");
             let _ = writeln!(std::io::stderr(), "s3: left out, {why}");
         };
-        let process = started.map_err(|error| left_out(&format!("can't be run: {error}"))).ok()?;
-        let mut store = Self { process, address: format!("127.0.0.1:{port}") };
+        let mut store = Self(started.map_err(|error| left_out(&format!("can't be run: {error}"))).ok()?);
         let until = Instant::now() + LONG_LIMIT;
-        while TcpStream::connect(&store.address).is_err() {
-            if store.process.try_wait().expect("it is our child").is_some() {
+        while TcpStream::connect(address).is_err() {
+            if store.0.try_wait().expect("it is our child").is_some() {
                 left_out("ends at once");
                 return None;
             }
-            assert!(Instant::now() < until, "moto_server opens no port within {LONG_LIMIT:?}");
+            assert!(Instant::now() < until, "rclone opens no port within {LONG_LIMIT:?}");
             std::thread::sleep(Duration::from_millis(50));
         }
         Some(store)
     }
-
-    /// The answer to a request without a signature.
-    fn request(&self, method: &str, path: &str) -> Vec<u8> {
-        let mut stream = TcpStream::connect(&self.address).expect("it listens");
-        stream.set_read_timeout(Some(LIMIT)).expect("a time above 0");
-        let head = format!("{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Length: 0\r\n\r\n", self.address);
-        stream.write_all(head.as_bytes()).expect("it reads");
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).expect("it answers");
-        assert!(answer.starts_with(b"HTTP/1.") && answer[8..].starts_with(b" 200"), "{method} {path}");
-        let body = answer.windows(4).position(|window| window == b"\r\n\r\n").expect("a head");
-        answer.split_off(body + 4)
-    }
 }
 
-/// Guarantee B-6: in an object store as in a folder. The backup is larger than one part of an upload.
+/// Guarantees B-6 and B-8: in an object store as in a folder. The backup is larger than one part of a transfer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_are_made_in_an_object_store() {
-    let Some(store) = Store::start() else { return };
-    store.request("PUT", "/cells");
+    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::create_dir(folder.path().join("cells")).unwrap();
+    let address = format!("127.0.0.1:{}", free_port());
+    let Some(store) = Store::start(folder.path(), &address) else { return };
     let mut bucket = S3Bucket::new("cells", "id", "secret");
-    bucket.prefix = "test".to_owned();
-    bucket.endpoint = Some(format!("http://{}", store.address));
+    bucket.prefix = "zürich/~ops".to_owned();
+    bucket.endpoint = Some(format!("http://{address}"));
     let target = BackupTarget::s3(&bucket).expect("good settings");
-    let mut options = ServerOptions::default();
-    options.backups = Some(BackupSchedule::new(target, Duration::from_secs(2), 100));
-    let alone = alone_with_options(options).await;
-    let address = alone.server.client_address().to_string();
-    let client = Client::connect(&address).await.expect("it answers");
+    let mut servers = Vec::new();
+    for config in configs_of_three(data.path()) {
+        servers.push(Server::start_with(config, daily(target.clone())).await.expect("a new cell starts"));
+    }
+    eventually("there is a backup", async || target.has_backups().await.ok().filter(|has| *has)).await;
+    assert!(folder.path().join("cells/zürich/~ops").is_dir());
+
+    // Writes go on while the store is down, and the next leader archives them.
+    drop(store);
+    let addresses: Vec<String> = servers.iter().map(|server| server.client_address().to_string()).collect();
+    let client = Client::builder().addresses(addresses).deadline(LIMIT).connect().await.expect("it answers");
     for number in 0..40_u8 {
         client.set(format!("/file-{number}"), vec![number; 250_000]).await.expect("it is written");
     }
+    let (leader, _) = leader_among(&servers.iter().collect::<Vec<_>>()).await;
+    servers.remove(leader).kill().await;
+    let _store = Store::start(folder.path(), &address).expect("it ran before");
+    client.set("/last", "x").await.expect("the others go on");
+    let (leader, _) = leader_among(&servers.iter().collect::<Vec<_>>()).await;
+    let backup =
+        archived(&target, &servers[leader]).await.rebuild(Until::End).await.expect("it is whole").backup;
+    assert!(backup.header().nodes > 41, "{backup:?}");
 
-    let (mut names, until) = (std::collections::BTreeSet::new(), Instant::now() + LONG_LIMIT);
-    while names.len() < 2 {
-        let status = status_of(&address).await;
-        let backups = status.scheduled_backups.expect("there is a schedule");
-        assert_eq!(backups.failure, "");
-        if !backups.newest.is_empty() && !names.contains(&backups.newest) {
-            let bytes = store.request("GET", &format!("/cells/test/{}", backups.newest));
-            let backup = Backup::read(&*bytes).expect("it is whole");
-            // The first one may have begun before the files were written.
-            if backup.header().nodes > 40 {
-                assert!(bytes.len() > 10_000_000, "{backup:?}");
-                names.insert(backups.newest.clone());
-            }
-        }
-        assert!(Instant::now() < until, "only {names:?} within {LONG_LIMIT:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    alone.server.stop().await;
+    target.write("by-hand.backup", backup.clone()).await.expect("it is stored");
+    let read = target.read("by-hand.backup").await.expect("it is whole");
+    assert_eq!(read.state().digest(), backup.state().digest());
 }

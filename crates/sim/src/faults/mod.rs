@@ -49,7 +49,7 @@ mod selection;
 pub use crate::storm::Fault;
 
 /// Events that are part of other faults, or happen in any storm, and must have occurred, too.
-pub const BESIDES: [(&str, &str); 6] = [
+pub const BESIDES: [(&str, &str); 7] = [
     (
         "reordering",
         "occurs with delays: connections overtake each other, so the order across connections means nothing",
@@ -62,6 +62,10 @@ pub const BESIDES: [(&str, &str); 6] = [
         "occurs after a flipped bit: a replica begins without data, and votes when it has caught up",
     ),
     ("service during a fault", "is due when a lasting fault leaves a healthy majority"),
+    (
+        crate::storm::RESTORE,
+        "occurs in one seed of four: a random moment is rebuilt from a store that fails, and compared",
+    ),
 ];
 
 /// All faults.

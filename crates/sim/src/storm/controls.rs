@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use twox_hash::XxHash3_64;
 
 use super::replica::{CLIENTS_PORT, Slot, StartSettings};
+use super::restores::Restores;
 use super::timeline::Kind;
 use super::{LONGEST_CHANGE_MS, Replica, StartMode, Storm, disk, make};
 use crate::engine::network::Network;
@@ -188,7 +189,8 @@ impl Storm {
         let others =
             self.replicas.iter().filter(|it| it.number != self.replicas[replica].number && !it.retired);
         let peers = others.map(|it| it.member().1.peer_address).collect();
-        let settings = StartSettings { initial_members, peers, key_file: self.key.path() };
+        let backups = self.restores.as_ref().map(Restores::schedule);
+        let settings = StartSettings { initial_members, peers, key_file: self.key.path(), backups };
         self.replicas[replica].disk.set_sync(self.sync_ms);
         let host = self.replicas[replica].host;
         let transport = self.engine.transport(host);

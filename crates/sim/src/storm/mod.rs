@@ -9,6 +9,8 @@ mod change_text;
 mod watch;
 mod observations;
 mod replica;
+mod backup_store;
+mod restores;
 mod journal;
 mod application;
 mod locks;
@@ -56,6 +58,8 @@ pub use picture::picture;
 pub use plan::{Plan, UnknownFault};
 pub use replica::{Replica, StartMode};
 pub use report::{KeyspaceCounts, Report};
+pub(crate) use restores::RESTORE;
+use restores::Restores;
 use timeline::{Kind, Timeline};
 use watch::Watch;
 
@@ -133,6 +137,8 @@ pub struct Storm {
     replayed_until: u64,
     digests: Vec<digests::Record>,
     next_sample_ms: u64,
+    /// `None` if the cell makes no backups.
+    restores: Option<Restores>,
     key: Key,
 }
 
@@ -195,6 +201,7 @@ impl Storm {
             replayed_until: 0,
             digests: Vec::new(),
             next_sample_ms: 0,
+            restores: Restores::of(&plan),
             key: Key::make(plan.seed),
             plan,
         };
@@ -311,6 +318,7 @@ impl Storm {
         self.wait_for_last_events();
         self.check_sessions_end();
         self.check_leases_end();
+        self.check_archive();
         let purged =
             self.replicas.iter().filter_map(Replica::cell).filter(|cell| cell.status().purged_index > 0);
         let purged = purged.count() > 0;
@@ -474,8 +482,12 @@ impl Storm {
                 self.digests.push(digests::Record { replica: replica.number, applied, digest });
                 self.observations.check_sample(replica.number, applied, &view, &closing);
                 self.journal.sample(self.engine.now_ms() * 1_000_000, applied, view.keyspace());
+                if let Some(restores) = &mut self.restores {
+                    restores.sample(self.engine.now_ms(), applied, &view);
+                }
             }
         }
+        self.restore_old_moments();
     }
 
     /// Handles machines whose power a fault cut in the middle of a step, and processes that ended.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bramah_cell::{Cell, LogOptions, Member, ReplicaId, Tuning, WallClock, World};
 use bramah_machine::NEWEST_VERSION;
-use bramah_server::{InPlace, ServerConfig};
+use bramah_server::{BackupSchedule, InPlace, ServerConfig};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -48,6 +48,7 @@ pub(super) struct StartSettings {
     pub(super) peers: Vec<String>,
     /// The file with the key that verifies tokens.
     pub(super) key_file: PathBuf,
+    pub(super) backups: Option<BackupSchedule>,
 }
 
 /// A machine for a replica.
@@ -134,11 +135,12 @@ impl Replica {
         *self.slot.lock() = Slot::default();
         let clock = WallClock::from_fn(|| engine::system_clocks().wall_ns / 1_000_000);
         let disk = self.disk.clone();
+        let backups = settings.backups.clone();
         let config = self.config(settings, mode);
         let (slot, number) = (Arc::clone(&self.slot), self.number);
         async move {
             let world = World { disk: disk.begin(), transport, clock };
-            match InPlace::start(config, world).await {
+            match InPlace::start_with_backups(config, world, backups).await {
                 Ok(replica) => serve(replica, &slot, number, watch).await,
                 Err(error) => slot.lock().ended = Some(error.to_string()),
             }

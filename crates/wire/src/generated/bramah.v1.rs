@@ -1400,6 +1400,9 @@ pub struct StatusReply {
     /// Why it knows no leader, for people to read. Empty if it knows one, and in older versions.
     #[prost(string, tag = "37")]
     pub no_leader_reason: ::prost::alloc::string::String,
+    /// The random identity of the cell's history. 0 before version 5 of the cell.
+    #[prost(fixed64, tag = "38")]
+    pub history: u64,
 }
 /// The connections from one replica to the peer port of another. The opposite direction is a link of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1465,14 +1468,14 @@ pub struct KeyspaceStatus {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Warning {
-    /// plain_text, certificate, backup or audit_log. Later programs may add others.
+    /// plain_text, certificate, backup, audit_log, other_cell or panic. Later programs may add others.
     #[prost(string, tag = "1")]
     pub about: ::prost::alloc::string::String,
     /// For people.
     #[prost(string, tag = "2")]
     pub text: ::prost::alloc::string::String,
 }
-/// The scheduled backups of a replica. Only the leader makes them, so the others know of none.
+/// The scheduled backups of a replica. Only the leader makes them, so only it has the first three fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScheduledBackups {
     /// The name of the newest one; empty: none is known.
@@ -1484,6 +1487,15 @@ pub struct ScheduledBackups {
     /// Why the last attempt failed; empty: it did not.
     #[prost(string, tag = "3")]
     pub failure: ::prost::alloc::string::String,
+    /// The time from one backup to the next, in milliseconds. 0: this program does not send it, nor the fields below.
+    #[prost(uint64, tag = "4")]
+    pub every_ms: u64,
+    /// The age of the newest backup, in milliseconds. Absent: none is known.
+    #[prost(uint64, optional, tag = "5")]
+    pub age_ms: ::core::option::Option<u64>,
+    /// The archive of the log has everything that is older than this, in milliseconds. Absent before version 5 of the cell.
+    #[prost(uint64, optional, tag = "6")]
+    pub archive_lag_ms: ::core::option::Option<u64>,
 }
 /// In microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2311,6 +2323,9 @@ pub struct IntroduceRequest {
     /// With `probe`: bytes that make the probe fill whole packets.
     #[prost(bytes = "bytes", tag = "7")]
     pub padding: ::prost::bytes::Bytes,
+    /// With `probe`: the history of the sender's state; 0 if it has none yet.
+    #[prost(fixed64, tag = "8")]
+    pub history: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceReply {
@@ -2354,6 +2369,12 @@ pub struct IntroduceReply {
     /// For probes: it votes, reaches a majority, and its disk takes entries, even if slowly.
     #[prost(bool, tag = "14")]
     pub fit_to_commit: bool,
+    /// For probes: whether it makes backups when it leads.
+    #[prost(bool, optional, tag = "15")]
+    pub makes_backups: ::core::option::Option<bool>,
+    /// For probes: what it knows of the backups of the cell.
+    #[prost(message, optional, tag = "16")]
+    pub backups: ::core::option::Option<PeerBackups>,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {
@@ -2405,6 +2426,18 @@ pub mod introduce_reply {
             }
         }
     }
+}
+/// Times are in milliseconds since 1970, and 0 is unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerBackups {
+    /// The archive needs no log entry up to this one any more.
+    #[prost(uint64, tag = "1")]
+    pub archived_index: u64,
+    /// The archive has everything that was committed before this time.
+    #[prost(uint64, tag = "2")]
+    pub archived_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub newest_backup_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeRequest {
@@ -4355,6 +4388,303 @@ pub mod peer_caches_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "bramah.v1.PeerCaches";
     impl<T> tonic::server::NamedService for PeerCachesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod peer_restore_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The only service of a replica that has an empty folder and waits for a restore. No other replica has it.
+    #[derive(Debug, Clone)]
+    pub struct PeerRestoreClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl PeerRestoreClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> PeerRestoreClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PeerRestoreClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PeerRestoreClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Both messages have only the name of the cell and the number of the replica.
+        pub async fn waits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IntroduceRequest>,
+        ) -> std::result::Result<tonic::Response<super::IntroduceReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/bramah.v1.PeerRestore/Waits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("bramah.v1.PeerRestore", "Waits"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod peer_restore_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PeerRestoreServer.
+    #[async_trait]
+    pub trait PeerRestore: std::marker::Send + std::marker::Sync + 'static {
+        /// Both messages have only the name of the cell and the number of the replica.
+        async fn waits(
+            &self,
+            request: tonic::Request<super::IntroduceRequest>,
+        ) -> std::result::Result<tonic::Response<super::IntroduceReply>, tonic::Status>;
+    }
+    /// The only service of a replica that has an empty folder and waits for a restore. No other replica has it.
+    #[derive(Debug)]
+    pub struct PeerRestoreServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PeerRestoreServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PeerRestoreServer<T>
+    where
+        T: PeerRestore,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/bramah.v1.PeerRestore/Waits" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitsSvc<T: PeerRestore>(pub Arc<T>);
+                    impl<
+                        T: PeerRestore,
+                    > tonic::server::UnaryService<super::IntroduceRequest>
+                    for WaitsSvc<T> {
+                        type Response = super::IntroduceReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::IntroduceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as PeerRestore>::waits(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PeerRestoreServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "bramah.v1.PeerRestore";
+    impl<T> tonic::server::NamedService for PeerRestoreServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -1,16 +1,18 @@
 //! `bramah snapshot …`: makes and checks backups, and starts new cells from them.
 
+mod source;
 mod inspect;
+mod list;
+mod deletions;
+mod verify;
 mod restore;
 mod save;
+mod at_start;
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::Path;
-
-use bramah_server::backup::{Backup, BackupError, BackupHeader, utc_text};
+use bramah_server::backup::{BackupHeader, utc_text};
 use serde_json::{Value, json};
 
+pub(super) use self::at_start::restore_at_start;
 use crate::cli::{Shared, SnapshotCommand};
 use crate::numbers::with_separators;
 use crate::output::Failure;
@@ -18,35 +20,27 @@ use crate::output::Failure;
 /// Runs the command.
 pub async fn run(shared: &Shared, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::Save { file } => save::run(shared, &file).await,
-        SnapshotCommand::Inspect { file } => inspect::run(shared, &file),
+        SnapshotCommand::Save { file, store } => save::run(shared, &file, &store).await,
+        SnapshotCommand::Inspect { file, store } => inspect::run(shared, &file, &store).await,
+        SnapshotCommand::List { from, store } => list::run(shared, &from, &store).await,
+        SnapshotCommand::Deletions(args) => deletions::run(shared, &args).await,
+        SnapshotCommand::Verify(args) => verify::run(shared, &args).await,
         SnapshotCommand::Restore(args) => restore::run(shared, args).await,
     }
 }
 
-/// Whether a file stands for standard input or output.
-fn is_stream(file: &Path) -> bool {
-    file == Path::new("-")
-}
-
-/// Reads and checks a whole backup.
-fn read(file: &Path) -> Result<Backup, Failure> {
-    let failed = |error: BackupError| Failure::refused(format!("{}: {error}", file.display()));
-    let input: Box<dyn Read> = match is_stream(file) {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(File::open(file).map_err(|error| failed(error.into()))?),
-    };
-    Backup::read(io::BufReader::new(input)).map_err(failed)
-}
-
 fn describe(header: &BackupHeader) -> String {
+    let history =
+        if header.history == 0 { String::new() } else { format!("history    {:016x}\n", header.history) };
     format!(
-        "cell       {} ({:016x})\nrevision   {}\nnodes      {}\nmade       {} by replica {}, version {}\nlog entry  {} \
-         of term {}; the cell worked at version {}",
+        "cell       {} ({:016x})\n{history}revision   {}\nnodes      {}\netcd keys  {}, at revision {}\nmade       {} by \
+         replica {}, version {}\nlog entry  {} of term {}; the cell worked at version {}",
         header.cell,
         header.cell_id,
         with_separators(header.revision),
         with_separators(header.nodes),
+        with_separators(header.keys),
+        with_separators(header.keyspace_revision.unsigned_abs()),
         utc_text(header.time_ms),
         header.replica,
         header.program,
@@ -62,6 +56,9 @@ fn as_json(header: &BackupHeader) -> Value {
         "cell_id": format!("{:016x}", header.cell_id),
         "revision": header.revision,
         "nodes": header.nodes,
+        "keys": header.keys,
+        "keyspace_revision": header.keyspace_revision,
+        "history": (header.history != 0).then(|| format!("{:016x}", header.history)),
         "time_ms": header.time_ms,
         "replica": header.replica,
         "version": header.program,

@@ -3,11 +3,12 @@
 use std::io::Write;
 
 use bramah_server::Member;
-use bramah_server::backup::BackupHeader;
+use bramah_server::backup::utc_text;
 use bramah_server::recovery::{self, Restored};
 use serde_json::json;
 
-use super::{describe, is_stream, read};
+use super::describe;
+use super::source::{Found, Source, is_stream};
 use crate::cli::{RestoreArgs, Shared};
 use crate::output::{Failure, Printer};
 
@@ -17,12 +18,16 @@ pub(super) async fn run(shared: &Shared, args: RestoreArgs) -> Result<(), Failur
         let what = if shared.is_json() { "--json" } else { "a backup from standard input" };
         return Err(Failure::usage(format!("{what} leaves no way to ask for confirmation: add --yes")));
     }
-    let backup = read(&args.file)?;
-    let cell = args.cell.clone().unwrap_or_else(|| backup.header().cell.clone());
+    let found =
+        Source::of(&args.file, &args.store)?.find(args.history, args.until.unwrap_or_default()).await?;
+    let cell = args.cell.clone().unwrap_or_else(|| found.backup.header().cell.clone());
     if !args.yes {
-        Printer { json: false }.answer(plan(backup.header(), &args, &cell), json!(null))?;
+        Printer { json: false }.answer(plan(&found, &args, &cell), json!(null))?;
         confirm(&cell)?;
     }
+    let notes = if args.yes { notes(&found) } else { String::new() };
+    let Found { backup, passed_over, .. } = found;
+    let state = super::as_json(backup.header());
     let RestoreArgs { data, member, .. } = args;
     let addresses = Member { peer_address: member.peers.clone(), client_address: member.clients.clone() };
     let into = Restored { cell, replica: member.id, member: addresses };
@@ -30,7 +35,7 @@ pub(super) async fn run(shared: &Shared, args: RestoreArgs) -> Result<(), Failur
     let (folder, cell, id) = (data.display(), &owner.cell, owner.replica);
     let (peers, clients) = (&member.peers, &member.clients);
     let text = format!(
-        "{folder} is the data folder of a new cell: start its replica with\n  bramah server --cell {cell} --replica {id} \
+        "{notes}{folder} is the data folder of a new cell: start its replica with\n  bramah server --cell {cell} --replica {id} \
          --data {folder} --members {id}={peers}/{clients} --peers-listen {peers} --clients-listen {clients}\nthen add \
          others with `bramah member add`",
     );
@@ -40,17 +45,29 @@ pub(super) async fn run(shared: &Shared, args: RestoreArgs) -> Result<(), Failur
         "replica": owner.replica,
         "data": data,
         "backup_revision": revision,
+        "state": state,
+        "passed_over": passed_over,
     });
     Printer { json: shared.is_json() }.answer(text, value)
 }
 
-fn plan(header: &BackupHeader, args: &RestoreArgs, cell: &str) -> String {
+/// Where a state from the archive comes from, in whole lines.
+fn notes(found: &Found) -> String {
+    let Some(base) = &found.base else { return String::new() };
+    let unusable: String =
+        found.passed_over.iter().map(|why| format!("A newer backup cannot be used: {why}\n")).collect();
+    let time = utc_text(found.backup.header().time_ms);
+    format!("{unusable}This is the state of {time}, from {base} and the archive.\n")
+}
+
+fn plan(found: &Found, args: &RestoreArgs, cell: &str) -> String {
     format!(
-        "{}\n\nReplica {} becomes a new cell with the name {cell} and this state, in the empty folder {}. Everything that \
+        "{}\n\n{}Replica {} becomes a new cell with the name {cell} and this state, in the empty folder {}. Everything that \
          the old cell acknowledged later is missing. All sessions end, and with them locks, ephemeral nodes and \
          registered instances. The old cell is not changed, and its replicas cannot join the new one: make sure that \
          clients reach only one of the two.\n",
-        describe(header),
+        describe(found.backup.header()),
+        notes(found),
         args.member.id,
         args.data.display(),
     )

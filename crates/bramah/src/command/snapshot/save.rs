@@ -4,16 +4,18 @@ use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
 use bramah_client::{BackupStream, Code, Error};
-use bramah_server::backup::{BackupFile, utc_text};
+use bramah_server::BackupTarget;
+use bramah_server::backup::{BackupFile, BackupHeader, utc_text};
 use tokio::task::spawn_blocking;
 
-use super::{as_json, is_stream};
-use crate::cli::Shared;
+use super::as_json;
+use super::source::{Source, is_stream};
+use crate::cli::{Shared, StoreArgs};
 use crate::command::connect::builder;
 use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
 
-pub(super) async fn run(shared: &Shared, file: &Path) -> Result<(), Failure> {
+pub(super) async fn run(shared: &Shared, file: &Path, store: &StoreArgs) -> Result<(), Failure> {
     if is_stream(file) {
         let output = io::stdout();
         if output.is_terminal() {
@@ -21,22 +23,39 @@ pub(super) async fn run(shared: &Shared, file: &Path) -> Result<(), Failure> {
         }
         return copy(open(shared).await?, output).await.map(drop);
     }
-    // A file that can't be written is noticed before a replica begins.
-    let output = BackupFile::create(file).map_err(|error| refused(&error))?;
-    let output = copy(open(shared).await?, output).await?;
-    let length = output.length();
-    let header = output.finish().map_err(|error| refused(&error))?;
+    let (header, length) = match Source::of(file, store)?.as_object()? {
+        Some((target, name)) => {
+            // The upload may have to be repeated, and must not keep the replica waiting.
+            let folder = tempfile::tempdir().map_err(|error| refused(&error))?;
+            let saved = save(shared, &folder.path().join("backup")).await?;
+            let backup =
+                BackupTarget::folder(folder.path()).read("backup").await.map_err(|error| refused(&error))?;
+            target.write(&name, backup).await.map_err(|error| refused(&error))?;
+            saved
+        }
+        None => save(shared, file).await?,
+    };
     let text = format!(
-        "{} has revision {} of the cell {}, made {}; {} bytes",
+        "{} has revision {} of the cell {} and {} etcd keys, made {}; {} bytes",
         file.display(),
         with_separators(header.revision),
         header.cell,
+        with_separators(header.keys),
         utc_text(header.time_ms),
         with_separators(length),
     );
     let mut value = as_json(&header);
     (value["file"], value["bytes"]) = (file.display().to_string().into(), length.into());
     Printer { json: shared.is_json() }.answer(text, value)
+}
+
+/// Returns the header and the length of the file.
+async fn save(shared: &Shared, file: &Path) -> Result<(BackupHeader, u64), Failure> {
+    // A file that can't be written is noticed before a replica begins.
+    let output = BackupFile::create(file).map_err(|error| refused(&error))?;
+    let output = copy(open(shared).await?, output).await?;
+    let length = output.length();
+    Ok((output.finish().map_err(|error| refused(&error))?, length))
 }
 
 /// Asks one replica after the other.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::{BatchBuilder, Command, Identity, OLDEST_VERSION, RaiseVersion, Request, State};
+use bramah_machine::{BatchBuilder, Command, OLDEST_VERSION, RaiseVersion, Request, State};
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
@@ -39,14 +39,14 @@ pub(crate) async fn raise_version_when_possible(
     while leadership.wait_for(|leadership| leadership.here).await.is_ok()
         && versions.current() < versions.newest()
     {
-        if !reconfiguration.is_new_cell() {
+        if !reconfiguration.holds_first_requests() {
             // No request has to wait for members that may be silent.
             versions.note_attempt();
         }
         let raised = reconfiguration.raise_version().await;
         // After its first request the cell is no longer new, and an absent member would keep it at its version.
         if matches!(raised, Err(NotRaised::Passing(_)))
-            && reconfiguration.is_new_cell()
+            && reconfiguration.holds_first_requests()
             && first_tries < FIRST_TRIES
         {
             first_tries += 1;
@@ -141,6 +141,12 @@ impl Reconfiguration {
         }
     }
 
+    /// Whether requests wait for the attempt. A restored cell has one member, and must not give out generations by
+    /// older rules.
+    fn holds_first_requests(&self) -> bool {
+        self.is_new_cell() || self.membership().is_ok_and(|membership| membership.nodes().count() == 1)
+    }
+
     /// Whether the cell has its first members and its first version, and has executed no request.
     fn is_new_cell(&self) -> bool {
         let changed = *self.raft.server_metrics().borrow_watched().membership_config.log_id();
@@ -154,8 +160,9 @@ impl Reconfiguration {
 
     fn raising(&self, to: u32) -> Result<EncodedBatch, ChangeError> {
         let refused = |error: bramah_machine::BatchError| ChangeError::Refused { why: error.to_string() };
-        let request =
-            Request { identity: Identity::Anonymous, command: Command::RaiseVersion(RaiseVersion { to }) };
+        let raise = RaiseVersion { to };
+        let identity = raise.identity(rand::random_range(1..=u64::MAX));
+        let request = Request { identity, command: Command::RaiseVersion(raise) };
         let mut batch = BatchBuilder::new();
         batch.push_encoded(&request.encode().map_err(refused)?).map_err(refused)?;
         // This entry does not advance the time of the state. Other entries do.

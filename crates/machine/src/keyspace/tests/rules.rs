@@ -226,11 +226,40 @@ fn a_restored_cell_continues_beyond_all_revisions_and_tokens_of_the_old_one() {
     assert!(
         cell.state.keyspace().auth().token_key().is_some() && backup.keyspace().auth().token_key().is_none()
     );
-    cell.state.begin_new_cell().unwrap();
+    cell.state.begin_history(7, 1_800_000_000_000).unwrap();
     cell.other = cell.state.clone();
     assert_eq!(cell.store().readable(1_000_000), Err(Error::Compacted));
     assert!(cell.put("b", "2") > 1_000_000_000 && cell.store().get(b"a").is_some());
     cell.restart_other();
+}
+
+/// Its holder would believe that it still has the locks that it took after the backup.
+#[test]
+fn a_lease_from_before_a_restore_cannot_be_renewed_and_its_keys_end_with_it() {
+    let mut cell = Replicas::new();
+    cell.call(Operation::Grant { id: 5, ttl: 10 }).unwrap();
+    cell.call(Operation::Step(put("lock", "", 5))).unwrap();
+    cell.state.begin_history(7, 1_800_000_000_000).unwrap();
+    cell.other = cell.state.clone();
+    assert_eq!(cell.call(Operation::Renew(5)).err(), Some(Error::LeaseNotFound));
+    assert_eq!(cell.call(Operation::Step(put("other", "", 5))).err(), Some(Error::LeaseNotFound));
+    let lease = cell.store().get(b"lock").expect("it stays for now").lease;
+    assert_eq!(cell.state.keyspace().leases().get(lease).map(|lease| lease.ttl), Some(10));
+    cell.restart_other();
+    cell.call(Operation::Revoke(lease)).unwrap();
+    assert!(cell.store().get(b"lock").is_none());
+}
+
+#[test]
+fn a_restored_cell_whose_keyspace_is_unused_takes_an_import() {
+    let mut cell = Replicas::new();
+    let raise = crate::Command::RaiseVersion(crate::RaiseVersion { to: crate::HISTORY_VERSION });
+    cell.apply(&crate::Request { identity: crate::Identity::Anonymous, command: raise });
+    cell.state.begin_history(7, 1_800_000_000_000).unwrap();
+    cell.other = cell.state.clone();
+    assert!(cell.store().revision() > 1);
+    cell.restart_other();
+    cell.call(Operation::Import(1, ImportStep::Begin)).unwrap();
 }
 
 #[test]

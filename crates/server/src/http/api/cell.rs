@@ -118,7 +118,7 @@ async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChang
 }
 
 async fn backup(call: Call, _: Empty, (): ()) -> Result<Pieces> {
-    Ok(call.front().backup(call.principal(), call.deadline()).await?)
+    Ok(call.front().backup(call.sender(), call.deadline()).await?)
 }
 
 impl Output for Pieces {

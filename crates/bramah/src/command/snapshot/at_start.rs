@@ -1,0 +1,55 @@
+//! The setting `restore.from`: the members of a cell begin with a backup instead of an empty state.
+
+use bramah_server::backup::utc_text;
+use bramah_server::recovery::{self, RestorePart, Restored};
+use bramah_server::{Server, ServerConfig, ServerOptions};
+
+use super::source::Source;
+use crate::output::Failure;
+use crate::settings::backups::RestoreSettings;
+
+/// Fills the data folder, or changes `config` so that the replica is repaired from the one that did.
+pub(in crate::command) async fn restore_at_start(
+    settings: RestoreSettings,
+    config: &mut ServerConfig,
+    options: &ServerOptions,
+) -> Result<(), Failure> {
+    // With this setting, no replica ever founds an empty cell.
+    config.bootstrap = false;
+    if recovery::has_data(&config.data).await? {
+        tracing::warn!(
+            "`restore.from` is ignored, because this replica has data; remove the setting after a restore"
+        );
+        return Ok(());
+    }
+    let source = Source(settings.from);
+    // Wrong keys show before the wait.
+    source.as_folder()?;
+    if Server::roll_call(config, options).await? != RestorePart::Restore {
+        let others = config.members.iter().filter(|(id, _)| *id != config.replica);
+        config.join = others.map(|(_, member)| member.peer_address.clone()).collect();
+        config.replace = true;
+        return Ok(());
+    }
+    tracing::info!(from = %source.0, until = %settings.until, "no member has data: restoring");
+    let found = source.find(settings.history, settings.until).await?;
+    for reason in &found.passed_over {
+        tracing::warn!("a newer backup cannot be used: {reason}");
+    }
+    let header = found.backup.header().clone();
+    let member =
+        config.members.iter().find(|(id, _)| *id == config.replica).map(|(_, member)| member.clone());
+    let into =
+        Restored { cell: config.cell.clone(), replica: config.replica, member: member.unwrap_or_default() };
+    recovery::restore(found.backup, into, &config.data).await?;
+    config.replace = false;
+    tracing::warn!(
+        time = utc_text(header.time_ms),
+        revision = header.revision,
+        nodes = header.nodes,
+        keys = header.keys,
+        keyspace_revision = header.keyspace_revision,
+        "restored the cell; the other members join it now"
+    );
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! The head of a backup or of a segment of the archive: a few numbers, and lines of text.
+
+use std::fmt::Display;
+use std::io::{self, Read};
+use std::str::FromStr;
+
+use super::error::BackupError;
+
+const VERSION: u32 = 1;
+/// The bytes before the text. They are the same in every format.
+const START_BYTES: usize = 24;
+/// Without a limit, a damaged length could request any amount of memory.
+const MAX_TEXT_BYTES: u32 = 64 << 10;
+
+/// A head that matches its checksum.
+pub(super) struct Head {
+    pub(super) bytes: Vec<u8>,
+    text: String,
+}
+
+impl Head {
+    pub(super) const LACKS_A_LINE: BackupError = damaged("the head lacks a line");
+
+    pub(super) fn encode(magic: &[u8; 8], lines: &[(&str, &dyn Display)]) -> io::Result<Vec<u8>> {
+        let text: String = lines.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
+        if text.lines().count() != lines.len() {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "the name of the cell has several lines",
+            ));
+        }
+        let mut bytes = vec![0; START_BYTES];
+        bytes[..8].copy_from_slice(magic);
+        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        bytes[16..20].copy_from_slice(&(text.len() as u32).to_le_bytes());
+        bytes.extend_from_slice(text.as_bytes());
+        let checksum = checksum(&bytes);
+        bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
+        Ok(bytes)
+    }
+
+    pub(super) fn read(magic: &[u8; 8], input: &mut impl Read) -> Result<Self, BackupError> {
+        let mut bytes = Vec::new();
+        input.by_ref().take(START_BYTES as u64).read_to_end(&mut bytes)?;
+        let begins = bytes.len().min(magic.len());
+        if bytes[..begins] != magic[..begins] {
+            return Err(BackupError::NotABackup);
+        }
+        if bytes.len() < START_BYTES {
+            return Err(BackupError::CutShort { bytes: bytes.len() as u64 });
+        }
+        let number = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+        let (found, expected, length) = (number(8), number(12), number(16));
+        if length > MAX_TEXT_BYTES {
+            return Err(damaged("the head does not match its checksum"));
+        }
+        input.by_ref().take(length.into()).read_to_end(&mut bytes)?;
+        if bytes.len() < START_BYTES + length as usize {
+            return Err(BackupError::CutShort { bytes: bytes.len() as u64 });
+        }
+        if checksum(&bytes) != expected {
+            return Err(damaged("the head does not match its checksum"));
+        }
+        if found != VERSION {
+            return Err(BackupError::Version { found, known: VERSION });
+        }
+        let text = str::from_utf8(&bytes[START_BYTES..]).map_err(|_| damaged("the head is not text"))?;
+        Ok(Self { text: text.to_owned(), bytes })
+    }
+
+    /// The value of a line. Lines that nobody asks for do no harm, so a later program may add some.
+    pub(super) fn get<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?.parse().ok()
+    }
+
+    pub(super) fn hex(&self, name: &str) -> Option<u64> {
+        u64::from_str_radix(&self.get::<String>(name)?, 16).ok()
+    }
+}
+
+const fn damaged(what: &'static str) -> BackupError {
+    BackupError::Damaged { offset: 0, what }
+}
+
+fn checksum(head: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&head[..12]), &head[16..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_found_by_its_whole_name_among_unknown_ones() {
+        let bytes =
+            Head::encode(b"12345678", &[("colour", &"blue"), ("cell id", &"ff"), ("cell", &"west")]).unwrap();
+        let head = Head::read(b"12345678", &mut &*bytes).unwrap();
+        assert_eq!((head.get("cell"), head.hex("cell id")), (Some("west".to_owned()), Some(255)));
+        assert_eq!(head.get::<u64>("term"), None);
+        assert!(Head::encode(b"12345678", &[("cell", &"a\nb")]).is_err());
+    }
+}

@@ -1,0 +1,65 @@
+//! What a replica offers to whoever makes backups and archives the log.
+
+use std::io;
+
+use super::Cell;
+use crate::backup::{Backup, BackupHeader, BackupProgress, Segment};
+use crate::consensus::ReplicaId;
+use crate::raft::AppliedState;
+
+impl Cell {
+    /// The current state of this replica as a backup, made at this time of day. It costs a few pointers, and log
+    /// entries are applied while it is written.
+    pub fn backup(&self) -> Backup {
+        let replica = &self.inner.replica;
+        let AppliedState { state, last, .. } = replica.machine.view();
+        let header = BackupHeader {
+            cell: replica.config.cell.clone(),
+            cell_id: replica.network.cell_id,
+            replica: replica.id(),
+            index: last.map_or(0, |last| last.index),
+            term: last.map_or(0, |last| last.leader_id.term),
+            time_ms: replica.world.clock.now_ms(),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            ..BackupHeader::default()
+        };
+        Backup::new(header.describing(&state), state)
+    }
+
+    /// The applied log entries after `index`, or the first megabytes of them. `None` if there are none.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::NotFound`] if the log [no longer has them](Cell::has_log_after).
+    pub async fn segment_after(&self, index: u64) -> io::Result<Option<Segment>> {
+        let replica = &self.inner.replica;
+        let AppliedState { state, last, .. } = replica.machine.view();
+        let Some(applied) = last.map(|last| last.index).filter(|applied| *applied > index) else {
+            return Ok(None);
+        };
+        Segment::from_log(replica.log.clone(), index + 1, applied, &state).await.map(Some)
+    }
+
+    /// Whether none of the log entries after `index` has been deleted.
+    pub fn has_log_after(&self, index: u64) -> bool {
+        !self.inner.replica.log.is_purged(index + 1)
+    }
+
+    /// Reports how far the backups have come, to the other members, too. From the first call on, this replica keeps
+    /// up to 1 GiB of log that the archive lacks.
+    pub fn report_backups(&self, change: impl FnOnce(&mut BackupProgress)) {
+        change(self.inner.replica.network.links.local.gossip.backups.lock().get_or_insert_default());
+    }
+
+    /// The most that any member has [reported](Cell::report_backups).
+    pub fn backup_progress(&self) -> BackupProgress {
+        self.inner.replica.network.links.local.gossip.backups.lock().unwrap_or_default()
+    }
+
+    /// The other voters that run, and say that they would make no backups as the leader.
+    pub fn voters_without_backups(&self) -> Vec<ReplicaId> {
+        let voters = self.inner.replica.network.links.to_voters().into_iter();
+        let without =
+            voters.filter(|(_, link)| link.is_up() && link.condition().makes_backups == Some(false));
+        without.map(|(id, _)| id).collect()
+    }
+}

@@ -1,0 +1,62 @@
+//! Answers the probes by which other members check their links.
+
+use std::net::SocketAddr;
+
+use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
+use tonic::Status;
+
+use super::PeerService;
+use crate::peers::{Link, PeerNetwork};
+
+impl PeerService {
+    /// The caller's cell has the name of this one.
+    pub(super) fn answer_probe(
+        &self,
+        request: &IntroduceRequest,
+        caller: Option<SocketAddr>,
+    ) -> Result<IntroduceReply, Status> {
+        let PeerNetwork { cell_id, replica, links, log, .. } = &self.network;
+        let gossip = &links.local.gossip;
+        self.check(request.cell_id).and_then(|()| self.check_history(request.history)).map_err(
+            |refusal| {
+                let from =
+                    caller.filter(|_| request.peer_address.is_empty()).map(|caller| caller.ip().to_string());
+                gossip.refuse_namesake(from.as_ref().unwrap_or(&request.peer_address), refusal)
+            },
+        )?;
+        if request.replica != *replica {
+            self.participation.note_call();
+        }
+        let link = links.to(request.replica).ok();
+        if let Some(link) = &link {
+            link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
+        }
+        let cost = links.of_majority(Link::cost).filter(|_| self.elections.may_stand());
+        let majority_cost = cost.filter(|_| self.disk_health.report().is_none());
+        let backups = *gossip.backups.lock();
+        Ok(IntroduceReply {
+            cell_id: *cell_id,
+            replica: *replica,
+            leads: self.elections.leads(),
+            sync_us: Some(log.longest_sync().as_micros() as u64),
+            majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
+            cannot_forward: link.is_some_and(|link| link.is_unusable()),
+            fit_to_commit: cost.is_some() && self.disk_health.takes_entries(),
+            makes_backups: Some(backups.is_some()),
+            backups: backups.map(Into::into),
+            ..IntroduceReply::default()
+        })
+    }
+
+    /// A cell that is founded again with the same members has the same id. Raft would take a returning replica of the
+    /// earlier cell for a member, and mix the two logs.
+    fn check_history(&self, theirs: u64) -> Result<(), Status> {
+        let ours = self.network.links.local.history();
+        if ours == theirs || ours == 0 || theirs == 0 {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "this replica has history {ours:016x}, and the caller {theirs:016x}: the cell was founded twice"
+        )))
+    }
+}

@@ -1,0 +1,67 @@
+//! What probes tell about the cell besides the link: the progress of its backups, and other cells of its name.
+
+use std::time::Duration;
+
+use bramah_wire::v1::PeerBackups;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+
+use crate::backup::BackupProgress;
+use crate::clock::WallClock;
+
+/// Marks the refusal of a replica whose cell has the same name as the caller's.
+const NAMESAKE: &str = "bramah-namesake";
+
+/// For how long another cell is reported after its last sign. Its replicas call twice a second.
+const NAMESAKE_MEMORY: Duration = Duration::from_secs(15);
+
+/// How far the clock of a member may be ahead.
+const CLOCK_DIFFERENCE_MS: u64 = 60_000;
+
+pub(crate) struct Gossip {
+    clock: WallClock,
+    /// `None` if this replica makes no backups.
+    pub(crate) backups: Mutex<Option<BackupProgress>>,
+    namesake: Mutex<Option<(String, Instant)>>,
+}
+
+impl Gossip {
+    pub(crate) fn new(clock: WallClock) -> Self {
+        Self { clock, backups: Mutex::default(), namesake: Mutex::default() }
+    }
+
+    pub(super) fn hear_of_backups(&self, theirs: &PeerBackups) {
+        if let Some(ours) = &mut *self.backups.lock() {
+            ours.merge(theirs, self.clock.now_ms() + CLOCK_DIFFERENCE_MS);
+        }
+    }
+
+    /// Where a replica of another cell with the same name was seen in the last seconds.
+    pub(crate) fn namesake(&self) -> Option<String> {
+        let seen = self.namesake.lock().clone();
+        seen.filter(|(_, at)| at.elapsed() < NAMESAKE_MEMORY).map(|(address, _)| address)
+    }
+
+    /// Notes that the replica at `address` is refused because it belongs to such a cell, and tells it so.
+    pub(crate) fn refuse_namesake(&self, address: &str, mut refusal: Status) -> Status {
+        self.note_namesake(address);
+        refusal.metadata_mut().insert(NAMESAKE, MetadataValue::from_static("1"));
+        refusal
+    }
+
+    /// Notes the refusal of the replica at `address`.
+    pub(super) fn hear_refusal(&self, address: &str, refusal: &Status) {
+        if refusal.metadata().contains_key(NAMESAKE) {
+            self.note_namesake(address);
+        }
+    }
+
+    fn note_namesake(&self, address: &str) {
+        if self.namesake().is_none() {
+            tracing::error!(address, "a replica of another cell with the same name runs at this address");
+        }
+        *self.namesake.lock() = Some((address.to_owned(), Instant::now()));
+    }
+}

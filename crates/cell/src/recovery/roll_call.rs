@@ -1,0 +1,139 @@
+//! Decides which of the members that start with empty folders restores a backup, so that there is one cell.
+//!
+//! A member restores only if all others say that they have no data. Silence is not enough: a silent member may hold
+//! the cell.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_wire::transport::{self, Transport};
+use bramah_wire::v1::peer_restore_client::PeerRestoreClient;
+use bramah_wire::v1::peer_restore_server::{PeerRestore, PeerRestoreServer};
+use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Request, Response, Status};
+
+use crate::config::CellConfig;
+use crate::consensus::ReplicaId;
+use crate::error::StartError;
+use crate::peers::{UNLINKED_LIMIT, introduce, unlinked};
+
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// How often the log says for whom this replica waits.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// What a replica with an empty folder does in a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RestorePart {
+    /// It has the lowest number, and no member has data. It restores the backup.
+    Restore,
+    /// Another member has the cell, and this one is repaired from it.
+    Replace,
+}
+
+/// What a member has answered.
+enum Member {
+    Waits,
+    HasCell,
+    Unknown(String),
+}
+
+/// Answers at the peer port that this replica has no data, until its part is clear. That may take for ever, and the log
+/// says for whom it waits.
+///
+/// # Errors
+/// If the peer port cannot be opened.
+pub async fn roll_call(
+    config: &CellConfig,
+    transport: &Arc<dyn Transport>,
+) -> Result<RestorePart, StartError> {
+    let failed = |error| StartError::Listen { address: config.peers_listen.clone(), error };
+    let listener = transport.listen(&config.peers_listen).await.map_err(failed)?;
+    let incoming = transport::incoming(listener, config.tuning.max_peer_connections);
+    let service = PeerRestoreServer::new(Waiting { cell: config.cell.clone(), replica: config.replica });
+    let (decided, is_decided) = oneshot::channel::<()>();
+    let serving = tonic::transport::Server::builder().add_service(service);
+    let mut serving =
+        Box::pin(serving.serve_with_incoming_shutdown(incoming, async { drop(is_decided.await) }));
+    let part = tokio::select! {
+        part = decide(config, transport) => part,
+        ended = &mut serving => return Err(StartError::Engine(format!("the peer port has failed: {ended:?}"))),
+    };
+    // An open connection would go on answering that this replica waits.
+    drop(decided);
+    let _ = timeout(UNLINKED_LIMIT, serving).await;
+    Ok(part)
+}
+
+async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RestorePart {
+    let others: Vec<_> = config.members.iter().filter(|(id, _)| *id != config.replica).collect();
+    let mut log_at = Instant::now();
+    loop {
+        let asked = others.iter().map(|(id, member)| ask(config, transport, *id, &member.peer_address));
+        let mut missing = Vec::new();
+        for ((id, _), answer) in others.iter().zip(join_all(asked).await) {
+            match answer {
+                Member::HasCell => return RestorePart::Replace,
+                Member::Waits => {}
+                Member::Unknown(why) => missing.push(format!("replica {id}: {why}")),
+            }
+        }
+        let first = config.first_member();
+        if missing.is_empty() && config.replica == first {
+            return RestorePart::Restore;
+        }
+        if log_at <= Instant::now() {
+            log_at += LOG_EVERY;
+            let missing = missing.join("; ");
+            tracing::warn!(
+                missing,
+                "waiting until all members run with empty folders, and replica {first} has restored"
+            );
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId, address: &str) -> Member {
+    let request =
+        IntroduceRequest { cell: config.cell.clone(), replica: config.replica, ..Default::default() };
+    let waits = async {
+        let mut client = PeerRestoreClient::new(unlinked(transport, address, UNLINKED_LIMIT)?);
+        client.waits(request.clone()).await.map(Response::into_inner)
+    };
+    let unknown = |status: Status| Member::Unknown(status.message().to_owned());
+    match timeout(UNLINKED_LIMIT, waits).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    {
+        Ok(reply) if reply.replica == id => Member::Waits,
+        Ok(reply) => Member::Unknown(format!("{address} is replica {}", reply.replica)),
+        Err(status) if status.code() == Code::Unimplemented => {
+            match introduce(transport, address, request, UNLINKED_LIMIT).await {
+                Ok(reply) if !reply.new && !reply.knows_nothing => Member::HasCell,
+                Ok(_) => Member::Unknown("it has no data, but does not wait for a restore".to_owned()),
+                Err(status) => unknown(status),
+            }
+        }
+        Err(status) => unknown(status),
+    }
+}
+
+struct Waiting {
+    cell: String,
+    replica: ReplicaId,
+}
+
+#[tonic::async_trait]
+impl PeerRestore for Waiting {
+    async fn waits(&self, request: Request<IntroduceRequest>) -> Result<Response<IntroduceReply>, Status> {
+        match request.get_ref().cell == self.cell {
+            true => Ok(Response::new(IntroduceReply { replica: self.replica, ..IntroduceReply::default() })),
+            false => {
+                Err(Status::failed_precondition(format!("this replica belongs to the cell {}", self.cell)))
+            }
+        }
+    }
+}

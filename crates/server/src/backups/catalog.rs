@@ -1,0 +1,173 @@
+//! What a target holds, from the names of its files.
+
+use std::io;
+
+use bramah_cell::backup::{Until, utc_text};
+
+use super::name::{StoredBackup, StoredSegment};
+use super::target::BackupTarget;
+
+/// The backups and the archive of one history.
+#[derive(Clone, Debug)]
+pub struct StoredHistory {
+    pub(super) target: BackupTarget,
+    /// At least one; the oldest is first.
+    pub(super) backups: Vec<StoredBackup>,
+    pub(super) segments: Vec<StoredSegment>,
+}
+
+/// A time in which every moment can be restored, unless a file is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Span {
+    /// Its beginning, in milliseconds since 1970.
+    pub from_ms: u64,
+    /// Its last change or backup, rounded down to a second.
+    pub to_ms: u64,
+    /// The log entry of the backup with which it begins; 0 if that does not say.
+    pub first_entry: u64,
+    /// Its last log entry.
+    pub last_entry: u64,
+}
+
+impl BackupTarget {
+    /// Whether there is any scheduled backup here.
+    ///
+    /// # Errors
+    /// If the target cannot be listed.
+    pub async fn has_backups(&self) -> io::Result<bool> {
+        Ok(!self.backups().await?.is_empty())
+    }
+
+    /// The histories of which there are backups here, in the order in which they began.
+    ///
+    /// # Errors
+    /// If the target cannot be listed.
+    pub async fn histories(&self) -> io::Result<Vec<StoredHistory>> {
+        let mut histories = Vec::new();
+        for backups in self.backups().await?.chunk_by(StoredBackup::shares_history_with) {
+            let segments = match backups[0].index {
+                Some(_) => self.segments(&backups[0].archive(), 0).await?,
+                None => Vec::new(),
+            };
+            histories.push(StoredHistory { target: self.clone(), backups: backups.to_vec(), segments });
+        }
+        histories.sort_by_key(|history| (history.backups[0].time_ms, history.has_archive()));
+        Ok(histories)
+    }
+
+    /// The history with this id, or else the one that the cell had at a moment: the latest that began before.
+    ///
+    /// # Errors
+    /// If there is none, or the choice is not obvious. The text says what to do.
+    pub async fn history(&self, id: Option<u64>, until: Until) -> io::Result<StoredHistory> {
+        let mut all = self.histories().await?;
+        let none = |what: String| io::Error::new(io::ErrorKind::NotFound, what);
+        if let Some(id) = id {
+            let found = all.into_iter().rfind(|history| history.id() == id);
+            return found.ok_or_else(|| none(format!("there is no backup of history {id:016x}")));
+        }
+        if all.iter().any(|history| history.cell() != all[0].cell()) {
+            return Err(ambiguous("there are backups of several cells", &all));
+        }
+        if let Until::Time(time_ms) = until {
+            all.truncate(all.partition_point(|history| history.backups[0].time_ms <= time_ms).max(1));
+        }
+        let latest = all.last().ok_or_else(|| none("there are no scheduled backups".to_owned()))?;
+        if all.len() > 1 && latest.began_empty().await? {
+            return Err(ambiguous("the latest cell began empty, so an earlier one may have the data", &all));
+        }
+        // Revisions rise from history to history, but the numbers of entries do not.
+        for history in all.iter().rev() {
+            if all.len() == 1 || !matches!(until, Until::Entry(_)) && history.has_begun_by(until).await? {
+                return Ok(history.clone());
+            }
+        }
+        Err(ambiguous(&format!("it is not clear in which history {until} is"), &all))
+    }
+}
+
+fn ambiguous(why: &str, histories: &[StoredHistory]) -> io::Error {
+    let describe = |history: &StoredHistory| {
+        let newest = history.backups.last().map_or(0, |backup| backup.time_ms);
+        format!("{:016x} (cell {}, last backup {})", history.id(), history.cell(), utc_text(newest))
+    };
+    let list = histories.iter().map(describe).collect::<Vec<_>>().join(", ");
+    io::Error::new(io::ErrorKind::InvalidInput, format!("{why}; choose a history: {list}"))
+}
+
+impl StoredHistory {
+    /// The name of its cell.
+    pub fn cell(&self) -> &str {
+        &self.backups[0].cell
+    }
+
+    /// The id of the history; that of the cell if it has no archive.
+    pub fn id(&self) -> u64 {
+        self.backups[0].history
+    }
+
+    /// Whether its cell worked at a version with an archive.
+    pub fn has_archive(&self) -> bool {
+        self.backups[0].index.is_some()
+    }
+
+    /// Its backups, the oldest first.
+    pub fn backups(&self) -> &[StoredBackup] {
+        &self.backups
+    }
+
+    /// What can be restored, the oldest first. Between two spans, the archive has a gap.
+    pub fn spans(&self) -> Vec<Span> {
+        let mut spans: Vec<Span> = Vec::new();
+        for StoredBackup { index, time_ms, .. } in &self.backups {
+            if let Some(span) =
+                spans.last_mut().filter(|span| index.is_some_and(|index| index <= span.last_entry))
+            {
+                span.to_ms = span.to_ms.max(*time_ms);
+                continue;
+            }
+            let first_entry = index.unwrap_or(0);
+            let end = StoredSegment::chain(&self.segments, first_entry).last().copied();
+            let to_ms = end.map_or(*time_ms, |end| end.time_ms.max(*time_ms));
+            spans.push(Span {
+                from_ms: *time_ms,
+                to_ms,
+                first_entry,
+                last_entry: end.map_or(first_entry, |end| end.last),
+            });
+        }
+        spans
+    }
+
+    /// Whether the archive goes on after a gap that no backup follows, so that its end cannot be restored.
+    pub fn ends_after_gap(&self) -> bool {
+        let end = self.spans().last().map_or(0, |span| span.last_entry);
+        self.segments.iter().any(|segment| segment.last > end)
+    }
+
+    /// Asks the backups in turn, because one may be damaged.
+    async fn began_empty(&self) -> io::Result<bool> {
+        let mut failure = None;
+        for backup in &self.backups {
+            match self.target.header(&backup.name).await {
+                Ok(header) => return Ok(header.began_empty),
+                Err(error) => failure = Some(io::Error::other(format!("{}: {error}", backup.name))),
+            }
+        }
+        failure.map_or(Ok(false), Err)
+    }
+
+    async fn has_begun_by(&self, until: Until) -> io::Result<bool> {
+        let oldest = &self.backups[0];
+        match until {
+            Until::Revision(revision) => Ok(oldest.revision <= revision),
+            Until::KeyspaceRevision(_) => {
+                let header = self.target.header(&oldest.name).await;
+                Ok(until
+                    .admits(&header.map_err(|error| io::Error::other(format!("{}: {error}", oldest.name)))?))
+            }
+            _ => Ok(true),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Rebuilds the state of a moment from a backup and the archive. It gives that state or an error, never another one.
+
+use std::io;
+
+use bramah_cell::backup::{Backup, Changes, Replay, Until, utc_text};
+use futures_util::{StreamExt, stream};
+
+use super::catalog::StoredHistory;
+use super::name::{StoredBackup, StoredSegment};
+
+/// How many segments are fetched at the same time. Most are small, and the time goes into round trips.
+const FETCHES_AT_ONCE: usize = 16;
+
+/// The state of a moment.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Rebuilt {
+    /// The state. The time in its header is that of its last change, or of the backup if there was none since.
+    pub backup: Backup,
+    /// The name of the backup with which it began.
+    pub base: String,
+    /// Why newer backups could not be used.
+    pub passed_over: Vec<String>,
+}
+
+impl StoredHistory {
+    /// Rebuilds the state of a moment. This applies log entries on the runtime of the caller, a segment at a time.
+    ///
+    /// # Errors
+    /// If the moment is outside of the history, or something that leads to it is missing or damaged. The text names it.
+    pub async fn rebuild(&self, until: Until) -> io::Result<Rebuilt> {
+        let mut passed_over = Vec::new();
+        for stored in self.backups.iter().rev() {
+            let backup = match self.read_if_before(stored, until).await {
+                Ok(Some(backup)) => backup,
+                Ok(None) => continue,
+                Err(error) => {
+                    passed_over.push(format!("{}: {error}", stored.name));
+                    continue;
+                }
+            };
+            let mut replay = Replay::new(backup, until);
+            let replayed =
+                self.replay(&mut replay, |_| {}).await.and_then(|()| self.check_end(&replay, until));
+            return match replayed {
+                Ok(()) => {
+                    Ok(Rebuilt { backup: replay.into_backup(), base: stored.name.clone(), passed_over })
+                }
+                Err(error) => Err(with_reasons(error.to_string(), &passed_over)),
+            };
+        }
+        let oldest = &self.backups[0];
+        let why = match passed_over.is_empty() {
+            true => format!(
+                "{until} is before the oldest backup, {}, of {}",
+                oldest.name,
+                utc_text(oldest.time_ms)
+            ),
+            false => format!("no backup from before {until} can be used"),
+        };
+        Err(with_reasons(why, &passed_over))
+    }
+
+    /// `None` if the backup is from after the moment.
+    async fn read_if_before(&self, stored: &StoredBackup, until: Until) -> io::Result<Option<Backup>> {
+        if !until.admits(&self.target.header(&stored.name).await?) {
+            return Ok(None);
+        }
+        Ok(Some(self.read(stored).await?).filter(|backup| until.admits(backup.header())))
+    }
+
+    pub(super) async fn read(&self, stored: &StoredBackup) -> io::Result<Backup> {
+        let backup = self.target.read(&stored.name).await?;
+        let actual = StoredBackup::of(backup.header());
+        match actual.shares_history_with(stored) && actual.index == stored.index {
+            true => Ok(backup),
+            false => Err(io::Error::other(format!("it has the contents of {}", actual.name))),
+        }
+    }
+
+    /// Applies segments until the replay stops, or none continues it.
+    pub(super) async fn replay(&self, replay: &mut Replay, mut seen: impl FnMut(Changes)) -> io::Result<()> {
+        let archive = &self.backups[0].archive();
+        let mut segments = self.segments.clone();
+        let mut damaged: Option<(u64, io::Error)> = None;
+        'chain: while !replay.has_stopped() {
+            let fetch = |stored| async move { (stored, self.target.segment(archive, stored).await) };
+            let chain = StoredSegment::chain(&segments, replay.index());
+            let mut fetched = stream::iter(chain).map(fetch).buffered(FETCHES_AT_ONCE);
+            while !replay.has_stopped()
+                && let Some((stored, segment)) = fetched.next().await
+            {
+                match segment {
+                    Ok(segment) => replay
+                        .apply(&segment, &mut seen)
+                        .map_err(|error| io::Error::other(format!("{archive}/{}: {error}", stored.name())))?,
+                    // Another leader may have written the same entries.
+                    Err(error) => {
+                        segments.retain(|other| *other != stored);
+                        damaged =
+                            damaged.filter(|(last, _)| *last >= stored.last).or(Some((stored.last, error)));
+                        continue 'chain;
+                    }
+                }
+            }
+            break;
+        }
+        match damaged.filter(|(last, _)| !replay.has_stopped() && *last > replay.index()) {
+            Some((_, error)) => Err(stopped_short(&error.to_string(), replay)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a replay without further segments has the state of the moment.
+    pub(super) fn check_end(&self, replay: &Replay, until: Until) -> io::Result<()> {
+        let index = replay.index();
+        // The cell was idle from its last change until that backup.
+        let is_idle_until = |backup: &StoredBackup| {
+            backup.index == Some(index) && matches!(until, Until::Time(time_ms) if backup.time_ms >= time_ms)
+        };
+        if replay.has_stopped() || self.backups.iter().any(is_idle_until) {
+            return Ok(());
+        }
+        let after_segments =
+            self.segments.iter().filter(|segment| segment.last > index).map(|segment| segment.first - 1);
+        let after_backups =
+            self.backups.iter().filter_map(|backup| backup.index).filter(|later| *later > index);
+        match after_segments.chain(after_backups).min() {
+            Some(last) => Err(stopped_short(
+                &format!("the archive lacks the log entries {} to {last}", index + 1),
+                replay,
+            )),
+            None if replay.has_arrived() => Ok(()),
+            None => Err(io::Error::other(format!(
+                "the history ends before {until}: its last known change is from {}. Name no moment to restore all of it",
+                utc_text(replay.time_ms())
+            ))),
+        }
+    }
+}
+
+fn stopped_short(why: &str, replay: &Replay) -> io::Error {
+    let (index, time) = (replay.index(), utc_text(replay.time_ms()));
+    io::Error::other(format!("{why}. The last state before that is entry:{index}, of {time}"))
+}
+
+fn with_reasons(why: String, passed_over: &[String]) -> io::Error {
+    io::Error::other(passed_over.iter().fold(why, |text, reason| format!("{text}. {reason}")))
+}

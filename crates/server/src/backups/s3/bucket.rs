@@ -1,0 +1,174 @@
+//! The settings of a bucket, and the client that follows from them.
+
+use std::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::{Certificate, ClientOptions, RetryConfig};
+
+use super::credentials::Credentials;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of one request: a part over a slow line.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// A request is not tried again after this time. This is shorter than a backup waits for its reader.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(100);
+const MAX_RETRIES: usize = 4;
+
+/// Where in an object store the backups go, and who stores them.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct S3Bucket {
+    /// The name of the bucket.
+    pub name: String,
+    /// What the names of the objects begin with, before a slash; may be empty.
+    pub prefix: String,
+    /// The region, such as `eu-central-1`.
+    pub region: String,
+    /// The URL of a store other than that of Amazon, such as `https://storage.example:9000`.
+    pub endpoint: Option<String>,
+    /// The id of the access key.
+    pub access_key_id: String,
+    /// The secret access key.
+    pub secret_access_key: String,
+    /// The token that belongs to a temporary access key.
+    pub session_token: Option<String>,
+    /// A credentials file of AWS, and the profile in it. It takes the place of the three fields above, and is read for
+    /// each request, so that another program can renew temporary keys.
+    pub credentials_file: Option<(PathBuf, String)>,
+    /// A PEM file with the certificate authorities of the store, in place of those of the system.
+    pub authorities: Option<PathBuf>,
+}
+
+impl S3Bucket {
+    /// A bucket of Amazon in the region us-east-1.
+    pub fn new(name: &str, access_key_id: &str, secret_access_key: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            prefix: String::new(),
+            region: "us-east-1".to_owned(),
+            endpoint: None,
+            access_key_id: access_key_id.to_owned(),
+            secret_access_key: secret_access_key.to_owned(),
+            session_token: None,
+            credentials_file: None,
+            authorities: None,
+        }
+    }
+}
+
+impl fmt::Debug for S3Bucket {
+    /// Leaves the keys out.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "s3://{}/{}", self.name, self.prefix)
+    }
+}
+
+impl S3Bucket {
+    /// Checks the settings first, because the client panics if they do not make a valid request. Blocks.
+    pub(super) fn builder(&self) -> io::Result<AmazonS3Builder> {
+        check_word("the name of the bucket", &self.name)?;
+        check_word("the region", &self.region)?;
+        let retry =
+            RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
+        // With credentials of its own, the client asks no metadata service.
+        let credentials = match &self.credentials_file {
+            Some((path, profile)) => Credentials::in_file(path, profile)?,
+            None => Credentials::fixed(
+                &self.access_key_id,
+                &self.secret_access_key,
+                self.session_token.as_deref(),
+            )?,
+        };
+        let builder = AmazonS3Builder::new()
+            .with_bucket_name(&self.name)
+            .with_region(&self.region)
+            .with_credentials(Arc::new(credentials))
+            .with_client_options(self.client_options()?)
+            .with_retry(retry)
+            // Not every store supports the deletion of several objects at once.
+            .with_disable_bulk_delete(true);
+        match &self.endpoint {
+            Some(endpoint) => check_endpoint(endpoint).map(|()| builder.with_endpoint(endpoint)),
+            None => Ok(builder),
+        }
+    }
+
+    fn client_options(&self) -> io::Result<ClientOptions> {
+        let is_plain = self.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
+        let options = ClientOptions::new()
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_timeout(REQUEST_TIMEOUT)
+            .with_allow_http(is_plain)
+            // A machine may have no certificates, and needs none in these cases.
+            .with_no_system_certificates(is_plain || self.authorities.is_some());
+        let Some(path) = self.authorities.as_ref().filter(|_| !is_plain) else { return Ok(options) };
+        let unusable =
+            |why: String| invalid(format!("the certificate authorities in {}: {why}", path.display()));
+        let pem = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
+        let authorities = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
+        if authorities.is_empty() {
+            return Err(unusable("the file has no certificate in the format PEM".to_owned()));
+        }
+        Ok(authorities.into_iter().fold(options, ClientOptions::with_root_certificate))
+    }
+}
+
+fn invalid(why: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, why)
+}
+
+fn check_word(what: &str, word: &str) -> io::Result<()> {
+    let is_allowed = |char: char| char.is_ascii_alphanumeric() || ".-_:".contains(char);
+    match !word.is_empty() && word.chars().all(is_allowed) {
+        true => Ok(()),
+        false => {
+            Err(invalid(format!("{what} is {word:?}; it may have only letters, digits, dots and hyphens")))
+        }
+    }
+}
+
+fn check_endpoint(endpoint: &str) -> io::Result<()> {
+    let wrong = |why: String| {
+        invalid(format!("the endpoint {endpoint:?} is not a URL: {why}; write https://HOST:PORT"))
+    };
+    let url = reqwest::Url::parse(endpoint).map_err(|error| wrong(error.to_string()))?;
+    endpoint.parse::<http::Uri>().map_err(|error| wrong(error.to_string()))?;
+    match ["http", "https"].contains(&url.scheme()) {
+        true => Ok(()),
+        false => Err(wrong("it lacks the scheme".to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_make_no_request_are_refused() {
+        let good = S3Bucket::new("bucket", "id", "secret");
+        for (bucket, why) in [
+            (S3Bucket { name: "my bucket".to_owned(), ..good.clone() }, "name of the bucket"),
+            (S3Bucket { region: "eu central".to_owned(), ..good.clone() }, "region"),
+            (S3Bucket { endpoint: Some("http://127.0.0.1:240290".to_owned()), ..good.clone() }, "port"),
+            (S3Bucket { endpoint: Some("store:9000".to_owned()), ..good.clone() }, "scheme"),
+            (S3Bucket { session_token: Some("two\nlines".to_owned()), ..good.clone() }, "session token"),
+            (S3Bucket { authorities: Some("/dev/null".into()), ..good.clone() }, "no certificate"),
+        ] {
+            let error = bucket.builder().expect_err(why).to_string();
+            assert!(error.contains(why), "{error}");
+        }
+        S3Bucket { session_token: Some("token\r\n".to_owned()), ..good }
+            .builder()
+            .expect("the line end is left out");
+    }
+
+    #[test]
+    fn keys_are_not_shown() {
+        let bucket = S3Bucket { prefix: "cells".to_owned(), ..S3Bucket::new("bucket", "id", "secret") };
+        assert_eq!(format!("{bucket:?}"), "s3://bucket/cells");
+    }
+}

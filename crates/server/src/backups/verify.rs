@@ -1,0 +1,72 @@
+//! Checks a whole history: each backup, carried through the archive, must give the state of the next one.
+
+use bramah_cell::backup::{Backup, Replay, Until};
+
+use super::catalog::StoredHistory;
+use super::name::StoredBackup;
+
+/// The result of [`StoredHistory::verify`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Verified {
+    /// How many backups were read completely.
+    pub backups: u64,
+    /// How many of them have the digest to which the archive leads from an earlier one.
+    pub digests_compared: u64,
+    /// How many log entries were applied.
+    pub entries: u64,
+    /// What is missing, damaged or different.
+    pub problems: Vec<String>,
+    /// The latest state that could be rebuilt.
+    pub latest: Option<Backup>,
+}
+
+impl StoredHistory {
+    /// Checks everything that is needed to restore the moments from `since_ms` on. It goes on after a problem.
+    pub async fn verify(&self, since_ms: u64) -> Verified {
+        let mut verified = Verified::default();
+        for stored in self.backups_since(since_ms) {
+            let mut expected = None;
+            if let Some((earlier, index)) = verified.latest.take().zip(stored.index) {
+                expected = self.carry(earlier, Until::Entry(index), &mut verified).await;
+            }
+            let digest = expected.as_ref().map(|backup| backup.state().digest_without_secrets());
+            verified.latest = match self.read(stored).await {
+                Ok(backup) => {
+                    verified.backups += 1;
+                    verified.digests_compared += u64::from(digest.is_some());
+                    if digest.is_some_and(|digest| digest != backup.state().digest_without_secrets()) {
+                        verified
+                            .problems
+                            .push(format!("the archive leads to another state than {} has", stored.name));
+                    }
+                    Some(backup)
+                }
+                Err(error) => {
+                    verified.problems.push(format!("{}: {error}", stored.name));
+                    expected
+                }
+            };
+        }
+        if let Some(newest) = verified.latest.take() {
+            verified.latest = self.carry(newest.clone(), Until::End, &mut verified).await.or(Some(newest));
+        }
+        verified
+    }
+
+    /// The last backup from before a time, and all later ones.
+    pub(super) fn backups_since(&self, since_ms: u64) -> &[StoredBackup] {
+        &self.backups[self.backups.iter().rposition(|backup| backup.time_ms < since_ms).unwrap_or(0)..]
+    }
+
+    async fn carry(&self, backup: Backup, until: Until, verified: &mut Verified) -> Option<Backup> {
+        let from = backup.header().index;
+        let mut replay = Replay::new(backup, until);
+        let replayed = self.replay(&mut replay, |_| {}).await.and_then(|()| self.check_end(&replay, until));
+        verified.entries += replay.index() - from;
+        replayed
+            .map_err(|error| verified.problems.push(error.to_string()))
+            .ok()
+            .map(|()| replay.into_backup())
+    }
+}
