@@ -1,4 +1,5 @@
 # A cell of three replicas, for Kubernetes 1.31 and later: kubectl apply --filename packaging/kubernetes/bramah.yaml
+# `cargo xtask helm --write` generates this file from packaging/helm/bramah. docs/kubernetes.md explains both.
 
 # Gives each replica a name that stays, also before it is ready: replicas need each other to become ready.
 apiVersion: v1
@@ -67,6 +68,96 @@ spec:
       ports:
         - port: 7502
 ---
+# An update stops no replica while another is down or stopping. Deletions by anybody else are not affected.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: bramah-update-pods
+  labels:
+    app.kubernetes.io/name: bramah
+    app.kubernetes.io/component: update-guard
+spec:
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE] }
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: bramah
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
+    - name: of-a-ready-pod
+      expression: oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+  paramKind: { apiVersion: v1, kind: Pod }
+  validations:
+    - expression: >-
+        params.metadata.name == oldObject.metadata.name
+        || params.metadata.?generateName != oldObject.metadata.?generateName
+        || (!has(params.metadata.deletionTimestamp)
+        && params.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True'))
+      messageExpression: "'this replica keeps running while ' + params.metadata.name + ' is down'"
+---
+# Nor does it stop a replica while the pod of another is missing, which only the count in the budget shows.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: bramah-update-count
+  labels:
+    app.kubernetes.io/name: bramah
+    app.kubernetes.io/component: update-guard
+spec:
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE] }
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: bramah
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
+    - name: of-a-ready-pod
+      expression: oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+  paramKind: { apiVersion: policy/v1, kind: PodDisruptionBudget }
+  # Otherwise nobody could delete these pods while the API server has no copy of the budgets.
+  failurePolicy: Ignore
+  validations:
+    - expression: >-
+        oldObject.metadata.generateName != params.metadata.name + '-'
+        || params.status.currentHealthy >= params.status.expectedPods
+      message: this replica keeps running while another is down
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: bramah-update-pods
+  labels:
+    app.kubernetes.io/name: bramah
+    app.kubernetes.io/component: update-guard
+spec:
+  policyName: bramah-update-pods
+  validationActions: [Deny]
+  paramRef:
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: bramah
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: bramah-update-count
+  labels:
+    app.kubernetes.io/name: bramah
+    app.kubernetes.io/component: update-guard
+spec:
+  policyName: bramah-update-count
+  validationActions: [Deny]
+  paramRef:
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: bramah
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -76,11 +167,16 @@ metadata:
 spec:
   serviceName: bramah
   replicas: 3
-  # The pods bramah-1 to bramah-3 run the replicas 1 to 3.
+  # The pod bramah-1 runs replica 1, and so on.
   ordinals:
     start: 1
   # A replica is ready once the cell has a leader, for which a majority must run.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    # Without this, a pod that is deleted during an update may come back in its old version.
+    rollingUpdate:
+      partition: 0
   # An update continues with the next replica only after this time.
   minReadySeconds: 10
   selector:
@@ -96,16 +192,16 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
-      # Each replica has a node of its own, so that the loss of a node is the loss of one replica.
       affinity:
         podAntiAffinity:
+          # Each replica has a node of its own, so that the loss of a node is the loss of one replica.
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -121,6 +217,12 @@ spec:
       containers:
         - name: bramah
           image: bramah:0.1.0
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           args: ["server"]
           env:
             - name: POD_NAMESPACE
@@ -132,7 +234,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: BRAMAH_CELL
-              value: main
+              value: "main"
             - name: BRAMAH_BOOTSTRAP
               value: "true"
             - name: BRAMAH_MEMBERS
@@ -145,7 +247,7 @@ spec:
               containerPort: 7501
             - name: peers
               containerPort: 7502
-          # A replica with much data reads all of it first, which may take up to an hour here.
+          # A replica reads or restores all its data before it answers.
           startupProbe:
             httpGet: { path: /livez, port: clients }
             periodSeconds: 5
@@ -161,16 +263,11 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # There is no limit for the CPU, because a replica that is slowed down misses heartbeats.
+          # A limit for the CPU would make a replica miss heartbeats.
           resources:
             requests:
               cpu: 250m
               memory: 512Mi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: ["ALL"]
           volumeMounts:
             - name: data
               mountPath: /var/lib/bramah

@@ -1,0 +1,81 @@
+{{/* The variables and volumes that a replica gets only with certain values. */}}
+
+{{- define "bramah.replica.env" -}}
+{{- if include "bramah.tlsSecret" . }}
+- name: BRAMAH_TLS_CERT
+  value: /etc/bramah/tls/tls.crt
+- name: BRAMAH_TLS_KEY
+  value: /etc/bramah/tls/tls.key
+- name: BRAMAH_TLS_CA
+  value: /etc/bramah/tls/ca.crt
+- name: BRAMAH_TLS_MEMBER_NAME
+  value: {{ include "bramah.memberName" . | quote }}
+- name: {{ .Values.tls.acceptPlainText | ternary "BRAMAH_TLS_ACCEPT_PLAIN_TEXT" "BRAMAH_REQUIRE_TLS" }}
+  value: "true"
+# These two are for commands that `kubectl exec` runs.
+- name: BRAMAH_CA_FILE
+  value: /etc/bramah/tls/ca.crt
+- name: BRAMAH_SERVER_NAME
+  value: {{ include "bramah.memberName" . | quote }}
+{{- end }}
+{{- if .Values.tokens.existingSecret }}
+- name: BRAMAH_TOKEN_KEYS
+  value: /etc/bramah/token-keys
+{{- end }}
+{{- with .Values.backup }}
+{{- if .to }}
+- name: BRAMAH_BACKUP_TO
+  value: {{ quote .to }}
+- name: BRAMAH_BACKUP_EVERY
+  value: {{ quote .every }}
+- name: BRAMAH_BACKUP_KEEP
+  value: {{ int .keep | quote }}
+{{- end }}
+{{- end }}
+{{- include "bramah.store.env" . }}
+{{- range $key, $value := .Values.restore }}
+{{- if $value }}
+- name: BRAMAH_RESTORE_{{ upper $key }}
+  value: {{ quote $value }}
+{{- end }}
+{{- end }}
+{{- with .Values.extraEnv }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "bramah.replica.mounts" -}}
+{{- if include "bramah.tlsSecret" . }}
+- name: tls
+  mountPath: /etc/bramah/tls
+  readOnly: true
+{{- end }}
+{{- if .Values.tokens.existingSecret }}
+- name: token-keys
+  mountPath: /etc/bramah/token-keys
+  readOnly: true
+{{- end }}
+{{- include "bramah.store.mounts" (dict "backup" .Values.backup "readOnly" false) }}
+{{- with .Values.extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "bramah.replica.volumes" -}}
+{{- with include "bramah.tlsSecret" . }}
+- name: tls
+  secret:
+    secretName: {{ quote . }}
+    defaultMode: 288 # 0440
+{{- end }}
+{{- with .Values.tokens.existingSecret }}
+- name: token-keys
+  secret:
+    secretName: {{ quote . }}
+    defaultMode: 288 # 0440
+{{- end }}
+{{- include "bramah.store.volumes" . }}
+{{- with .Values.extraVolumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
