@@ -11,6 +11,7 @@ mod licences;
 mod features;
 mod bench;
 mod monitoring;
+mod helm;
 mod dashboard;
 mod openapi;
 mod conformance;
@@ -30,10 +31,12 @@ const USAGE: &str = "\
 Usage: cargo xtask COMMAND [OPTIONS]
 
   test [--quick]       run every check, and print a summary
-                         --quick  only the format, tidy, the alerts and the tests in Rust
+                         --quick  only the format, tidy, the alerts, the chart and the tests in Rust
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
+  helm                 check the Helm chart, and that the manifest for Kubernetes agrees with it, if `helm` is installed
+                         --write  first generate the manifest from the chart
   licences             check licences, banned crates and sources of all dependencies against deny.toml
   conformance          let programs that were written for etcd, and their tests, use Bramah; installs what they need
                          --only SUITE    one suite, named as in the summary; may be repeated
@@ -116,6 +119,7 @@ fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         Some("tidy") => tidy::run(arguments),
         Some("licences") => licences::run(arguments),
         Some("monitoring") => monitoring::run(arguments),
+        Some("helm") => helm::run(arguments),
         Some("conformance") => conformance::run(arguments),
         Some("bench") => bench::run(arguments),
         Some("soak") => bench::soak::run(arguments),

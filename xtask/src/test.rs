@@ -13,7 +13,7 @@ use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
 use crate::test_output::TestOutput;
-use crate::{conformance, dashboard, features, licences, monitoring, openapi, storm, tidy, workspace};
+use crate::{conformance, dashboard, features, helm, licences, monitoring, openapi, storm, tidy, workspace};
 
 /// How long cargo may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
@@ -71,6 +71,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     steps.push(step("monitoring", || {
         optional("monitoring", monitoring::problems(&root), monitoring::NOT_INSTALLED)
     }));
+    steps.push(step("helm", || optional("helm", helm::problems(&root), helm::NOT_INSTALLED)));
     let build = step("build", || build(&root));
     let is_built = build.outcome.failures.is_empty();
     steps.push(build);

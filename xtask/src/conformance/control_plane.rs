@@ -37,6 +37,11 @@ options:
 
 const API_SERVER: &str = "kube-apiserver";
 
+const CONTROLLER_MANAGER: &str = "kube-controller-manager";
+
+const CLIENT_OPTIONS: &str =
+    "--kubeconfig kubeconfig --secure-port 0 --kube-api-qps 200 --kube-api-burst 400";
+
 /// How many nodes are created at the same time.
 const CREATORS: usize = 8;
 
@@ -45,7 +50,6 @@ const CREATION_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct ControlPlane {
     programs: PathBuf,
-    kwok_stages: PathBuf,
     folder: PathBuf,
     secure: String,
     /// Where `kubectl proxy` offers the API as plain HTTP.
@@ -58,7 +62,16 @@ impl ControlPlane {
     pub(super) fn prepare(setting: &Setting) -> Result<Self> {
         let programs = setting.with_go(go_programs::kubernetes)?;
         ensure!(setting.with_go(go_programs::kwok)? == programs, "kwok is not beside Kubernetes");
-        let kwok_stages = setting.with_go(go_programs::kwok_sources)?.join("kustomize/stage");
+        let stages = setting.with_go(go_programs::kwok_sources)?.join("kustomize/stage");
+        for (number, stage) in STAGES.iter().enumerate() {
+            let text = fs::read(stages.join(format!("{stage}.yaml")))?;
+            fs::write(setting.folder.join(format!("stage-{number}.yaml")), text)?;
+        }
+        Self::prepare_without_nodes(setting, programs)
+    }
+
+    /// Writes the keys and settings for the programs of Kubernetes in this folder.
+    pub(super) fn prepare_without_nodes(setting: &Setting, programs: PathBuf) -> Result<Self> {
         let openssl = setting.debian("openssl", || on_path("openssl"))?;
         let mut key = command(&openssl, &["genrsa", "-out", "accounts.key", "2048"]);
         key.current_dir(&setting.folder);
@@ -78,35 +91,36 @@ impl ControlPlane {
         });
         fs::write(setting.folder.join("kubeconfig"), settings.to_string())?;
         let (secure, api) = (addresses[0].clone(), addresses[1].clone());
-        Ok(ControlPlane {
-            programs,
-            kwok_stages,
-            folder: setting.folder.clone(),
-            secure,
-            api,
-            running: Vec::new(),
-        })
+        Ok(ControlPlane { programs, folder: setting.folder.clone(), secure, api, running: Vec::new() })
     }
 
     pub(super) fn start(&mut self, store_urls: &str, options: &str) -> Result<()> {
-        self.start_api_server(store_urls, options)?;
-        self.launch("kubectl", &format!("proxy --kubeconfig kubeconfig --port {}", port(&self.api)))?;
-        let common = "--kubeconfig kubeconfig --secure-port 0 --kube-api-qps 200 --kube-api-burst 400";
-        let manager = format!("{common} --service-account-private-key-file accounts.key");
-        self.launch("kube-controller-manager", &manager)?;
-        self.launch("kube-scheduler", common)?;
+        self.start_api(store_urls, options)?;
+        self.start_controller_manager("")?;
+        self.launch("kube-scheduler", CLIENT_OPTIONS)?;
         let mut kwok = "--kubeconfig kubeconfig --manage-all-nodes --node-lease-duration-seconds 40 \
                         --cidr 10.244.0.0/16 --config kwok.yaml"
             .to_owned();
         fs::write(self.folder.join("kwok.yaml"), KWOK_SETTINGS)?;
-        for (number, stage) in STAGES.iter().enumerate() {
-            let copy = format!("stage-{number}.yaml");
-            fs::write(self.folder.join(&copy), fs::read(self.kwok_stages.join(format!("{stage}.yaml")))?)?;
-            kwok += &format!(" --config {copy}");
+        for number in 0..STAGES.len() {
+            kwok += &format!(" --config stage-{number}.yaml");
         }
         self.launch("kwok", &kwok)?;
         // Pods need this account, which the controller manager creates.
         within(180, || self.get("/api/v1/namespaces/default/serviceaccounts/default").map(drop))
+    }
+
+    /// Starts the API server, and the proxy through which `get` reaches it.
+    pub(super) fn start_api(&mut self, store_urls: &str, options: &str) -> Result<()> {
+        self.start_api_server(store_urls, options)?;
+        self.launch("kubectl", &format!("proxy --kubeconfig kubeconfig --port {}", port(&self.api)))
+    }
+
+    /// Starts the controller manager, in the place of one that runs.
+    pub(super) fn start_controller_manager(&mut self, options: &str) -> Result<()> {
+        self.running.retain(|(name, _)| *name != CONTROLLER_MANAGER);
+        let arguments = format!("{CLIENT_OPTIONS} --service-account-private-key-file accounts.key {options}");
+        self.launch(CONTROLLER_MANAGER, &arguments)
     }
 
     /// Ends all programs, and starts an API server alone. It knows only what the store has.

@@ -15,6 +15,8 @@ mod kubernetes_tests;
 mod control_plane;
 mod kubernetes;
 mod kubernetes_idle;
+mod kubelet;
+mod chart;
 mod floods;
 
 use std::path::{Path, PathBuf};
@@ -63,6 +65,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "kubernetes-storage", run: kubernetes_tests::storage, cost: Cost::Large },
     Suite { name: "kubernetes-integration", run: kubernetes_tests::integration, cost: Cost::Large },
     Suite { name: "kubernetes", run: kubernetes::run, cost: Cost::Large },
+    Suite { name: "helm", run: chart::run, cost: Cost::Large },
     Suite { name: "kubernetes-idle", run: kubernetes_idle::run, cost: Cost::Measurement },
     Suite { name: "floods", run: floods::run, cost: Cost::Measurement },
 ];
