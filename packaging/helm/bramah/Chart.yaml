@@ -4,7 +4,6 @@ description: A coordination service with locks, elections and service discovery,
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-kubeVersion: ">=1.31.0-0"
 keywords: [coordination, raft, locks, etcd]
 annotations:
   licenses: Apache-2.0

@@ -163,7 +163,7 @@ backup:
 restore:
   # s3://BUCKET/PREFIX, or /backups for backup.existingClaim; either may be followed by /NAME.backup.
   from: ""
-  # A time such as 2026-12-22T10:00:00Z, revision:N, or etcd:N. Empty: as late as possible.
+  # A time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N. Empty: as late as possible.
   until: ""
   # 16 hexadecimal digits, in quotes. It is only needed if the source is ambiguous.
   history: ""

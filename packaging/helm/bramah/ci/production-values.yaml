@@ -17,7 +17,11 @@ affinity:
   nodeAffinity:
     requiredDuringSchedulingIgnoredDuringExecution:
       nodeSelectorTerms: [{ matchExpressions: [{ key: disk, operator: In, values: [ssd] }] }]
-topologySpreadConstraints: [{ topologyKey: rack, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }]
+topologySpreadConstraints:
+  - topologyKey: rack
+    maxSkew: 1
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector: { matchLabels: { tier: storage } }
 nodeSelector: { kubernetes.io/os: linux }
 tolerations: [{ key: dedicated, operator: Exists }]
 serviceAccountName: default

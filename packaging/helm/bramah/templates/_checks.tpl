@@ -5,6 +5,13 @@
 {{- $restore := .Values.restore }}
 {{- $tls := .Values.tls }}
 
+{{/* Not `kubeVersion` in Chart.yaml: an API server that is built from its Go module has the full version 0.0.0. */}}
+{{- with .Capabilities.KubeVersion }}
+{{- if and (eq .Major "1") (lt (regexFind "[0-9]+" .Minor | int) 31) }}
+{{- fail (printf "the chart needs Kubernetes 1.31 or later, and this is %s" .Version) }}
+{{- end }}
+{{- end }}
+
 {{- if and $tls.existingSecret $tls.certManager.enabled }}
 {{- fail "set either tls.existingSecret or tls.certManager.enabled, not both" }}
 {{- end }}
