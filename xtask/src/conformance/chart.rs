@@ -137,8 +137,9 @@ fn restore(release: &Release<'_>) -> Result<()> {
     let restores =
         |pod: &Value| pod["spec"]["containers"][0]["env"].to_string().contains("BRAMAH_RESTORE_FROM");
     release.helm("upgrade --reuse-values --set backup.to=s3://backups/main,backup.s3.existingSecret=s3")?;
-    kubelet.kubectl("delete statefulset bramah")?;
+    kubelet.kubectl("delete statefulset bramah --cascade=foreground --wait=false")?;
     release.wait_until_gone()?;
+    kubelet.kubectl("delete statefulset bramah --cascade=foreground --ignore-not-found")?;
     release.helm("upgrade --reuse-values --set restore.from=s3://backups/main,persistence.name=restored")?;
     ensure!(kubelet.wait_for(3)?.values().all(restores), "a pod does not restore");
     let claims = kubelet.kubectl("get persistentvolumeclaims --output name")?;
