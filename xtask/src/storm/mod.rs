@@ -30,6 +30,8 @@ const DEFAULT_SEEDS: u64 = 16;
 /// Number of seeds in `cargo xtask test`, besides those that once failed. They are always the same, so that the result is the
 /// same each time.
 const FIXED_SEEDS: u64 = 3;
+/// How many of the seeds that once failed are in `cargo xtask test`. All of them take too long without optimisation.
+const NEWEST_FOUND_SEEDS: usize = 4;
 /// Seeds that run twice, to check that both runs are the same.
 const REPEATED_SEEDS: [u64; 1] = [2];
 /// A run in `cargo xtask test` with each lasting fault for the shortest time, and its seed.
@@ -97,8 +99,11 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
     let fixed = if until.is_some() { 0 } else { seeds.unwrap_or(DEFAULT_SEEDS) };
+    // With other options, a seed is another storm.
+    let mut seeds = if passed_on.is_empty() { found(&root)? } else { Vec::new() };
+    seeds.retain(|seed| *seed > fixed);
     let plan = Plan {
-        seeds: (1..=fixed).collect(),
+        seeds: seeds.into_iter().chain(1..=fixed).collect(),
         fresh_from: random_seed(),
         until,
         jobs,
@@ -115,11 +120,11 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     Ok(if total.failed.is_empty() && blind.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The part for `cargo xtask test`: seeds that once failed, then fixed seeds. Returns the
-/// number of passed checks, and the failures.
+/// The part for `cargo xtask test`: the newest seeds that once failed, and fixed seeds. Returns the number of passed
+/// checks, and the failures.
 pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<String>)> {
     let jobs = thread::available_parallelism()?.get();
-    let mut seeds: Vec<u64> = found(root)?;
+    let mut seeds: Vec<u64> = found(root)?.into_iter().rev().take(NEWEST_FOUND_SEEDS).collect();
     seeds.extend(1..=FIXED_SEEDS);
     seeds.sort_unstable();
     seeds.dedup();

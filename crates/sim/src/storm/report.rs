@@ -145,7 +145,9 @@ fn too_little(storm: &Storm, answered: u64, seen: &[(&str, u64)]) -> Vec<String>
 /// there is no leader, so the check is only that they end at all.
 fn rules(storm: &Storm) -> sessions::Rules {
     let observed_until = storm.engine.now_ms() * 1_000_000;
-    sessions::Rules { drift_ppm: 20_000, bound: LATEST_END.as_nanos() as u64, observed_until }
+    // Leaders that crash during lasting faults continue the chain of leases.
+    let bound = LATEST_END.as_nanos() as u64 + storm.lasting_until_ms * 1_000_000;
+    sessions::Rules { drift_ppm: 20_000, bound, observed_until }
 }
 
 /// A lease of the keyspace follows the clock of the leader, with no margin. So it may end early only in a storm in which

@@ -82,16 +82,19 @@ impl Connection {
         result
     }
 
-    /// Compacts the history, once the journal has it up to there.
+    /// Compacts the history, once the journal has it up to there. Another client may have done it already.
     pub(in crate::storm) async fn compact(&mut self, revision: i64) -> Result<(), Status> {
         while self.application.journal.newest_revision() < revision {
             sleep(Duration::from_millis(20)).await;
         }
         let client = self.client().await;
         let place = self.application.journal.begin_compaction(revision);
-        self.finish(client.call(methods::COMPACT, &pb::CompactionRequest { revision, physical: false }))
-            .await?;
-        self.application.journal.acknowledge_compaction(place);
+        let request = pb::CompactionRequest { revision, physical: false };
+        match self.finish(client.call(methods::COMPACT, &request)).await {
+            Ok(_) => self.application.journal.acknowledge_compaction(place),
+            Err(status) if status == Error::Compacted.into() => {}
+            Err(status) => return Err(status),
+        }
         Ok(())
     }
 }
