@@ -51,7 +51,7 @@ fn ports_that_changed_places_are_named() {
     let mut joining = bramah(&["server", "--cell", "test", "--replica", "2", "--join", &clients, "--data"]);
     joining.arg(folder.path().join("joining")).stdout(Stdio::piped()).stderr(Stdio::piped());
     let join = || finish(joining.spawn().expect("the binary starts"));
-    assert_fails(&look_until(join, is_told), 1, &[&wrong]);
+    assert_fails(&look_until(join, is_told), 2, &[&wrong]);
 }
 
 /// A replica that listens on loopback alone, as it does if nothing is said, is found by nobody else.

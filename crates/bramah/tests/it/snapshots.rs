@@ -179,8 +179,7 @@ fn a_cell_is_restored_by_its_settings_to_the_moment_before_a_deletion() {
     let data = cell.folder.path().join("new");
     cell.replicas = start(&cell.layout, &data, &["--restore-from", backups, "--restore-until", until]);
     let count_voters = |members: &std::process::Output| stdout(members).matches("\"voter\":true").count();
-    let members =
-        look_until(|| cell.run(&["--json", "member", "list"]), |members| count_voters(members) == 3);
+    let members = look_until(|| cell.run(&["--json", "member", "ls"]), |members| count_voters(members) == 3);
     assert_eq!(count_voters(&members), 3, "{}", stdout(&members));
     assert_eq!(stdout(&cell.run(&["get", "/apps/shop"])).trim_end(), "precious");
     cell.wait_until_well();

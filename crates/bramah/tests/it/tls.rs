@@ -73,7 +73,7 @@ fn a_replica_that_requires_tls_refuses_plain_text() {
     layout.listen[0].0 = "0.0.0.0:0".to_owned();
     let mut server = layout.server(1, &folder.path().join("data"));
     let (status, log) = Replica::spawn(server.arg("--require-tls")).wait();
-    assert_eq!(status.code(), Some(1), "{log}");
+    assert_eq!(status.code(), Some(2), "{log}");
     assert!(log.contains("TLS is required, but the port for clients, 0.0.0.0:0"), "{log}");
 }
 

@@ -84,6 +84,13 @@ impl Segment {
         self.first + self.entries.len() as u64
     }
 
+    /// Whether both have the same entries wherever they overlap.
+    pub fn agrees_with(&self, other: &Segment) -> bool {
+        let first = self.first.max(other.first);
+        let [ours, theirs] = [self, other].map(|one| one.entries.iter().skip((first - one.first) as usize));
+        ours.zip(theirs).all(|(ours, theirs)| ours == theirs)
+    }
+
     /// Whether it ends with the newest entry that the replica had applied.
     pub fn is_up_to_date(&self) -> bool {
         self.revisions.is_some()

@@ -154,6 +154,7 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
                 tracing::error!("the cell cannot be started: {waits_for}. {what_to_do}");
             }
             participation.set_waits_for(format!(" ({waits_for})"));
+            since = None;
             sleep(ESTABLISH_PAUSE).await;
             continue;
         }

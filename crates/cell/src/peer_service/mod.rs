@@ -377,6 +377,7 @@ impl PeerApi for PeerService {
             replica: self.network.replica,
             new: may_be_new && !has_taken_part,
             knows_nothing: !may_be_new && !has_taken_part,
+            leads: self.elections.leads(),
             standing: match reconfiguration.standing(request.replica) {
                 Standing::NotMember => WireStanding::Stranger,
                 Standing::Learner => WireStanding::Learner,

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::HISTORY_VERSION;
 use bramah_wire::transport::{self, Transport};
 use bramah_wire::v1::peer_restore_client::PeerRestoreClient;
 use bramah_wire::v1::peer_restore_server::{PeerRestore, PeerRestoreServer};
@@ -31,7 +32,7 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 pub enum RestorePart {
     /// It has the lowest number, and no member has data. It restores the backup.
     Restore,
-    /// Another member has the cell, and this one is repaired from it.
+    /// Another member leads the cell, and this one is repaired from it.
     Replace,
 }
 
@@ -112,8 +113,13 @@ async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId,
         Ok(reply) => Member::Unknown(format!("{address} is replica {}", reply.replica)),
         Err(status) if status.code() == Code::Unimplemented => {
             match introduce(transport, address, request, UNLINKED_LIMIT).await {
-                Ok(reply) if !reply.new && !reply.knows_nothing => Member::HasCell,
-                Ok(_) => Member::Unknown("it has no data, but does not wait for a restore".to_owned()),
+                Ok(reply) if reply.new || reply.knows_nothing => {
+                    Member::Unknown("it has no data, but does not wait for a restore".to_owned())
+                }
+                // Older programs do not say whether they lead.
+                Ok(reply) if reply.leads || reply.newest_version < HISTORY_VERSION => Member::HasCell,
+                // Without a leader nobody could repair this replica, and the folder may just have been forgotten.
+                Ok(_) => Member::Unknown("it has data: move its folder away to restore".to_owned()),
                 Err(status) => unknown(status),
             }
         }

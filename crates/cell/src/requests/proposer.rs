@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
-    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes,
+    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, max_batch_bytes,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};

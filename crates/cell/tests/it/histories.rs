@@ -49,12 +49,15 @@ async fn a_survivor_and_a_cell_that_was_founded_again_report_each_other() {
 #[tokio::test(start_paused = true)]
 async fn empty_members_found_no_cell_beside_a_restored_one_that_starts_late() {
     let wires = Wires::default();
+    [2, 3].into_iter().for_each(|id| wires.block(1, id));
+    let restored = start(&wires, config(1, 1), MS).await.expect("no panic");
     let mut empty = Vec::new();
     for starting in [2, 3].map(|id| start(&wires, config(id, 3), MS)) {
         empty.push(starting.await.expect("no panic"));
     }
     sleep(SECOND * 20).await;
-    let restored = start(&wires, config(1, 1), MS).await.expect("no panic");
+    assert!(empty.iter().all(|replica| replica.leader().is_none()), "they wait for the first member");
+    wires.heal();
     sleep(SECOND * 60).await;
     assert!(empty.iter().all(|replica| replica.leader().is_none()));
     assert!(empty.iter().chain([&restored]).all(|replica| replica.cell.namesake().is_some()));
@@ -85,6 +88,21 @@ async fn a_first_member_that_lost_its_folder_restores_nothing_beside_its_cell() 
     let mut cell = PausedCell::start(&[MS; 3]).await;
     cell.replicas.remove(0).kill().await;
     assert_eq!(wait_for_restore(&cell.wires, 1).await.unwrap(), RestorePart::Replace);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_waits_until_a_forgotten_folder_is_gone() {
+    let mut cell = PausedCell::start(&[MS; 3]).await;
+    let forgotten = cell.replicas.remove(2);
+    for replica in cell.replicas.drain(..) {
+        replica.kill().await;
+    }
+    sleep(SECOND * 10).await;
+    let (mut first, _second) = (wait_for_restore(&cell.wires, 1), wait_for_restore(&cell.wires, 2));
+    assert!(timeout(SECOND * 60, &mut first).await.is_err());
+    forgotten.kill().await;
+    let _third = wait_for_restore(&cell.wires, 3);
+    assert_eq!(first.await.unwrap(), RestorePart::Restore);
 }
 
 #[tokio::test(start_paused = true)]

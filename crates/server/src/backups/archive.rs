@@ -32,6 +32,60 @@ pub(super) struct Archiver<'a> {
     pub(super) resumed: &'a Notify,
 }
 
+/// Waits until it is certain that the cell continues its archive. It does not if its data folders were put back from a disk
+/// snapshot: it then has the same history, and a restore would mix the entries from before and after.
+pub(super) async fn until_continued(cell: &Cell, target: &BackupTarget, reports: &BackupReports) {
+    let mut pause = FIRST_PAUSE;
+    while let Err(error) = check_continued(cell, target).await {
+        if pause == FIRST_PAUSE {
+            tracing::error!(%error, "no backups are made");
+        }
+        reports.change(|report| {
+            report.failure = error.to_string();
+            report.archive_failure = error.to_string();
+        });
+        sleep(pause).await;
+        pause = (pause * 2).min(INTERVAL);
+    }
+}
+
+async fn check_continued(cell: &Cell, target: &BackupTarget) -> io::Result<()> {
+    let archive = StoredBackup::of(cell.backup().header()).archive();
+    let Some(newest) = newest_segment(cell, target, &archive).await? else { return Ok(()) };
+    let applied = cell.read_barrier(Instant::now() + INTERVAL).await.map_err(io::Error::other)?;
+    let mut agrees = newest.last <= applied;
+    let from =
+        [newest.first, newest.last].into_iter().find(|index| cell.has_log_after(index.saturating_sub(1)));
+    // A damaged segment is named by a restore.
+    if let Some(from) = from.filter(|_| agrees)
+        && let Ok(archived) = target.segment(&archive, newest).await
+        && let Some(own) = cell.segment_after(from.saturating_sub(1)).await?
+    {
+        agrees = own.agrees_with(&archived);
+    }
+    match agrees {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "{archive} has changes that the cell lacks, so its data folders were put back to an older state. Restore from \
+             the archive, or move it and the backups of its history away to go on without them"
+        ))),
+    }
+}
+
+async fn newest_segment(
+    cell: &Cell,
+    target: &BackupTarget,
+    archive: &str,
+) -> io::Result<Option<StoredSegment>> {
+    // What the last leader has reported spares listing the whole archive.
+    let reported = cell.backup_progress().archived_index;
+    let mut segments = target.segments(archive, reported).await?;
+    if segments.is_empty() && reported > 0 {
+        segments = target.segments(archive, 0).await?;
+    }
+    Ok(segments.into_iter().max_by_key(|segment| segment.last))
+}
+
 impl Archiver<'_> {
     /// Runs for as long as it is polled.
     pub(super) async fn run(&self) -> Infallible {
@@ -92,14 +146,8 @@ impl Archiver<'_> {
 
     /// Finds the earliest entry that the log still has, and that continues something in the target.
     async fn locate(&self) -> io::Result<Position> {
-        let archive = self.start.archive();
-        // What the last leader has reported spares listing the whole archive.
-        let reported = self.cell.backup_progress().archived_index;
-        let mut segments = self.target.segments(&archive, reported).await?;
-        if segments.is_empty() && reported > 0 {
-            segments = self.target.segments(&archive, 0).await?;
-        }
-        let end = segments.iter().map(|segment| segment.last).max();
+        let end =
+            newest_segment(self.cell, self.target, &self.start.archive()).await?.map(|segment| segment.last);
         if let Some(index) = end.filter(|end| self.cell.has_log_after(*end)) {
             return Ok(Position { index, follows_gap: false });
         }

@@ -2,10 +2,13 @@
 
 use std::io;
 
-use bramah_cell::backup::{Until, utc_text};
+use bramah_cell::backup::{BackupHeader, Until, utc_text};
 
 use super::name::{StoredBackup, StoredSegment};
 use super::target::BackupTarget;
+
+/// Every restored cell has a higher revision than this.
+const RESTORED_REVISION: u64 = 10_000_000_000;
 
 /// The backups and the archive of one history.
 #[derive(Clone, Debug)]
@@ -73,13 +76,17 @@ impl BackupTarget {
         if let Until::Time(time_ms) = until {
             all.truncate(all.partition_point(|history| history.backups[0].time_ms <= time_ms).max(1));
         }
-        let latest = all.last().ok_or_else(|| none("there are no scheduled backups".to_owned()))?;
-        if all.len() > 1 && latest.began_empty().await? {
-            return Err(ambiguous("the latest cell began empty, so an earlier one may have the data", &all));
+        if all.len() <= 1 {
+            return all.pop().ok_or_else(|| none("there are no scheduled backups".to_owned()));
         }
-        // Revisions rise from history to history, but the numbers of entries do not.
-        for history in all.iter().rev() {
-            if all.len() == 1 || !matches!(until, Until::Entry(_)) && history.has_begun_by(until).await? {
+        // Revisions rise from history to history, unless one began empty. The numbers of entries do not.
+        for (place, history) in all.iter().enumerate().rev() {
+            if place > 0 && history.has_lost(&all[place - 1]).await? {
+                let why =
+                    format!("history {:016x} began empty, so an earlier one may have the data", history.id());
+                return Err(ambiguous(&why, &all));
+            }
+            if !matches!(until, Until::Entry(_)) && history.has_begun_by(until).await? {
                 return Ok(history.clone());
             }
         }
@@ -146,16 +153,27 @@ impl StoredHistory {
         self.segments.iter().any(|segment| segment.last > end)
     }
 
+    /// Whether it began without the data of the history before it.
+    async fn has_lost(&self, earlier: &StoredHistory) -> io::Result<bool> {
+        let first = self.head_among(self.backups.iter()).await?;
+        if first.began_empty || earlier.has_archive() {
+            return Ok(first.began_empty);
+        }
+        // A cell that was founded again before version 5 does not know it. A restore would have moved the revision far ahead.
+        let last = earlier.head_among(earlier.backups.iter().rev()).await?;
+        Ok(first.revision < last.revision || (first.index < last.index && first.revision < RESTORED_REVISION))
+    }
+
     /// Asks the backups in turn, because one may be damaged.
-    async fn began_empty(&self) -> io::Result<bool> {
-        let mut failure = None;
-        for backup in &self.backups {
+    async fn head_among(&self, backups: impl Iterator<Item = &StoredBackup>) -> io::Result<BackupHeader> {
+        let mut failure = io::ErrorKind::NotFound.into();
+        for backup in backups {
             match self.target.header(&backup.name).await {
-                Ok(header) => return Ok(header.began_empty),
-                Err(error) => failure = Some(io::Error::other(format!("{}: {error}", backup.name))),
+                Ok(header) => return Ok(header),
+                Err(error) => failure = io::Error::other(format!("{}: {error}", backup.name)),
             }
         }
-        failure.map_or(Ok(false), Err)
+        Err(failure)
     }
 
     async fn has_begun_by(&self, until: Until) -> io::Result<bool> {

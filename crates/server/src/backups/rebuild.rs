@@ -39,6 +39,13 @@ impl StoredHistory {
                     continue;
                 }
             };
+            if !self.has_archive() && !passed_over.is_empty() {
+                let why = format!(
+                    "the newest usable backup is {}; give that file to restore its older state",
+                    stored.name
+                );
+                return Err(with_reasons(why, &passed_over));
+            }
             let mut replay = Replay::new(backup, until);
             let replayed =
                 self.replay(&mut replay, |_| {}).await.and_then(|()| self.check_end(&replay, until));
@@ -132,7 +139,8 @@ impl StoredHistory {
             )),
             None if replay.has_arrived() => Ok(()),
             None => Err(io::Error::other(format!(
-                "the history ends before {until}: its last known change is from {}. Name no moment to restore all of it",
+                "the history ends before {until}: its last known change is entry:{index} of history {:016x}, from {}",
+                self.id(),
                 utc_text(replay.time_ms())
             ))),
         }

@@ -13,7 +13,7 @@ use futures_util::{FutureExt, TryStreamExt, stream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::archive::Archiver;
+use super::archive::{Archiver, until_continued};
 use super::name::{StoredBackup, StoredSegment};
 use super::report::{BackupReports, LeaderReport};
 use super::target::BackupTarget;
@@ -21,6 +21,8 @@ use super::target::BackupTarget;
 /// How long to wait after a failure. The pause doubles with each further one, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
+/// How often the leader checks that the newest backup and the archive after it are still there.
+const LOOK_EVERY: Duration = Duration::from_secs(300);
 /// How long a backup waits until its replica has applied everything.
 const BARRIER_LIMIT: Duration = Duration::from_secs(30);
 /// How far the clocks of replicas may differ. A backup from further in the future comes from a wrong clock, and
@@ -63,8 +65,14 @@ pub(crate) fn follow(
     reports.begin(schedule.every, clock.clone());
     async move {
         let mut leadership = cell.leadership();
-        let mut backups =
-            Backups { cell: &cell, schedule: &schedule, reports: &reports, made: Vec::new(), extra_at: None };
+        let mut backups = Backups {
+            cell: &cell,
+            schedule: &schedule,
+            reports: &reports,
+            made: Vec::new(),
+            extra_at: None,
+            pruned_for: String::new(),
+        };
         while leadership.wait_for(|leadership| leadership.here).await.is_ok() {
             let has_panicked = tokio::select! {
                 biased;
@@ -89,6 +97,8 @@ struct Backups<'a> {
     made: Vec<String>,
     /// When this process last made a backup because of a gap in the archive.
     extra_at: Option<Instant>,
+    /// The backup that was the newest when this process last removed older ones.
+    pruned_for: String,
 }
 
 impl Backups<'_> {
@@ -97,6 +107,9 @@ impl Backups<'_> {
         let Self { cell, schedule, reports, .. } = *self;
         if cell.tuning().newest_version >= HISTORY_VERSION {
             let _ = timeout(HISTORY_LIMIT, history_known(cell)).await;
+        }
+        if has_history(cell) {
+            until_continued(cell, &schedule.target, reports).await;
         }
         let resumed = Notify::new();
         let archive = async {
@@ -147,8 +160,8 @@ impl Backups<'_> {
         self.cell.read_barrier(Instant::now() + BARRIER_LIMIT).await.map_err(io::Error::other)?;
         let header = self.cell.backup().header().clone();
         let now = StoredBackup::of(&header);
-        let lost_cell = lost_cell(&all, &header);
-        let look_again = if lost_cell.is_some() { FIRST_PAUSE } else { *every };
+        let lost_cell = lost_cell(target, &all, &header).await;
+        let look_again = if lost_cell.is_some() { FIRST_PAUSE } else { LOOK_EVERY };
         self.report_lost_cell(lost_cell.unwrap_or_default());
         let mut own: Vec<StoredBackup> =
             all.into_iter().filter(|backup| backup.shares_history_with(&now)).collect();
@@ -169,7 +182,10 @@ impl Backups<'_> {
         });
         // The newest one stays, whatever the clocks said when the others were made.
         own.retain(|older| older.name != newest.name && older.shares_history_with(&newest));
-        self.prune(own, &newest).await?;
+        if self.pruned_for != newest.name {
+            self.prune(own, &newest).await?;
+            self.pruned_for = newest.name;
+        }
         Ok(wait.min(look_again))
     }
 
@@ -261,10 +277,19 @@ async fn history_known(cell: &Cell) {
 
 /// The warning for a cell that began empty beside the backups of an earlier one. That happens when all data folders are
 /// lost while `bootstrap` is set.
-fn lost_cell(all: &[StoredBackup], header: &BackupHeader) -> Option<String> {
+async fn lost_cell(target: &BackupTarget, all: &[StoredBackup], header: &BackupHeader) -> Option<String> {
     let now = StoredBackup::of(header);
+    // Without a history, only its head tells that a backup is ahead in the keyspace.
+    let mut ahead = all.iter().rfind(|backup| header.history == 0 && backup.shares_history_with(&now));
+    if let Some(backup) = ahead {
+        ahead =
+            target.header(&backup.name).await.is_ok_and(|head| head.index > header.index).then_some(backup);
+    }
     let is_earlier = |backup: &&StoredBackup| match header.history {
-        0 => backup.shares_history_with(&now) && backup.revision > now.revision,
+        0 if backup.shares_history_with(&now) => {
+            backup.revision > now.revision || ahead.is_some_and(|ahead| ahead.name == backup.name)
+        }
+        0 => backup.cell == now.cell && backup.index.is_some(),
         _ => header.began_empty && backup.cell == now.cell && !backup.shares_history_with(&now),
     };
     let newest = all.iter().filter(is_earlier).max_by_key(|backup| backup.time_ms)?;

@@ -141,6 +141,39 @@ async fn damage_and_gaps_are_named_and_a_new_backup_follows_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_that_was_put_back_does_not_continue_the_archive() {
+    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (config, target) = (config_in(data.path()), BackupTarget::folder(folder.path()));
+    run_once(&config, &target, "/first").await;
+    let copy = ServerConfig { data: data.path().join("copy"), ..config.clone() };
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-r")
+            .args([&config.data, &copy.data])
+            .status()
+            .unwrap()
+            .success()
+    );
+    run_once(&config, &target, "/lost").await;
+    let archived = segments(folder.path());
+    // First its log is shorter than the archive, and then longer.
+    for writes in [10, 0] {
+        let server = Server::start_with(copy.clone(), daily(target.clone())).await.expect("it starts");
+        let address = server.client_address().to_string();
+        let warns = async || {
+            status_of(&address).await.warnings.into_iter().find(|it| it.text.contains("were put back"))
+        };
+        eventually("it warns", warns).await;
+        let client = connect(&[&server]).await;
+        for _ in 0..writes {
+            client.set("/new", "x").await.expect("it is written");
+        }
+        server.stop().await;
+    }
+    assert_eq!(segments(folder.path()), archived);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_warns_of_voters_that_would_make_no_backups() {
     let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut options = daily(BackupTarget::folder(folder.path()));

@@ -160,7 +160,9 @@ async fn the_files_for_monitoring_name_what_there_is() {
     let text = metrics_with_link(&cell).await;
     cell.stop().await;
     let (names, series) = (names(&text), series(&text));
-    let series: BTreeSet<&str> = series.keys().filter_map(|name| name.split('{').next()).collect();
+    let mut series: BTreeSet<&str> = series.keys().filter_map(|name| name.split('{').next()).collect();
+    // Those for backups have no samples here.
+    series.extend(&names);
     for path in ["monitoring/alerts.yml", "monitoring/alerts-test.yml", "monitoring/grafana-dashboard.json"] {
         let file = file(path);
         let used = used(&file);

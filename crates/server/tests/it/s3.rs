@@ -28,7 +28,7 @@ impl Store {
     fn start(folder: &Path, address: &str) -> Option<Self> {
         let mut command = Command::new("rclone");
         command
-            .args(["serve", "s3", "--config", "", "--auth-key", "id,secret", "--addr", address])
+            .args(["serve", "s3", "--config", "", "--auth-key", "dummyid,dummysecret", "--addr", address])
             .arg(folder);
         let started = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let left_out = |why: &str| {
@@ -58,7 +58,7 @@ async fn backups_are_made_in_an_object_store() {
     std::fs::create_dir(folder.path().join("cells")).unwrap();
     let address = format!("127.0.0.1:{}", free_port());
     let Some(store) = Store::start(folder.path(), &address) else { return };
-    let mut bucket = S3Bucket::new("cells", "id", "secret");
+    let mut bucket = S3Bucket::new("cells", "dummyid", "dummysecret");
     bucket.prefix = "zürich/~ops".to_owned();
     bucket.endpoint = Some(format!("http://{address}"));
     let target = BackupTarget::s3(&bucket).expect("good settings");

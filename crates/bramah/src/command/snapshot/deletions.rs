@@ -2,7 +2,7 @@
 
 use bramah_etcd::escape;
 use bramah_server::backup::{Until, utc_text};
-use bramah_server::{Deletion, Store};
+use bramah_server::{Deletion, Store, StoredHistory};
 use serde_json::{Value, json};
 
 use super::source::Source;
@@ -16,21 +16,30 @@ use crate::output::{Failure, Printer};
 pub(super) async fn run(shared: &Shared, args: &DeletionsArgs) -> Result<(), Failure> {
     let DeletionsArgs { search, prefix, limit } = args;
     let source = Source::of(&search.from, &search.store)?;
-    let history = source.history(search.history, Until::End).await?;
-    if !history.has_archive() {
-        return Err(
-            source.failed(&"these backups are from before version 5 of the cell, and have no archive")
-        );
+    let mut histories = match search.history {
+        Some(id) => vec![source.history(Some(id), Until::End).await?],
+        None => source.as_folder()?.histories().await.map_err(|error| source.failed(&error))?,
+    };
+    let has_several = histories.len() > 1;
+    histories.retain(StoredHistory::has_archive);
+    if histories.is_empty() {
+        return Err(source.failed(&"there is no archive here; a cell has one from version 5 on"));
     }
     let prefix = prefix.as_deref().unwrap_or_default().as_bytes();
     let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
-    let (found, problems) = history.deletions(search.since.unwrap_or(0), prefix, limit).await;
-    let value = json!({
-        "history": format!("{:016x}", history.id()),
-        "deletions": found.iter().map(as_json).collect::<Value>(),
-        "problems": problems,
-    });
-    Printer { json: shared.is_json() }.answer(describe(&found), value)?;
+    let since_ms = search.since.unwrap_or(0);
+    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    // After a restore to a wrong moment, the deletion is in an earlier history.
+    let is_recent = |history: &&StoredHistory| {
+        history.ends_after_gap() || history.spans().last().is_some_and(|span| span.to_ms + 1_000 > since_ms)
+    };
+    for history in histories.iter().filter(is_recent) {
+        let (deletions, more) = history.deletions(since_ms, prefix, limit).await;
+        found.extend(deletions.into_iter().map(|deletion| (history.id(), deletion)));
+        problems.extend(more);
+    }
+    let value = json!({ "deletions": found.iter().map(as_json).collect::<Value>(), "problems": problems });
+    Printer { json: shared.is_json() }.answer(describe(&found, has_several), value)?;
     match &problems[..] {
         [] => Ok(()),
         _ if shared.is_json() => Err(Failure::said()),
@@ -38,25 +47,26 @@ pub(super) async fn run(shared: &Shared, args: &DeletionsArgs) -> Result<(), Fai
     }
 }
 
-fn describe(found: &[Deletion]) -> String {
+fn describe(found: &[(u64, Deletion)], has_several: bool) -> String {
     if found.is_empty() {
         return "nothing was deleted".to_owned();
     }
     let mut table = table::new(["TIME", "DELETED", "NAMES BEGIN WITH", "RESTORE --until"]);
-    for Deletion { time_ms, store, count, prefix, before, .. } in found {
+    for (history, Deletion { time_ms, store, count, prefix, before, .. }) in found {
         let count = with_noun(*count, if *store == Store::Tree { "node" } else { "key" });
         table.add_row([
             utc_text(*time_ms),
             count,
             input::shortened(&escape::key(prefix)),
-            before.to_string(),
+            if has_several { format!("{before} --history {history:016x}") } else { before.to_string() },
         ]);
     }
     table.trim_fmt()
 }
 
-fn as_json(deletion: &Deletion) -> Value {
+fn as_json((history, deletion): &(u64, Deletion)) -> Value {
     json!({
+        "history": format!("{history:016x}"),
         "time_ms": deletion.time_ms,
         "in": if deletion.store == Store::Tree { "tree" } else { "keyspace" },
         "count": deletion.count,

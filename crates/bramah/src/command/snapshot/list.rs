@@ -46,7 +46,12 @@ fn describe(history: &StoredHistory) -> String {
     }
     let spans = history.spans();
     for (place, span) in spans.iter().enumerate() {
-        lines.push(format!("  restorable  {} to {}", utc_text(span.from_ms), utc_text(span.to_ms)));
+        // Times are shown in whole seconds, so only the entry names the very end.
+        let (from, to) = (utc_text(span.from_ms + 1_000), utc_text(span.to_ms));
+        lines.push(format!(
+            "  restorable  {from} to {to} (entry:{} to entry:{})",
+            span.first_entry, span.last_entry
+        ));
         if place + 1 < spans.len() || history.ends_after_gap() {
             lines
                 .push(format!("  GAP         the archive lacks log entries from {} on", span.last_entry + 1));

@@ -9,7 +9,7 @@ use super::as_json;
 use super::source::Source;
 use crate::cli::{SearchArgs, Shared};
 use crate::numbers::{with_noun, with_separators};
-use crate::output::{Failure, Printer};
+use crate::output::{Exit, Failure, Printer};
 
 /// Fails if anything is missing, damaged or different.
 pub(super) async fn run(shared: &Shared, args: &SearchArgs) -> Result<(), Failure> {
@@ -19,7 +19,12 @@ pub(super) async fn run(shared: &Shared, args: &SearchArgs) -> Result<(), Failur
         verified.latest = Some(source.read().await?);
         verified.backups = 1;
     } else {
-        verified = source.history(args.history, Until::End).await?.verify(args.since.unwrap_or(0)).await;
+        // For cron, an unclear history is a problem of the backups, and not of the command line.
+        let history = source
+            .history(args.history, Until::End)
+            .await
+            .map_err(|failure| Failure { exit: Exit::Refused, ..failure });
+        verified = history?.verify(args.since.unwrap_or(0)).await;
     }
     let Verified { backups, digests_compared, entries, mut problems, latest, .. } = verified;
     let header = latest.as_ref().map(|backup| backup.header().clone());

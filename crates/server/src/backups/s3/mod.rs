@@ -107,10 +107,18 @@ impl Bucket {
 
     /// The first bytes of an object.
     pub(super) async fn get(&self, name: &str, most: u64) -> io::Result<Bytes> {
-        self.store.get_range(&self.path(name)?, 0..most).await.map_err(failed)
+        let mut pieces = self.store.get(&self.path(name)?).await.map_err(failed)?.into_stream();
+        let mut bytes = Vec::new();
+        while (bytes.len() as u64) < most
+            && let Some(piece) = pieces.next().await
+        {
+            bytes.extend_from_slice(&piece.map_err(failed)?);
+        }
+        Ok(bytes.into())
     }
 
-    /// Fetches a backup in parts, so that each request is short.
+    /// Fetches a backup in parts, so that each request is short. Some stores do not answer requests for parts correctly,
+    /// and send it in one.
     pub(super) async fn read(&self, name: &str) -> io::Result<Backup> {
         let path = &self.path(name)?;
         let length = self.store.head(path).await.map_err(failed)?.size;
@@ -118,7 +126,10 @@ impl Bucket {
         let decoding =
             tokio::task::spawn_blocking(move || Backup::read(PartReader { parts, part: Bytes::new() }));
         let fetch = |from: u64| self.store.get_range(path, from..length.min(from + PART_BYTES as u64));
-        let mut fetched = stream::iter((0..length).step_by(PART_BYTES)).map(fetch).buffered(PARTS_AT_ONCE);
+        let mut fetched = match length > PART_BYTES as u64 && self.store.get_range(path, 0..1).await.is_ok() {
+            true => stream::iter((0..length).step_by(PART_BYTES)).map(fetch).buffered(PARTS_AT_ONCE).boxed(),
+            false => self.store.get(path).await.map_err(failed)?.into_stream(),
+        };
         while let Some(part) = fetched.next().await {
             // The decoder has found an error.
             if sender.send(part.map_err(failed)?).await.is_err() {
@@ -172,8 +183,9 @@ struct PartReader {
 
 impl Read for PartReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.part.is_empty() {
-            self.part = self.parts.blocking_recv().unwrap_or_default();
+        while self.part.is_empty() {
+            let Some(part) = self.parts.blocking_recv() else { break };
+            self.part = part;
         }
         let bytes = self.part.split_to(buffer.len().min(self.part.len()));
         buffer[..bytes.len()].copy_from_slice(&bytes);
