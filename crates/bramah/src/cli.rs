@@ -615,6 +615,7 @@ fn value_name(kind: Kind) -> &'static str {
         Kind::Choice(_) => "WORD",
         Kind::Addresses => "HOST:PORT,…",
         Kind::SocketAddresses => "IP:PORT,…",
+        Kind::List => "ITEM,…",
         Kind::Members => "ID=PEERS/CLIENTS,…",
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
 use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
+    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
 };
 use serde_json::{Value, json};
 
@@ -26,18 +26,51 @@ fn descriptor(name: &str) -> MessageDescriptor {
 /// # Errors
 /// If an object is not such a request. Unknown fields are ignored.
 pub fn requests(method: Method, body: &[u8]) -> Result<Vec<Bytes>, Status> {
-    let invalid = |error: serde_json::Error| Status::new(Code::InvalidArgument, error);
-    let (request, options) =
-        (descriptor(method.messages()[0]), DeserializeOptions::new().deny_unknown_fields(false));
     let objects = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
-    let mut requests = Vec::new();
-    for object in objects {
-        let message =
-            DynamicMessage::deserialize_with_options(request.clone(), object.map_err(invalid)?, &options);
-        requests.push(message.map_err(invalid)?.encode_to_vec().into());
-    }
+    let mut requests = objects.map(|object| request(method, object)).collect::<Result<Vec<_>, _>>()?;
     requests.extend(requests.is_empty().then(Bytes::new));
     Ok(requests)
+}
+
+/// The first request in the beginning of a body, and how many bytes it takes; `None` if it is not complete.
+///
+/// # Errors
+/// As [`requests`].
+pub fn first_request(method: Method, beginning: &[u8]) -> Result<Option<(Bytes, usize)>, Status> {
+    let mut objects = serde_json::Deserializer::from_slice(beginning).into_iter::<Value>();
+    let first = objects.next().filter(|object| !object.as_ref().is_err_and(serde_json::Error::is_eof));
+    first.map(|object| Ok((request(method, object)?, objects.byte_offset()))).transpose()
+}
+
+fn request(method: Method, object: serde_json::Result<Value>) -> Result<Bytes, Status> {
+    let invalid = |error: serde_json::Error| Status::new(Code::InvalidArgument, error);
+    let (request, mut object) = (descriptor(method.messages()[0]), object.map_err(invalid)?);
+    join_lines(&request, &mut object);
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
+    Ok(DynamicMessage::deserialize_with_options(request, object, &options)
+        .map_err(invalid)?
+        .encode_to_vec()
+        .into())
+}
+
+/// Removes the line breaks that the command `base64` writes, and that Go ignores.
+fn join_lines(message: &MessageDescriptor, value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| join_lines(message, item)),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let field = message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name));
+                match (field.map(|field| field.kind()), value) {
+                    (Some(Kind::Bytes), Value::String(text)) if text.contains(['\r', '\n']) => {
+                        text.retain(|char| !matches!(char, '\r' | '\n'));
+                    }
+                    (Some(Kind::Message(inner)), value) => join_lines(&inner, value),
+                    _ => {}
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Appends an encoded response. That of a stream is a line of its own.

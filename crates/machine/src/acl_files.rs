@@ -8,8 +8,11 @@ use imbl::OrdMap;
 
 use crate::Path;
 use crate::acl::{ACL_DIRECTORY, EVERYBODY, Principal};
-use crate::acl_text::{for_each_name, lists_anybody};
+use crate::acl_text::{for_each_name, lists_anybody, text_lines};
 use crate::node::Kind;
+
+/// The file in `/acl` whose lines begin with the ids of revoked tokens.
+const REVOKED_TOKENS: &str = "revoked-tokens";
 
 /// A file that lists principals.
 #[derive(Clone, Debug)]
@@ -20,6 +23,8 @@ struct AclFile {
     /// Further names that the file lists under the rules of version 2, sorted: see [`for_each_name`].
     more: Vec<Box<str>>,
     lists_anybody: bool,
+    /// For [`REVOKED_TOKENS`], the ids in it, sorted.
+    tokens: Vec<u128>,
 }
 
 impl AclFile {
@@ -38,7 +43,13 @@ impl AclFile {
         lines.dedup_by_key(|line| text(contents, *line));
         lines.shrink_to_fit();
         let lists_anybody = lists_anybody(contents);
-        let mut file = AclFile { contents: contents.clone(), lines, more: Vec::new(), lists_anybody };
+        let mut file = AclFile {
+            contents: contents.clone(),
+            lines,
+            more: Vec::new(),
+            lists_anybody,
+            tokens: Vec::new(),
+        };
         let mut more = Vec::new();
         for_each_name(contents, |name| {
             if !file.has_line(name) {
@@ -73,7 +84,11 @@ impl AclFiles {
     /// A node was created or written.
     pub(crate) fn wrote(&mut self, path: &Path, kind: &Kind) {
         if let (Some(name), Kind::File(file)) = (name(path), kind) {
-            self.0.insert(Arc::from(name), Arc::new(AclFile::read(file.contents())));
+            let mut read = AclFile::read(file.contents());
+            if name == REVOKED_TOKENS {
+                read.tokens = token_ids(file.contents());
+            }
+            self.0.insert(Arc::from(name), Arc::new(read));
         }
     }
 
@@ -93,10 +108,23 @@ impl AclFiles {
         self.0.get(acl).is_some_and(allows)
     }
 
+    pub(crate) fn is_revoked(&self, token: &[u8; 16]) -> bool {
+        let file = self.0.get(REVOKED_TOKENS);
+        file.is_some_and(|file| file.tokens.binary_search(&u128::from_be_bytes(*token)).is_ok())
+    }
+
     /// Whether an ACL lists any principal at all.
     pub(crate) fn lists_anybody(&self, acl: &str) -> bool {
         self.0.get(acl).is_some_and(|file| file.lists_anybody)
     }
+}
+
+fn token_ids(contents: &[u8]) -> Vec<u128> {
+    let is_id = |word: &&str| word.len() == 32 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let id = |line: &String| u128::from_str_radix(line.split_whitespace().next().filter(is_id)?, 16).ok();
+    let mut ids: Vec<u128> = text_lines(contents).iter().filter_map(id).collect();
+    ids.sort_unstable();
+    ids
 }
 
 /// The name of the ACL whose file this is.

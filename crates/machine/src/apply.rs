@@ -7,8 +7,9 @@ use crate::keyspace::{COMPARES_PER_ENTRY, Effects};
 use crate::permissions::check_sender;
 use crate::state::WORK_PER_ENTRY;
 use crate::{
-    Answer, Batch, BatchError, Command, CreateDirectory, Creation, Event, Identity, Increment, Invalid,
-    OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId, SetContents, State, kept, planted,
+    Answer, Batch, BatchError, Command, Conditions, CreateDirectory, Creation, Event, Identity, Increment,
+    Invalid, LogEntry, OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId, SetContents, State,
+    kept, planted,
 };
 
 /// When a log entry was made, which holds for all commands in it.
@@ -32,7 +33,7 @@ impl State {
         term: u64,
         events: &mut Vec<Event>,
     ) -> Result<Vec<Outcome>, BatchError> {
-        Ok(self.apply_decoded(Batch::decode(encoded)?, term, events))
+        Ok(self.apply_entry(LogEntry::decode(encoded)?, term, events, &mut Effects::default()))
     }
 
     /// Applies a batch that is already decoded.
@@ -48,12 +49,25 @@ impl State {
         events: &mut Vec<Event>,
         effects: &mut Effects,
     ) -> Vec<Outcome> {
+        self.apply_entry(batch.into(), term, events, effects)
+    }
+
+    /// The same for requests that may have conditions.
+    pub fn apply_entry(
+        &mut self,
+        LogEntry { batch, conditions }: LogEntry,
+        term: u64,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+    ) -> Vec<Outcome> {
+        let mut conditions = conditions.iter().peekable();
         let moment = Moment { time_ms: batch.time_ms, term };
         let seen = events.len();
         let mut outcomes = Vec::with_capacity(batch.requests.len());
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
-        for request in batch.requests {
-            outcomes.push(self.apply_next(request, moment, events, effects));
+        for (index, request) in batch.requests.into_iter().enumerate() {
+            let own = conditions.next_if(|(of, _)| *of == index).map(|(_, own)| own);
+            outcomes.push(self.apply_next(request, own, moment, events, effects));
         }
         if cfg!(debug_assertions) {
             self.assert_invariants_after(&events[seen..]);
@@ -73,12 +87,13 @@ impl State {
     /// Applies a request as if it were alone in a log entry.
     pub fn apply(&mut self, request: Request, moment: Moment, events: &mut Vec<Event>) -> Outcome {
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
-        self.apply_next(request, moment, events, &mut Effects::default())
+        self.apply_next(request, None, moment, events, &mut Effects::default())
     }
 
     fn apply_next(
         &mut self,
         request: Request,
+        conditions: Option<&Conditions>,
         moment: Moment,
         events: &mut Vec<Event>,
         effects: &mut Effects,
@@ -90,22 +105,28 @@ impl State {
         self.tree.revisions.begin();
         self.end_lock_delays(events);
         self.clear_orphaned_delays();
+        let is_revoked = conditions.and_then(|own| own.token).is_some_and(|token| self.is_revoked(&token));
         let outcome = match request {
             Request { identity: Identity::Anonymous, command: Command::Keyspace(call) } => {
-                self.call_keyspace(*call, &Principal::anonymous(), effects)
+                self.call_keyspace(*call, &Principal::anonymous(), is_revoked, effects)
             }
             Request {
                 identity: Identity::Known { principal, key: None },
                 command: Command::Keyspace(call),
-            } => self.call_keyspace(*call, &principal, effects),
-            request => self.answer(request, events),
+            } => self.call_keyspace(*call, &principal, is_revoked, effects),
+            request => self.answer(request, conditions, events),
         };
         self.locks.merge_wanted(events);
         if self.version >= 2 { outcome } else { outcome.map_err(Refusal::with_text) }
     }
 
     /// Executes a request, or finds the answer that its first copy got.
-    fn answer(&mut self, request: Request, events: &mut Vec<Event>) -> Outcome {
+    fn answer(
+        &mut self,
+        request: Request,
+        conditions: Option<&Conditions>,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         if let Command::RaiseVersion(raise) = request.command
             && let Some(history) = raise.history_in(&request.identity)
         {
@@ -113,20 +134,27 @@ impl State {
         }
         check_sender(&request)?;
         match request.identity {
-            Identity::Anonymous => {
-                self.perform(request.command, &Caller::sessionless(Principal::anonymous()), events)
-            }
+            Identity::Anonymous => self.perform(
+                request.command,
+                conditions,
+                &Caller::sessionless(Principal::anonymous()),
+                events,
+            ),
             Identity::Session { session, number, confirmed } => {
-                self.perform_numbered(session, number, confirmed, request.command, events)
+                self.perform_numbered(session, number, confirmed, request.command, conditions, events)
             }
-            Identity::Key(key) => {
-                self.perform_keyed(key, request.command, &Caller::sessionless(Principal::anonymous()), events)
-            }
+            Identity::Key(key) => self.perform_keyed(
+                key,
+                request.command,
+                conditions,
+                &Caller::sessionless(Principal::anonymous()),
+                events,
+            ),
             Identity::Known { principal, key: None } => {
-                self.perform(request.command, &Caller::sessionless(principal), events)
+                self.perform(request.command, conditions, &Caller::sessionless(principal), events)
             }
             Identity::Known { principal, key: Some(key) } => {
-                self.perform_keyed(key, request.command, &Caller::sessionless(principal), events)
+                self.perform_keyed(key, request.command, conditions, &Caller::sessionless(principal), events)
             }
         }
     }
@@ -139,13 +167,17 @@ impl State {
         number: u64,
         confirmed: u64,
         command: Command,
+        conditions: Option<&Conditions>,
         events: &mut Vec<Event>,
     ) -> Outcome {
         if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.version)? {
             return outcome;
         }
         let caller = Caller::new(Some(session), self.principal_of(session)?);
-        let outcome = self.perform(command, &caller, events);
+        if let Some(step) = conditions.and_then(|conditions| conditions.step) {
+            self.take_step(session, number, step, &caller.principal)?;
+        }
+        let outcome = self.perform(command, conditions, &caller, events);
         if !is_overload(&outcome) {
             self.sessions.keep_answer(session, number, self.to_keep(&outcome));
         }
@@ -158,6 +190,7 @@ impl State {
         &mut self,
         key: Vec<u8>,
         command: Command,
+        conditions: Option<&Conditions>,
         caller: &Caller,
         events: &mut Vec<Event>,
     ) -> Outcome {
@@ -166,7 +199,7 @@ impl State {
         if let Some(outcome) = self.keys_for(opens).admit(&key, &caller.principal, now_ms, version)? {
             return outcome;
         }
-        let outcome = self.perform(command, caller, events);
+        let outcome = self.perform(command, conditions, caller, events);
         if !is_overload(&outcome) {
             let owner = if version >= 2 { caller.principal.clone() } else { Principal::anonymous() };
             let kept = self.to_keep(&outcome);
@@ -189,7 +222,16 @@ impl State {
         if opens { &mut self.nonces } else { &mut self.keys }
     }
 
-    fn perform(&mut self, command: Command, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
+    fn perform(
+        &mut self,
+        command: Command,
+        conditions: Option<&Conditions>,
+        caller: &Caller,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        if let Some(conditions) = conditions {
+            self.check_conditions(conditions, &command, caller)?;
+        }
         match command {
             Command::Txn(command) => command.apply(self, caller, events),
             command => self.carry_out(command, caller, events),

@@ -5,32 +5,33 @@
 //! time     u64 LE  milliseconds since the Unix epoch
 //! count    u32 LE  requests that follow
 //! count ×  u32 LE  length of the request in bytes
-//!          ...     the request, postcard
+//!          ...     the request, postcard; if it has conditions, then the byte 0xC0 and these, postcard
 //! wall     u64 LE  in version 3: the time of day at the leader, in milliseconds since the Unix epoch
 //! ```
 
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::keyspace::MAX_CALL_BYTES;
-use crate::{Command, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Request};
+use crate::keyspace::MAX_LARGE_CALL_BYTES;
+use crate::{Command, Conditions, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Request};
 
 /// Maximum size of a batch of several requests in bytes.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// Maximum number of requests in a batch.
 pub const MAX_BATCH_REQUESTS: usize = 4096;
 /// Maximum size of an encoded request in bytes: the largest contents, the longest path, and the other fields. A
-/// call of the keyspace may have [`MAX_CALL_BYTES`].
+/// call of the keyspace may have [`MAX_LARGE_CALL_BYTES`].
 pub const MAX_REQUEST_BYTES: usize = MAX_CONTENTS_BYTES + 16 * 1024;
 
 const VERSION: u8 = 2;
 const STAMPED_VERSION: u8 = 3;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
+const CONDITIONS_FOLLOW: u8 = 0xc0;
 
 /// Maximum size of a batch with this many requests. The largest calls of the keyspace have a batch of their own.
 pub fn max_batch_bytes(requests: usize) -> usize {
-    if requests == 1 { HEADER_BYTES + LENGTH_BYTES + MAX_CALL_BYTES } else { MAX_BATCH_BYTES }
+    if requests == 1 { HEADER_BYTES + LENGTH_BYTES + MAX_LARGE_CALL_BYTES } else { MAX_BATCH_BYTES }
 }
 
 /// Requests that are applied together.
@@ -40,6 +41,35 @@ pub struct Batch {
     pub time_ms: u64,
     /// The requests, in the order in which they are applied.
     pub requests: Vec<Request>,
+}
+
+/// A batch with the conditions of its requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogEntry {
+    /// The requests.
+    pub batch: Batch,
+    /// For the requests that have some, by ascending index.
+    pub(crate) conditions: Vec<(usize, Conditions)>,
+}
+
+impl LogEntry {
+    /// Decodes a complete batch.
+    pub fn decode(encoded: &[u8]) -> Result<LogEntry, BatchError> {
+        let (time_ms, framed) = split(encoded)?;
+        let mut entry = LogEntry::from(Batch { time_ms, requests: Vec::with_capacity(framed.len()) });
+        for (index, framed) in framed.into_iter().enumerate() {
+            let (request, conditions) = decode_with_conditions(framed, index)?;
+            entry.batch.requests.push(request);
+            entry.conditions.extend(conditions.map(|conditions| (index, conditions)));
+        }
+        Ok(entry)
+    }
+}
+
+impl From<Batch> for LogEntry {
+    fn from(batch: Batch) -> LogEntry {
+        LogEntry { batch, conditions: Vec::new() }
+    }
 }
 
 /// Why bytes are not a batch, a request or a list of outcomes, or cannot be encoded as one.
@@ -117,8 +147,17 @@ pub enum BatchError {
 impl Request {
     /// Encodes the request for [`BatchBuilder::push_encoded`].
     pub fn encode(&self) -> Result<Vec<u8>, BatchError> {
+        self.encode_with(&Conditions::NONE)
+    }
+
+    /// The same with conditions. Only [`LogEntry::decode`] decodes a batch that contains some.
+    pub fn encode_with(&self, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
         check_rules(self, 0)?;
-        let encoded = postcard::to_stdvec(self).map_err(encoding)?;
+        let encoded = match *conditions == Conditions::NONE {
+            true => postcard::to_stdvec(self),
+            false => postcard::to_stdvec(&(self, CONDITIONS_FOLLOW, conditions)),
+        };
+        let encoded = encoded.map_err(encoding)?;
         check_length_of(self, encoded.len())?;
         Ok(encoded)
     }
@@ -273,17 +312,17 @@ pub fn append_to_run(run: &mut Vec<u8>, request: &[u8]) -> Result<(), BatchError
 /// can decode.
 pub fn check_requests(count: usize, requests: &[u8]) -> Result<(), BatchError> {
     for (index, framed) in run(count, requests)?.into_iter().enumerate() {
-        decode_request(framed, index)?;
+        decode_with_conditions(framed, index)?;
     }
     Ok(())
 }
 
-/// Decodes a sequence for [`BatchBuilder::push_all_encoded`].
+/// Decodes a sequence for [`BatchBuilder::push_all_encoded`], and leaves out the conditions.
 pub fn decode_requests(count: usize, requests: &[u8]) -> Result<Vec<Request>, BatchError> {
     run(count, requests)?
         .into_iter()
         .enumerate()
-        .map(|(index, framed)| decode_request(framed, index))
+        .map(|(index, framed)| Ok(decode_with_conditions(framed, index)?.0))
         .collect()
 }
 
@@ -326,15 +365,29 @@ fn run(count: usize, mut rest: &[u8]) -> Result<Vec<&[u8]>, BatchError> {
 }
 
 fn decode_request(encoded: &[u8], index: usize) -> Result<Request, BatchError> {
-    match postcard::take_from_bytes(encoded) {
-        Ok((request, [])) => {
-            check_rules(&request, index).and(check_length_of(&request, encoded.len())).map(|()| request)
-        }
-        Ok((_, rest)) => {
-            Err(BatchError::BadRequest { index, why: format!("{} bytes follow it", rest.len()) })
-        }
-        Err(error) => Err(BatchError::BadRequest { index, why: error.to_string() }),
+    match decode_with_conditions(encoded, index)? {
+        (request, None) => Ok(request),
+        _ => Err(BatchError::BadRequest { index, why: "it has conditions".to_owned() }),
     }
+}
+
+pub(crate) fn decode_with_conditions(
+    encoded: &[u8],
+    index: usize,
+) -> Result<(Request, Option<Conditions>), BatchError> {
+    let bad = |error: postcard::Error| BatchError::BadRequest { index, why: error.to_string() };
+    let (request, mut rest) = postcard::take_from_bytes(encoded).map_err(bad)?;
+    let mut conditions = None;
+    if let [CONDITIONS_FOLLOW, more @ ..] = rest {
+        let (decoded, after) = postcard::take_from_bytes(more).map_err(bad)?;
+        (conditions, rest) = (Some(decoded), after);
+    }
+    if !rest.is_empty() {
+        return Err(BatchError::BadRequest { index, why: format!("{} bytes follow it", rest.len()) });
+    }
+    check_rules(&request, index)?;
+    check_length_of(&request, encoded.len())?;
+    Ok((request, conditions))
 }
 
 fn check_rules(request: &Request, index: usize) -> Result<(), BatchError> {
@@ -348,7 +401,7 @@ fn check_rules(request: &Request, index: usize) -> Result<(), BatchError> {
 
 /// The limit for any request, before it is decoded.
 fn check_request_length(bytes: usize) -> Result<(), BatchError> {
-    if bytes > MAX_CALL_BYTES { Err(BatchError::RequestTooLarge { bytes }) } else { Ok(()) }
+    if bytes > MAX_LARGE_CALL_BYTES { Err(BatchError::RequestTooLarge { bytes }) } else { Ok(()) }
 }
 
 fn check_length_of(request: &Request, bytes: usize) -> Result<(), BatchError> {

@@ -131,7 +131,7 @@ impl Keys {
         self.kept.insert(key, kept);
     }
 
-    fn forget(&mut self, key: &[u8]) {
+    pub(crate) fn forget(&mut self, key: &[u8]) {
         if let Some((key, kept)) = self.kept.remove_with_key(key) {
             self.owners.take(&kept.owner, kept.bytes());
             self.by_expiry.remove(&(kept.expires_ms, key));

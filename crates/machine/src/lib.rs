@@ -38,6 +38,7 @@ mod caller;
 mod command;
 mod permissions;
 pub mod caching;
+mod conditions;
 mod batch;
 mod invariants;
 mod snapshot;
@@ -51,8 +52,8 @@ pub use acl::{AclNames, MAX_PRINCIPAL_BYTES, Principal, Right};
 pub use acl_text::text_lines;
 pub use apply::Moment;
 pub use batch::{
-    Batch, BatchBuilder, BatchError, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES, append_to_run,
-    check_requests, decode_outcomes, decode_requests, encode_outcomes, max_batch_bytes,
+    Batch, BatchBuilder, BatchError, LogEntry, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES,
+    append_to_run, check_requests, decode_outcomes, decode_requests, encode_outcomes, max_batch_bytes,
 };
 pub use command::{
     Acquire, CancelAcquire, CloseHandles, Command, Comparison, ConfirmAnswers, CreateDirectory, Creation,
@@ -60,6 +61,7 @@ pub use command::{
     OnHandle, OpenNode, OpenSession, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, SetAcl,
     SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
+pub use conditions::{Conditions, SessionStep, TOKEN_REVOKED};
 pub use event::{Change, Event};
 pub use handle::{
     HANDLES_SHARE, Handle, MAX_HANDLE_NAMES_BYTES, MAX_HANDLES, MAX_HANDLES_PER_SESSION, Mode, Place,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
-use crate::batch::split;
+use crate::batch::{decode_with_conditions, split};
 use crate::keys::Keys;
 use crate::keyspace::{Operation, Origin, Token};
 use crate::{
@@ -64,7 +64,10 @@ pub fn batch_without_secrets(encoded: Bytes) -> Result<Bytes, BatchError> {
     let mut batch = BatchBuilder::new();
     for request in requests {
         match may_have_secret(request) {
-            true => batch.push_encoded(&without_secret(Request::decode(request)?).encode()?)?,
+            true => {
+                let (request, conditions) = decode_with_conditions(request, 0)?;
+                batch.push_encoded(&without_secret(request).encode_with(&conditions.unwrap_or_default())?)?;
+            }
             false => batch.push_encoded(request)?,
         }
     }

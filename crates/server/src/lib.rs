@@ -5,23 +5,19 @@
 
 mod process;
 mod panics;
-mod certificates;
-mod authority;
-mod principals;
-mod revocation;
-mod token_keys;
+mod identity;
+mod admission;
 mod backups;
 mod audit;
 mod traces;
-mod etcd_options;
 mod options;
-mod encryption;
 pub mod probe;
 mod warnings;
 mod metrics;
 mod keep_alive_batcher;
-mod recent_clients;
 mod front;
+mod dns_directory;
+mod grpc;
 mod etcd;
 mod overview;
 mod http;
@@ -33,20 +29,19 @@ mod in_place;
 mod test_cell;
 
 pub use audit::AuditOptions;
-pub use authority::{Authority, AuthorityError, SignedCertificate};
 #[cfg(feature = "s3")]
 pub use backups::S3Bucket;
 pub use backups::{
     BackupSchedule, BackupStore, BackupTarget, Deletion, Rebuilt, Span, Store, StoredBackup, StoredHistory,
     Verified,
 };
-pub use certificates::CertificateInfo;
-pub use etcd_options::EtcdOptions;
+pub use identity::authority::{Authority, AuthorityError, SignedCertificate};
+pub use identity::certificates::CertificateInfo;
+pub use identity::revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
 pub use in_place::InPlace;
-pub use options::{PortTls, ServerOptions};
+pub use options::{EtcdOptions, PortTls, ServerOptions};
 pub use panics::report_panics;
 pub use relay::{CellProxy, CellProxyConfig};
-pub use revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
 pub use traces::TraceOptions;
 
 /// A certificate and its key, in PEM files.
@@ -54,7 +49,7 @@ pub use bramah_wire::tls::CertificateFiles;
 /// How connections to a cell are encrypted.
 pub use bramah_wire::tls::ConnectSettings;
 
-pub use principals::{KeyFileError, MIN_TOKEN_KEY_BYTES, TokenError, TokenKey};
+pub use identity::principals::{KeyFileError, MIN_TOKEN_KEY_BYTES, TokenError, TokenKey};
 
 /// Reads and writes the files of backups.
 pub use bramah_cell::backup;
@@ -65,7 +60,7 @@ pub use server::{Server, ServerConfig};
 #[cfg(feature = "testing")]
 pub use test_cell::TestCell;
 
-pub use front::directory::dns_instance;
+pub use dns_directory::dns_instance;
 
 /// The names of nodes.
 pub use bramah_machine::{InvalidPath, Path};

@@ -15,15 +15,17 @@ use bramah_wire::transport::{Listener, Transport};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 
+use crate::admission::Admission;
 use crate::audit::{AuditLog, AuditOptions, Origin};
 use crate::backups::{self, BackupReports, BackupSchedule, BackupWork};
-use crate::front;
+use crate::dns_directory;
 use crate::front::observer::Observer;
 use crate::front::status::StatusSources;
 use crate::http::HttpOptions;
+use crate::identity::authenticator::Policy;
+use crate::identity::token_keys::TokenKeys;
 use crate::options::ServerOptions;
 use crate::port::{self, ServeOptions};
-use crate::token_keys::TokenKeys;
 use crate::traces::{Exporter, Exporting, TraceOptions};
 use crate::warnings::Warnings;
 
@@ -291,11 +293,21 @@ pub(crate) fn serve_options(
     let token_keys = TokenKeys::read(config.token_key_file.as_deref(), options.token_keys.as_deref());
     let plain_text = options.check_plain_text(&config.clients_listen, &config.peers_listen)?;
     let backups = BackupReports::default();
-    let warnings = Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log());
+    let mut warnings = Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log());
+    warnings.admits_strangers = options.identifies_by_certificate() && !options.require_identity;
+    if options.require_identity && config.dns.is_some() {
+        let why = "DNS answers everybody, so `dns.listen` cannot be used with `require_identity`: let `bramah proxy` serve DNS";
+        return Err(StartError::Config(why.to_owned()));
+    }
     Ok(ServeOptions {
-        token_keys: token_keys.map_err(|error| StartError::Config(error.to_string()))?,
-        by_certificate: options.identifies_by_certificate(),
-        sources: StatusSources { warnings, clock, process: 0, backups },
+        identity: Policy {
+            keys: Arc::new(token_keys.map_err(|error| StartError::Config(error.to_string()))?),
+            by_certificate: options.identifies_by_certificate(),
+            requires_identity: options.require_identity,
+        },
+        admission: Admission::new(&options.principal_rates),
+        trusted_proxies: options.trusted_proxies.iter().map(|address| address.to_canonical()).collect(),
+        sources: StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 },
         observer,
         http: HttpOptions {
             max_connections: config.max_connections,
@@ -463,7 +475,7 @@ async fn open_fronts(
     let dns = bramah_dns::Server::start(settings, directory).await;
     let dns = dns.map_err(|error| StartError::Config(error.to_string()))?;
     // The task ends with this runtime.
-    tokio::spawn(cell.supervise("DNS", front::directory::follow(cell.clone(), views)));
+    tokio::spawn(cell.supervise("DNS", dns_directory::follow(cell.clone(), views)));
     Ok((listeners, Some(dns)))
 }
 

@@ -1,11 +1,13 @@
 //! What an operator should know although the replica works. The status, the log, the metrics and `bramah check` all
 //! get it from here.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_cell::Cell;
-use bramah_wire::diagnosis::PLAIN_TEXT;
+use bramah_wire::diagnosis::{ANONYMOUS, PLAIN_TEXT};
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -13,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::audit::AuditLog;
 use crate::backups::{self, BackupReports};
-use crate::certificates::CertificateInfo;
+use crate::identity::certificates::CertificateInfo;
 use crate::options::PortTls;
 use crate::panics;
 
@@ -27,7 +29,8 @@ const PANIC: &str = "panic";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 6] = [PLAIN_TEXT, CERTIFICATE, backups::TOPIC, AUDIT_LOG, OTHER_CELL, PANIC];
+pub(crate) const TOPICS: [&str; 7] =
+    [PLAIN_TEXT, ANONYMOUS, CERTIFICATE, backups::TOPIC, AUDIT_LOG, OTHER_CELL, PANIC];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
 const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
@@ -41,10 +44,17 @@ pub(crate) struct Warnings {
     backups: BackupReports,
     audit: Option<AuditLog>,
     read: Arc<Mutex<Option<FilesRead>>>,
+    /// Whether the replica verifies client certificates, and also serves callers without one.
+    pub(crate) admits_strangers: bool,
 }
 
-/// What the files for TLS gave, and when.
-type FilesRead = (Instant, Vec<String>);
+/// What the files for TLS gave.
+#[derive(Debug)]
+struct FilesRead {
+    at: Instant,
+    problems: Vec<String>,
+    ends: Vec<(String, u64)>,
+}
 
 impl Warnings {
     /// `plain_text`: the warnings about ports in plain text. `tls_files`: those of the ports that speak TLS.
@@ -54,13 +64,17 @@ impl Warnings {
         backups: BackupReports,
         audit: Option<AuditLog>,
     ) -> Self {
-        Self { plain_text, tls_files, backups, audit, read: Arc::default() }
+        Self { plain_text, tls_files, backups, audit, read: Arc::default(), admits_strangers: false }
     }
 
     /// All warnings at this time.
     pub(crate) async fn now(&self, cell: &Cell) -> Vec<Warning> {
         let mut all = self.of_process().await;
         all.extend(self.backups.warnings(cell).into_iter().map(|text| warning(backups::TOPIC, text)));
+        if self.admits_strangers && cell.read(|state| state.keyspace_is_open()) {
+            let text = "callers without a certificate may read and change everything: set `require_identity`, or set up ACLs";
+            all.push(warning(ANONYMOUS, text.to_owned()));
+        }
         all.extend(cell.namesake().map(|address| {
             let text = format!(
                 "the replica at {address} belongs to another cell with the same name, so clients may see two states: stop \
@@ -89,21 +103,27 @@ impl Warnings {
         if self.tls_files.is_empty() {
             return Vec::new();
         }
-        if let Some((at, known)) = &*self.read.lock()
-            && at.elapsed() < READ_EVERY
+        if let Some(read) = &*self.read.lock()
+            && read.at.elapsed() < READ_EVERY
         {
-            return known.clone();
+            return read.problems.clone();
         }
         let files = self.tls_files.clone();
         let read = move || {
-            let mut found: Vec<String> = files.iter().filter_map(of_port).collect();
-            // Ports often have the same certificate.
-            found.dedup();
-            found
+            let mut problems: Vec<String> = files.iter().flat_map(of_port).collect();
+            // Ports often have the same files.
+            problems.sort();
+            problems.dedup();
+            (problems, ends(&files))
         };
-        let found = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-        *self.read.lock() = Some((Instant::now(), found.clone()));
-        found
+        let (problems, ends) = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+        *self.read.lock() = Some(FilesRead { at: Instant::now(), problems: problems.clone(), ends });
+        problems
+    }
+
+    /// The files with certificates and authorities, and when each stops working, as of the last [`Warnings::now`].
+    pub(crate) fn certificate_ends(&self) -> Vec<(String, u64)> {
+        self.read.lock().as_ref().map(|read| read.ends.clone()).unwrap_or_default()
     }
 
     /// Logs the warnings about connections now, and again and again as long as there are some to expect.
@@ -123,19 +143,46 @@ fn warning(about: &str, text: String) -> Warning {
 
 /// What is wrong with the files of a port. Those that cannot be used matter most: the replica works with the previous
 /// ones until they expire.
-fn of_port(tls: &PortTls) -> Option<String> {
-    try_files(tls).unwrap_or_else(|error| {
+fn of_port(tls: &PortTls) -> impl Iterator<Item = String> {
+    let own = try_files(tls).unwrap_or_else(|error| {
         Some(format!(
             "the new files for TLS cannot be used, and the previous certificate will expire: {error}"
         ))
-    })
+    });
+    let of_authority = tls.authorities.as_deref().and_then(|file| {
+        let (what, _) = newest_authority(file)?.problem(now_s())?;
+        Some(format!(
+            "the authority in {} {what}: add a new one to this file everywhere, then renew all certificates",
+            file.display()
+        ))
+    });
+    own.into_iter().chain(of_authority)
+}
+
+/// While an authority is replaced, the file also has the old one.
+fn newest_authority(file: &Path) -> Option<CertificateInfo> {
+    CertificateInfo::read_all(file).ok()?.into_iter().max_by_key(|authority| authority.expires)
+}
+
+fn ends(ports: &[PortTls]) -> Vec<(String, u64)> {
+    let mut ends = BTreeMap::new();
+    for PortTls { certificate, authorities } in ports {
+        let chain = CertificateInfo::read_all(&certificate.certificates).unwrap_or_default();
+        ends.extend(chain.iter().map(|one| one.expires).min().map(|end| (&certificate.certificates, end)));
+        ends.extend(authorities.as_ref().and_then(|file| Some((file, newest_authority(file)?.expires))));
+    }
+    ends.into_iter().map(|(file, end)| (file.display().to_string(), end)).collect()
+}
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 fn try_files(tls: &PortTls) -> Result<Option<String>, TlsError> {
     server_config(&tls.certificate, None, &[])?;
     tls.authorities.as_deref().map(roots).transpose()?;
     let file = &tls.certificate.certificates;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let now = now_s();
     // The intermediate certificates are needed, too.
     let all = CertificateInfo::read_all(file)?;
     let problems = all.iter().filter_map(|one| Some((one.is_valid(now), one.problem(now)?)));
@@ -149,7 +196,7 @@ mod tests {
 
     use super::*;
     use crate::audit::{AuditOptions, Origin};
-    use crate::authority::Authority;
+    use crate::identity::authority::Authority;
 
     /// Each kind of warning has its topic, by which alerts find it.
     #[tokio::test]
@@ -187,11 +234,15 @@ mod tests {
         let (authority, root) = Authority::create("test", year).expect("an authority");
         let sign = |valid| authority.sign_member("west", &[], valid).expect("signed");
         let (member, other, short) = (sign(year), sign(year), sign(Duration::from_secs(600)));
+        let (_, ending) = Authority::create("test", Duration::from_secs(600)).expect("an authority");
+        let both = format!("{}{}", ending.certificate, root.certificate);
         let chain = format!("{}{}", member.certificate, short.certificate);
         for (certificates, key, root, expected) in [
             (&member.certificate, &member.key, &root.certificate, None),
             (&member.certificate, &other.key, &root.certificate, Some("does not belong to the certificate")),
             (&member.certificate, &member.key, &root.key, Some("no certificate in")),
+            (&member.certificate, &member.key, &ending.certificate, Some("the authority in")),
+            (&member.certificate, &member.key, &both, None),
             (&chain, &member.key, &root.certificate, Some("expires in 0 hours")),
         ] {
             let certificates = write("member.pem", certificates);

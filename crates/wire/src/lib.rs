@@ -41,6 +41,12 @@ pub mod leases {
     include!("generated/bramah.leases.v1.rs");
 }
 
+/// Showing and ending the sessions of other clients, generated from `proto/bramah/sessions/v1`.
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod sessions {
+    include!("generated/bramah.sessions.v1.rs");
+}
+
 /// The gRPC health protocol, for health checks of instances and replicas.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod grpc_health {

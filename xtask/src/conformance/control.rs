@@ -18,6 +18,8 @@ pub(super) struct Control {
     programs: PathBuf,
     pub(super) folder: PathBuf,
     endpoints: String,
+    /// Further flags of each command.
+    flags: String,
 }
 
 /// An etcdctl that goes on until it is dropped.
@@ -29,13 +31,23 @@ pub(super) struct Running {
 impl Control {
     pub(super) fn new(setting: &Setting, endpoints: &str) -> Result<Self> {
         let programs = setting.with_go(go_programs::etcd)?;
-        Ok(Control { programs, folder: setting.folder.clone(), endpoints: endpoints.to_owned() })
+        Ok(Control {
+            programs,
+            folder: setting.folder.clone(),
+            endpoints: endpoints.to_owned(),
+            flags: String::new(),
+        })
+    }
+
+    pub(super) fn with_flags(self, flags: &str) -> Self {
+        Control { flags: flags.to_owned(), ..self }
     }
 
     fn command(&self, line: &str) -> Command {
         let mut command = isolated(self.programs.join("etcdctl"), &self.folder);
         // The default timeouts are too short for a busy machine.
         command.args(["--endpoints", &self.endpoints, "--dial-timeout=30s", "--command-timeout=30s"]);
+        command.args(self.flags.split_whitespace());
         command.args(line.split(' '));
         command
     }

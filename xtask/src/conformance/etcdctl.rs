@@ -12,14 +12,13 @@ use super::tally::{LeftOut, Tally};
 const LEFT_OUT: LeftOut = &[
     ("member promote", "needs a new member that runs, which Bramah and etcd start in different ways"),
     ("downgrade", "a cell has its own versions"),
-    ("check datascale", "reads the memory of the server from etcd's own metrics"),
 ];
 
 /// A command line and a part of its output. With `!` before it, it must fail.
-type Script = &'static [(&'static str, &'static str)];
+pub(super) type Script = &'static [(&'static str, &'static str)];
 
 /// Begins with an empty store, which has revision 1.
-const KEYS: Script = &[
+pub(super) const KEYS: Script = &[
     ("put fruit/apple red", "OK"),
     ("put fruit/pear green", "OK"),
     ("put fruit/apple yellow --prev-kv", "OK\nfruit/apple\nred\n"),
@@ -95,6 +94,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     tally.check("endpoint", endpoints(&control));
     tally.check("move-leader", move_leader(setting, &cluster));
     tally.check("make-mirror", mirror(setting, &control));
+    tally.check("check datascale", control.prints("check datascale --load s", "PASS"));
     play(&control, AUTH, tally);
     tally.check("member add, update and remove", learner(&control));
     if setting.quick {
@@ -105,7 +105,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     cluster.all_alive()
 }
 
-fn play(control: &Control, script: Script, tally: &mut Tally) {
+pub(super) fn play(control: &Control, script: Script, tally: &mut Tally) {
     for (line, expected) in script {
         let result = match line.strip_prefix("! ") {
             Some(line) => control.fails(line, expected),

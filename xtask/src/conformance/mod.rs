@@ -7,6 +7,8 @@ mod setting;
 mod side_by_side;
 mod control;
 mod etcdctl;
+mod secured;
+mod coredns;
 mod moving;
 mod python_clients;
 mod rust_client;
@@ -56,6 +58,8 @@ const ETCD3GW: Suite = Suite { name: "etcd3gw", run: python_clients::etcd3gw, co
 const SUITES: &[Suite] = &[
     Suite { name: "side-by-side", run: side_by_side::run, cost: Cost::Small },
     Suite { name: "etcdctl", run: etcdctl::run, cost: Cost::Small },
+    Suite { name: "secured", run: secured::run, cost: Cost::Small },
+    Suite { name: "coredns", run: coredns::run, cost: Cost::Small },
     Suite { name: "moving", run: moving::run, cost: Cost::Small },
     ETCD3GW,
     Suite { name: "tooz", run: python_clients::tooz, cost: Cost::Small },

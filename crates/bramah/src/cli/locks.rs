@@ -201,8 +201,8 @@ pub enum QuotaCommand {
         /// Maximum number of nodes
         #[arg(long)]
         nodes: Option<u64>,
-        /// Maximum size of all contents in bytes
-        #[arg(long)]
+        /// Maximum size of all contents, such as 65536 or 8GiB
+        #[arg(long, value_parser = input::bytes)]
         bytes: Option<u64>,
     },
 }
@@ -212,6 +212,18 @@ pub enum QuotaCommand {
 pub enum SessionCommand {
     /// Show sessions: their clients, when they began, and what they hold
     Ls,
+    /// Show the locks and the other handles of a session, and where its client is
+    Show {
+        /// The number of the session
+        #[arg(value_parser = input::number)]
+        session: u64,
+    },
+    /// End a session as if its lease had run out: its locks are free after their lock-delay
+    End {
+        /// The number of the session
+        #[arg(value_parser = input::number)]
+        session: u64,
+    },
 }
 
 /// `bramah tree`.

@@ -3,6 +3,7 @@
 use bramah_client::{AclNames, QuotaLimits};
 use serde_json::json;
 
+use super::acl_init::ETCD_FILE;
 use super::connect::client;
 use crate::cli::{AclCommand, QuotaCommand, Shared};
 use crate::numbers::with_separators;
@@ -15,13 +16,18 @@ pub async fn acl(shared: &Shared, command: AclCommand) -> Result<(), Failure> {
         AclCommand::Init { admins } => {
             let done = super::acl_init::init(&client, &admins).await;
             client.close().await;
-            done?;
-            let text = format!(
+            let keeps_etcd = done?;
+            let mut text = format!(
                 "{} may write /acl, and change the ACL of / and the members; nobody else may",
                 admins.join(", ")
             );
-            return Printer { json: shared.is_json() }
-                .answer(text, json!({ "acl": "admins", "admins": admins }));
+            if keeps_etcd {
+                text += &format!(
+                    "\nclients of etcd use this cell, so {ETCD_FILE} allows everybody: list their principals there"
+                );
+            }
+            let answer = json!({ "acl": "admins", "admins": admins, "keyspace_left_open": keeps_etcd });
+            return Printer { json: shared.is_json() }.answer(text, answer);
         }
         AclCommand::Get { path } => {
             let stat = client.stat(&path).await;

@@ -7,12 +7,17 @@ use crate::output::Failure;
 const ADMINS: &str = "admins";
 const ADMINS_FILE: &str = "/acl/admins";
 
+/// Once a cell has ACLs, only those in this file may use etcd's protocol, unless its Auth is enabled.
+pub(super) const ETCD_FILE: &str = "/acl/etcd";
+
 /// Number of files whose ACLs are changed in one step.
 const FILES_AT_ONCE: usize = 100;
 
 /// Lists the administrators in `/acl/admins`, and allows only them to write `/acl` and to change the ACL of
 /// `/`. The caller must be one of them, so that it does not lock itself out.
-pub(super) async fn init(client: &Client, admins: &[String]) -> Result<(), Failure> {
+///
+/// Clients of etcd that use the cell keep their access. Returns whether [`ETCD_FILE`] was created for that.
+pub(super) async fn init(client: &Client, admins: &[String]) -> Result<bool, Failure> {
     admins.iter().try_for_each(|name| check(name))?;
     let list = || format!("{}\n", admins.join("\n"));
     let root = client.stat("/").await?.acl;
@@ -25,6 +30,13 @@ pub(super) async fn init(client: &Client, admins: &[String]) -> Result<(), Failu
         // A caller that is not one of them may not do this any more, so the whole transaction is refused.
         TxnOp::set(ADMINS_FILE, list()),
     ];
+    let is_used =
+        client.status().await?.keyspace.is_some_and(|it| (it.keys > 0 || it.leases > 0) && !it.auth_enabled);
+    let keeps_etcd =
+        is_used && client.stat(ETCD_FILE).await.is_err_and(|error| error.code() == Code::NotFound);
+    if keeps_etcd {
+        steps.extend([TxnOp::set(ETCD_FILE, "*\n"), TxnOp::set_acl(ETCD_FILE, closed(AclNames::default()))]);
+    }
     steps.extend(open_files(client).await?.into_iter().take(FILES_AT_ONCE));
     let done = client.txn().when([Guard::absent(ADMINS_FILE)]).then(steps).commit().await.map_err(refused)?;
     if !done.held {
@@ -36,7 +48,7 @@ pub(super) async fn init(client: &Client, admins: &[String]) -> Result<(), Failu
         // Without a guard, the transaction is done or returns an error.
         let _ = client.txn().then(files.to_vec()).commit().await?;
     }
-    Ok(())
+    Ok(keeps_etcd)
 }
 
 /// Checks that a line of the file would list this principal alone.

@@ -32,21 +32,40 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
             printer.answer(text, json!({ "ca_file": file, "ca_key_file": folder.join(AUTHORITY_KEY) }))
         }
         CertCommand::Member { cell, hosts, signing } => {
-            let signed = authority(&signing.folder)?.sign_member(&cell, &hosts, signing.valid)?;
+            let authority = authority(&signing.folder)?;
+            let signed = authority.sign_member(&cell, &hosts, signing.valid)?;
             let file = write(&signing, &hosts[0], &signed)?;
             let text = format!("created {}; set it as tls.cert on the replica", file.display());
-            printer.answer(text, json!({ "cert_file": file, "cell": cell, "hosts": hosts }))
+            printer.answer(
+                text + &shortened(&authority, &signing),
+                json!({ "cert_file": file, "cell": cell, "hosts": hosts }),
+            )
         }
         CertCommand::User { principal, signing } => {
-            let signed = authority(&signing.folder)?.sign_user(&principal, signing.valid)?;
+            let authority = authority(&signing.folder)?;
+            let signed = authority.sign_user(&principal, signing.valid)?;
             let file = write(&signing, &principal, &signed)?;
             let text = format!("created {0}; use it with --cert-file {0}", file.display());
-            printer.answer(text, json!({ "cert_file": file, "principal": principal }))
+            printer.answer(
+                text + &shortened(&authority, &signing),
+                json!({ "cert_file": file, "principal": principal }),
+            )
         }
         CertCommand::Show { file } => {
             let info = CertificateInfo::read(&file).map_err(|error| Failure::usage(error.to_string()))?;
             printer.answer(describe(&info), as_json(&info))
         }
+    }
+}
+
+/// A further line if the certificate ends with its authority, and so earlier than was asked for.
+fn shortened(authority: &Authority, signing: &Signing) -> String {
+    match authority.expires().duration_since(SystemTime::now()).unwrap_or_default() {
+        left if left >= signing.valid => String::new(),
+        left => format!(
+            "\nit expires with its authority, in {} days; create a new authority before then",
+            left.as_secs() / DAY.as_secs()
+        ),
     }
 }
 

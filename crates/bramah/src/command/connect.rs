@@ -60,6 +60,14 @@ pub(super) fn builder(shared: &Shared, name: &str) -> ClientBuilder {
     }
 }
 
+/// The settings for asking for the status. Only a replica with `require_identity` needs a token for that.
+pub(super) fn status_builder(shared: &Shared) -> ClientBuilder {
+    match &shared.token_file {
+        Some(file) if file.is_file() => plain_builder(&shared.tls).token_file(file),
+        _ => plain_builder(&shared.tls),
+    }
+}
+
 /// The settings of a client that only has those for TLS.
 pub fn plain_builder(tls: &ClientTls) -> ClientBuilder {
     let Some(settings) = tls_settings(tls) else { return Client::builder() };
@@ -110,7 +118,7 @@ async fn explain(error: Error, shared: &Shared) -> Failure {
     if failure.exit != Exit::Unavailable {
         return failure;
     }
-    let replies = status_of_all(&plain_builder(&shared.tls), &shared.addresses, false, EXPLAIN_LIMIT).await;
+    let replies = status_of_all(&status_builder(shared), &shared.addresses, false, EXPLAIN_LIMIT).await;
     let members = replies.iter().find_map(|(_, reply)| Some(&reply.as_ref().ok()?.members));
     let leads = |(_, reply): &(String, Result<ReplicaStatus, Error>)| {
         reply.as_ref().is_ok_and(|status| status.role == "leader")

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bramah_client::{Code, Error, Member, MemberAddresses, MemberChange};
 use serde_json::{Value, json};
 
-use super::connect::{builder, plain_builder, status_of_all};
+use super::connect::{builder, status_builder, status_of_all};
 use super::{recover, table};
 use crate::cli::{MemberCommand, MemberIds, Shared};
 use crate::output::{Exit, Failure, Printer};
@@ -134,7 +134,7 @@ fn failed(error: Error, begun: bool) -> Failure {
 }
 
 async fn list(shared: &Shared) -> Result<(), Failure> {
-    let connect = plain_builder(&shared.tls);
+    let connect = status_builder(shared);
     let replies = status_of_all(&connect, &shared.addresses, false, shared.timeout).await;
     let statuses = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     let Some(newest) = statuses.clone().max_by_key(|status| status.applied_index) else {

@@ -9,7 +9,7 @@ use bramah_client::{Code, Error, ReplicaStatus};
 use bramah_server::recovery::{self, RecoveryError, Succession, SurvivingData, Survivor};
 use serde_json::json;
 
-use super::connect::{plain_builder, status_of_all};
+use super::connect::{status_builder, status_of_all};
 use crate::cli::{RecoverArgs, Shared};
 use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
@@ -41,7 +41,7 @@ pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
 async fn living(shared: &Shared, remains: &SurvivingData) -> Result<Vec<ReplicaStatus>, Failure> {
     let others = remains.members.iter().filter(|(id, ..)| *id != remains.owner.replica);
     let addresses: Vec<String> = others.map(|(_, member, _)| member.client_address.clone()).collect();
-    let replies = status_of_all(&plain_builder(&shared.tls), &addresses, false, ANSWER_LIMIT).await;
+    let replies = status_of_all(&status_builder(shared), &addresses, false, ANSWER_LIMIT).await;
     let ours = |status: &ReplicaStatus| {
         status.cell_id == remains.owner.cell_id && status.replica != remains.owner.replica
     };

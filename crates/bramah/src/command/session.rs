@@ -1,9 +1,10 @@
-//! `bramah session ls`: shows sessions and what they hold.
+//! `bramah session`: shows sessions and what they hold, and ends them.
 
-use bramah_client::{Client, Error, SessionEntry};
+use bramah_client::{Client, Code, Error, OpenHandle, SessionDetails, SessionEntry};
+use futures_util::future::join_all;
 use serde_json::json;
 
-use super::connect::client;
+use super::connect::{builder, client, status_builder, status_of_all};
 use super::lock::since;
 use super::{PAGE, table};
 use crate::cli::{SessionCommand, Shared};
@@ -12,7 +13,58 @@ use crate::output::{Failure, Printer};
 
 /// Runs the command.
 pub async fn run(shared: &Shared, command: SessionCommand) -> Result<(), Failure> {
-    let SessionCommand::Ls = command;
+    let printer = Printer { json: shared.is_json() };
+    match command {
+        SessionCommand::Ls => list(shared).await,
+        SessionCommand::Show { session } => {
+            let (_, details) = find(shared, session).await?;
+            printer.answer(describe(&details), json!(details))
+        }
+        SessionCommand::End { session } => {
+            let (replica, _) = find(shared, session).await?;
+            let details = builder(shared, "").end_session(&replica, session).await?;
+            printer.answer(format!("ended {}", describe(&details)), json!(details))
+        }
+    }
+}
+
+/// Asks all replicas, because only that of its client knows where the client is. Also returns the one that has answered.
+async fn find(shared: &Shared, session: u64) -> Result<(String, SessionDetails), Failure> {
+    let replies = status_of_all(&status_builder(shared), &shared.addresses, false, shared.timeout / 4).await;
+    let mut replicas: Vec<_> =
+        replies.into_iter().filter(|(_, reply)| reply.is_ok()).map(|(address, _)| address).collect();
+    if replicas.is_empty() {
+        replicas.clone_from(&shared.addresses);
+    }
+    let builder = builder(shared, "");
+    let answers = join_all(replicas.iter().map(|replica| builder.show_session(replica, session))).await;
+    let best = replicas.into_iter().zip(answers).max_by_key(|(_, answer)| match answer {
+        Ok(details) => (true, details.connected, details.address.is_some()),
+        Err(error) => (false, error.code() == Code::NotFound, error.code() != Code::Unavailable),
+    });
+    let (replica, answer) = best.ok_or_else(|| Failure::usage("give the address of a replica"))?;
+    Ok((replica, answer?))
+}
+
+fn describe(details: &SessionDetails) -> String {
+    let SessionDetails { session, client, principal, address, handles, .. } = details;
+    let principal = if principal.is_empty() { "anonymous" } else { principal };
+    let from = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
+    let (client, open) = (client.escape_debug(), since(details.open_for_ms));
+    let mut lines = vec![format!("session {session} of {client} ({principal}){from}, open for {open}")];
+    lines.extend(handles.iter().map(|OpenHandle { path, holding, waiting, ephemeral, .. }| {
+        let verb = match (holding, waiting) {
+            (true, _) => "holds",
+            (_, true) => "waits for",
+            _ => "has open",
+        };
+        format!("  {verb} {path}{}", if *ephemeral { " (ephemeral)" } else { "" })
+    }));
+    lines.extend(details.more.then(|| "  and more".to_owned()));
+    lines.join("\n")
+}
+
+async fn list(shared: &Shared) -> Result<(), Failure> {
     let client = client(shared).await?;
     let sessions = all_sessions(&client).await;
     client.close().await;

@@ -9,7 +9,7 @@ use bramah_client::{Error, KeyspaceStatus, ReplicaStatus, Warning};
 use serde_json::{Value, json};
 
 use self::survey::{Replica, Survey, link_json, problem_json};
-use super::connect::{plain_builder, status_replies_of_all};
+use super::connect::{status_builder, status_replies_of_all};
 use super::table;
 use crate::cli::{Shared, StatusArgs};
 use crate::numbers::{with_noun, with_separators};
@@ -20,7 +20,7 @@ pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
     // A working replica answers quickly, and one that hangs must not use up the time for the others.
     let timeout = shared.timeout.min(Duration::from_secs(5));
     let replies =
-        status_replies_of_all(&plain_builder(&shared.tls), &shared.addresses, args.digest, timeout).await;
+        status_replies_of_all(&status_builder(shared), &shared.addresses, args.digest, timeout).await;
     if replies.iter().all(|(_, reply)| reply.is_err()) {
         return Err(nobody(&shared.addresses, &replies));
     }

@@ -47,6 +47,7 @@ pub async fn get(shared: &Shared, args: PathArgs) -> Result<(), Failure> {
 /// Writes a file.
 pub async fn set(shared: &Shared, args: SetArgs) -> Result<(), Failure> {
     let contents = contents(&args)?;
+    warn_of_lists(&args.path, &contents);
     let client = client(shared).await?;
     let set = client.set(&args.path, contents).if_generation(args.if_generation);
     let written = if args.parents { set.parents().await } else { set.await };
@@ -60,6 +61,22 @@ pub async fn set(shared: &Shared, args: SetArgs) -> Result<(), Failure> {
         "created": written.created,
     });
     Printer { json: shared.is_json() }.answer(text, answer)
+}
+
+/// A name may contain a comma, so the cell cannot refuse such a line of an ACL.
+fn warn_of_lists(path: &str, contents: &[u8]) {
+    let text = if path.starts_with("/acl/") { String::from_utf8_lossy(contents) } else { return };
+    if let Some(line) = text
+        .lines()
+        .map(|line| line.split('#').next().unwrap_or_default().trim())
+        .find(|line| line.contains([',', ';']))
+    {
+        // If the message cannot be printed, there is no terminal.
+        let _ = writeln!(
+            std::io::stderr(),
+            "warning: {line:?} names one principal; write each principal on a line of its own"
+        );
+    }
 }
 
 fn contents(args: &SetArgs) -> Result<Bytes, Failure> {

@@ -1,5 +1,6 @@
 //! The settings of the front for etcd's protocol.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bramah_server::EtcdOptions;
@@ -13,7 +14,14 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     let mut options = EtcdOptions::default();
     options.batch_prefix = values.get("etcd.batch_prefix").map(|given| given.value);
     options.batch_delay = values.parse("etcd.batch_delay", batch_delay)?;
-    options.history_age = duration("etcd.history_age")?;
+    if values.get("etcd.history_age").is_some() {
+        options.history_age = duration("etcd.history_age")?;
+    }
+    options.max_request_bytes = values.parse("etcd.max_request_bytes", |text| {
+        within(value::bytes(text)?, 1 << 10..=10 << 20, "1KiB to 10MiB")
+    })?;
+    options.max_txn_ops =
+        values.parse("etcd.max_txn_ops", |text| within(value::number(text)?, 1..=65_536, "1 to 65536"))?;
     options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?;
     options.lease_rate = values.parse("etcd.lease_rate", value::number)?.try_into().unwrap_or(u32::MAX);
     options.progress_interval = values.parse("etcd.progress_interval", progress_interval)?;
@@ -46,6 +54,10 @@ fn batch_delay(text: &str) -> Result<Duration, String> {
         }
         delay => Ok(delay),
     }
+}
+
+fn within(value: u64, range: RangeInclusive<u64>, shown: &str) -> Result<usize, String> {
+    if range.contains(&value) { Ok(value as usize) } else { Err(format!("it must be from {shown}")) }
 }
 
 fn at_least(text: &str, least: Duration) -> Result<Duration, String> {

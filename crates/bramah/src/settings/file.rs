@@ -175,7 +175,7 @@ fn is_group(path: &str) -> bool {
 
 /// A value in the form of the flag; `None` if it has another type.
 fn text_of(kind: Kind, value: &DeValue<'_>) -> Option<String> {
-    let takes_list = matches!(kind, Kind::Addresses | Kind::SocketAddresses | Kind::Members);
+    let takes_list = matches!(kind, Kind::Addresses | Kind::SocketAddresses | Kind::Members | Kind::List);
     match value {
         DeValue::Array(items) if takes_list => {
             let items: Option<Vec<String>> = items.iter().map(|item| scalar(item.get_ref())).collect();

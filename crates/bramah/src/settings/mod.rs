@@ -7,6 +7,7 @@ pub mod file;
 pub mod source;
 pub mod backups;
 mod encryption;
+mod callers;
 mod telemetry;
 pub mod etcd;
 mod reach;
@@ -120,8 +121,7 @@ impl Settings {
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
         options.etcd = etcd::options(&values)?;
-        options.http_client_rate =
-            Some(values.parse("http.client_rate", value::number)?.try_into().unwrap_or(u32::MAX));
+        callers::add_to(&mut options, &values)?;
         let settings = Settings {
             cell: text("cell")?,
             replica,

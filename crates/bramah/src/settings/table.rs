@@ -28,6 +28,8 @@ pub enum Kind {
     SocketAddresses,
     /// The replicas of the cell: `ID=PEER_ADDRESS/CLIENT_ADDRESS`, separated by commas.
     Members,
+    /// A list, whose items the setting checks itself.
+    List,
 }
 
 impl Kind {
@@ -35,6 +37,7 @@ impl Kind {
     pub fn name(self) -> String {
         match self {
             Kind::Text => "text".into(),
+            Kind::List => "list".into(),
             Kind::Number => "number".into(),
             Kind::Path => "path".into(),
             Kind::Address => "HOST:PORT".into(),
@@ -221,6 +224,18 @@ pub const SETTINGS: &[Setting] = &[
         help: "HTTP requests a second for each client while others use the replica, too",
     },
     Setting {
+        key: "http.trusted_proxies",
+        kind: Kind::List,
+        default: Default::Derived("none"),
+        help: "IP addresses of reverse proxies whose header X-Forwarded-For names the client, for the audit log and for http.client_rate",
+    },
+    Setting {
+        key: "principal_rates",
+        kind: Kind::List,
+        default: Default::Derived("no limit"),
+        help: "Requests a second that principals and users of etcd's Auth may make at this replica, such as batch=100,anonymous=10,*=5000. Superusers and keep-alives have no limit",
+    },
+    Setting {
         key: "etcd.listen",
         kind: Kind::Address,
         default: Default::Derived("only the port for clients"),
@@ -241,7 +256,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "etcd.history_age",
         kind: Kind::Duration,
-        default: Default::Value("1h"),
+        default: Default::Derived("no limit by age, as in etcd"),
         help: "History of etcd's keys that is older than this is compacted, unless a client has done so",
     },
     Setting {
@@ -257,6 +272,18 @@ pub const SETTINGS: &[Setting] = &[
         help: "Leases that one connection may grant or revoke each second while others use the replica, too. It may renew six times as many",
     },
     Setting {
+        key: "etcd.max_request_bytes",
+        kind: Kind::Bytes,
+        default: Default::Value("1536KiB"),
+        help: "Maximum size of a request in etcd's protocol, up to 10MiB",
+    },
+    Setting {
+        key: "etcd.max_txn_ops",
+        kind: Kind::Number,
+        default: Default::Value("128"),
+        help: "Maximum number of comparisons of a transaction in etcd's protocol, and of operations in each of its branches, up to 65536",
+    },
+    Setting {
         key: "etcd.progress_interval",
         kind: Kind::Duration,
         default: Default::Value("10m"),
@@ -266,7 +293,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "etcd.token_lifetime",
         kind: Kind::Duration,
         default: Default::Value("24h"),
-        help: "For how long a token of etcd's Auth is valid",
+        help: "For how long a token of etcd's Auth is valid after its last use at a replica",
     },
     Setting {
         key: "token_key_file",
@@ -333,6 +360,12 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Switch,
         default: Default::Value("false"),
         help: "Do not start if this replica would accept plain text at an address that other machines can reach",
+    },
+    Setting {
+        key: "require_identity",
+        kind: Kind::Switch,
+        default: Default::Value("false"),
+        help: "Refuse every caller without a client certificate or a token, except health probes. This corresponds to --client-cert-auth of etcd",
     },
     Setting {
         key: "dns.listen",

@@ -17,7 +17,7 @@ pub fn check(kind: Kind, text: &str) -> Result<(), String> {
 pub fn plain(kind: Kind, text: &str) -> Result<String, String> {
     match kind {
         Kind::Text if input::bare(text).is_empty() => return Err("it is empty".into()),
-        Kind::Text => {}
+        Kind::Text | Kind::List => {}
         Kind::Path => {
             let path = input::path_in_settings(text)?;
             return path.into_os_string().into_string().map_err(|path| format!("{path:?} is not UTF-8 text"));

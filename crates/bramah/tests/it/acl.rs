@@ -121,3 +121,24 @@ fn a_development_cell_tells_callers_apart() {
     assert_eq!(wait(&mut dev, PATIENCE).code(), Some(0));
     assert!(done.status.success(), "{}", stderr(&done));
 }
+
+#[test]
+fn the_first_administrators_leave_clients_of_etcd_their_access_and_hear_of_lists() {
+    let guarded = Guarded::start();
+    crate::etcd_commands::await_keyspace(&guarded.cell);
+    crate::etcd_commands::put(&guarded.cell, b"a", b"", 0);
+    let read = || guarded.cell.run(&["etcd", "ls"]);
+    assert!(
+        stdout(&guarded.by("alice", &["acl", "init", "--admin", "alice"]))
+            .contains("/acl/etcd allows everybody")
+    );
+    assert_eq!(stdout(&read()), "a\n");
+    assert!(
+        stderr(&guarded.by("alice", &["set", "/acl/etcd", "alice, bob"])).contains("names one principal")
+    );
+    assert_fails(&read(), 1, &["/acl/etcd"]);
+    assert_eq!(
+        json(&guarded.by("alice", &["--json", "quota", "set", "/", "--bytes", "8GiB"]))["quota"]["limits"]["bytes"],
+        8_u64 << 30
+    );
+}

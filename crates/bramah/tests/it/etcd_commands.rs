@@ -23,17 +23,21 @@ async fn call<Q: Message, R: Message + Default>(cell: &TestCell, method: Typed<Q
     client.call(method, &request).await.expect("the call succeeds")
 }
 
-fn put(cell: &TestCell, key: &[u8], value: &[u8], lease: i64) {
+pub(crate) fn put(cell: &TestCell, key: &[u8], value: &[u8], lease: i64) {
     let (key, value) = (key.to_vec().into(), value.to_vec().into());
     call(cell, methods::PUT, pb::PutRequest { key, value, lease, ..Default::default() });
 }
 
 /// A new cell gets its keyspace a moment after its first leader, and a call waits only briefly for that.
-fn new_cell() -> TestCell {
-    let cell = TestCell::start(1);
+pub(crate) fn await_keyspace(cell: &TestCell) {
     let is_newest = |status: &Value| status["cell_version"] == status["replicas"][0]["newest_version"];
     let status = look_until(|| cell.json(&["status"]), is_newest);
     assert!(is_newest(&status), "{status}");
+}
+
+fn new_cell() -> TestCell {
+    let cell = TestCell::start(1);
+    await_keyspace(&cell);
     cell
 }
 
@@ -157,4 +161,21 @@ fn serializable_reads_are_measured_only_in_the_protocol_of_etcd() {
     let report = cell.bench(&[&bench[1..], &["--warmup", "0", "--protocol", "etcd"]].concat());
     assert!(report["workload"] == "serializable-read" && report["errors"] == 0, "{report}");
     assert_eq!(cell.run(&bench).status.code(), Some(2));
+}
+
+#[test]
+fn an_import_names_the_limits_that_the_cell_lacks() {
+    let (layout, folder) = (crate::support::Layout::new(1), tempfile::tempdir().expect("a folder"));
+    let mut source = layout.server(1, folder.path());
+    source.args(["--etcd-max-txn-ops", "1000", "--etcd-max-request-bytes", "4MiB"]);
+    let _source = crate::support::Replica::spawn(&mut source);
+    let from = layout.addresses();
+    crate::support::until_success(|| {
+        crate::support::run(&["--addresses", &from, "quota", "set", "/", "--bytes", "8GiB"])
+    });
+    let losses = new_cell().json(&["etcd", "import", "--from", &from])["losses"].to_string();
+    for advice in ["quota set / --bytes", "`etcd.max_request_bytes` to 4194304", "`etcd.max_txn_ops` to 1000"]
+    {
+        assert!(losses.contains(advice), "{losses}");
+    }
 }

@@ -10,6 +10,7 @@ mod jobs;
 mod locks;
 mod logs;
 mod members;
+mod memory;
 mod mistakes;
 mod packages;
 mod proxy;

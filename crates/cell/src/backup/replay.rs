@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bramah_machine::keyspace::{Effects, KeyEvent};
-use bramah_machine::{Batch, BatchError, Event, State};
+use bramah_machine::{Batch, BatchError, Event, LogEntry, State};
 
 use super::Backup;
 use super::header::{BackupHeader, utc_text};
@@ -188,10 +188,10 @@ impl Replay {
         let by_revision = matches!(self.until, Until::Revision(_) | Until::KeyspaceRevision(_));
         let before = by_revision.then(|| state.clone());
         let (mut nodes, mut effects) = (Vec::new(), Effects::default());
-        state.apply_with_effects(Batch::decode(&entry.batch)?, entry.term, &mut nodes, &mut effects);
+        state.apply_entry(LogEntry::decode(&entry.batch)?, entry.term, &mut nodes, &mut effects);
         match before.filter(|_| self.until.is_passed_by(state)) {
             Some(before) => {
-                *state = last_within(&before, &Batch::decode(&entry.batch)?, entry.term, self.until);
+                *state = last_within(&before, &LogEntry::decode(&entry.batch)?, entry.term, self.until);
                 self.has_stopped = true;
             }
             None => seen(Changes { time_ms: header.time_ms, nodes, keys: effects.events }),
@@ -207,13 +207,14 @@ impl Replay {
 }
 
 /// The state after as many requests of a batch as do not pass the moment.
-fn last_within(before: &State, batch: &Batch, term: u64, until: Until) -> State {
+fn last_within(before: &State, entry: &LogEntry, term: u64, until: Until) -> State {
     let after = |count: usize| {
         let mut state = before.clone();
-        let requests = batch.requests[..count].to_vec();
-        state.apply_decoded(Batch { time_ms: batch.time_ms, requests }, term, &mut Vec::new());
+        let mut beginning = entry.clone();
+        beginning.batch.requests.truncate(count);
+        state.apply_entry(beginning, term, &mut Vec::new(), &mut Effects::default());
         state
     };
-    let counts: Vec<usize> = (1..=batch.requests.len()).collect();
+    let counts: Vec<usize> = (1..=entry.batch.requests.len()).collect();
     after(counts.partition_point(|count| !until.is_passed_by(&after(*count))))
 }

@@ -16,7 +16,7 @@ use crate::raft::Leadership;
 /// The pause between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// In how many comparisons in a row a voter must be better.
+/// By how many comparisons a voter must have been better more often than not. With lost packets, the costs vary.
 const COMPARISONS: u32 = 8;
 
 /// A cost is much worse than another if it exceeds this multiple of it by [`MARGIN`].
@@ -34,11 +34,11 @@ pub(crate) async fn hand_over_to_better_links(
     transfer: LeaderTransfer,
     mut leadership: watch::Receiver<Leadership>,
 ) {
-    let mut streak = 0;
+    let mut streak = 0_u32;
     while leadership.wait_for(|leadership| leadership.here).await.is_ok() {
         sleep(INTERVAL).await;
         let better = elections.better_voter().filter(|_| elections.leads());
-        streak = if better.is_some() { streak + 1 } else { 0 };
+        streak = if better.is_some() { streak + 1 } else { streak.saturating_sub(1) };
         if let Some((successor, theirs, ours)) = better.filter(|_| streak >= COMPARISONS) {
             tracing::warn!(
                 successor,

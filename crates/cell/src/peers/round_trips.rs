@@ -86,7 +86,7 @@ impl RoundTrips {
     pub(super) fn cost(&self) -> Option<Duration> {
         let mean = self.mean()?;
         let fastest = self.within(RECENT).map(|period| period.fastest).min()?;
-        Some(fastest.max(mean / 4))
+        Some(fastest.max(mean / 2))
     }
 
     /// How much longer than configured to wait for this member.
@@ -153,9 +153,9 @@ mod tests {
     async fn the_cost_ignores_a_busy_machine_but_not_heavy_loss() {
         let mut trips = RoundTrips::default();
         assert_eq!(trips.cost(), None);
-        [5, 15, 25].into_iter().for_each(|round_trip| trips.record(ms(round_trip)));
+        [5, 10, 15].into_iter().for_each(|round_trip| trips.record(ms(round_trip)));
         assert_eq!(trips.cost(), Some(ms(5)));
-        trips.record(ms(1_555));
-        assert_eq!(trips.cost(), Some(ms(100)));
+        trips.record(ms(1_570));
+        assert_eq!(trips.cost(), Some(ms(200)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Batch, Change, Command, Event, Outcome, RaiseVersion, Request};
+use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
@@ -83,7 +83,7 @@ impl StateMachineAdapter {
     async fn apply_long(
         &self,
         log_id: LogIdOf<TypeConfig>,
-        batch: Batch,
+        batch: LogEntry,
         events: &mut Vec<Event>,
     ) -> io::Result<Vec<Outcome>> {
         let (machine, mut own) = (self.machine(), Vec::new());
@@ -109,16 +109,16 @@ impl StateMachineAdapter {
         let outcomes = match entry.payload {
             EntryPayload::Blank => self.machine.apply(log_id, |_| Vec::new()),
             EntryPayload::Normal(batch) => {
-                let batch = Batch::decode(&batch.0).map_err(|error| {
+                let batch = LogEntry::decode(&batch.0).map_err(|error| {
                     io::Error::new(io::ErrorKind::InvalidData, format!("log entry {log_id}: {error}"))
                 })?;
-                check_version(raised_to(&batch), self.newest_version)?;
+                check_version(raised_to(&batch.batch), self.newest_version)?;
                 planted::program_knows(self.newest_version);
                 match self.skips(log_id.index) {
                     true => self.machine.apply(log_id, |applied| {
-                        applied.state.clone().apply_decoded(batch, term, &mut Vec::new())
+                        applied.state.clone().apply_decoded(batch.batch, term, &mut Vec::new())
                     }),
-                    false if self.machine.read(|state| state.may_take_long(&batch)) => {
+                    false if self.machine.read(|state| state.may_take_long(&batch.batch)) => {
                         self.apply_long(log_id, batch, &mut events).await?
                     }
                     false => self.machine.apply_batch(log_id, batch, &mut events),

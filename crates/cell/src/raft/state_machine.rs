@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bramah_machine::keyspace::Effects;
-use bramah_machine::{Batch, Event, Outcome, State};
+use bramah_machine::{Event, LogEntry, Outcome, State};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
@@ -214,16 +214,16 @@ impl StateMachine {
     pub(super) fn apply_batch(
         &self,
         log_id: LogIdOf<TypeConfig>,
-        batch: Batch,
+        entry: LogEntry,
         events: &mut Vec<Event>,
     ) -> Vec<Outcome> {
         self.apply(log_id, |AppliedState { state, .. }| {
             let mut effects = self.no_effects();
             // The first entry of a new leader may have the time of the state, however long the election took.
-            if batch.time_ms >= state.time_ms() {
+            if entry.batch.time_ms >= state.time_ms() {
                 self.time_advanced.now();
             }
-            let outcomes = state.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
+            let outcomes = state.apply_entry(entry, log_id.leader_id.term, events, &mut effects);
             self.publish_effects(effects, state);
             outcomes
         })
@@ -233,12 +233,12 @@ impl StateMachine {
     pub(super) fn apply_long_batch(
         &self,
         log_id: LogIdOf<TypeConfig>,
-        batch: Batch,
+        entry: LogEntry,
         events: &mut Vec<Event>,
     ) -> Vec<Outcome> {
         self.is_applying_long.send_replace(true);
         let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
-        let outcomes = changed.apply_with_effects(batch, log_id.leader_id.term, events, &mut effects);
+        let outcomes = changed.apply_entry(entry, log_id.leader_id.term, events, &mut effects);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {
             if changed.time_ms() > state.time_ms() {
                 self.time_advanced.at(began);

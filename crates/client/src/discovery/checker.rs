@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_wire::registry::{Check, Health, Instance, ROOT, instance_path};
 use tokio::sync::{Semaphore, watch};
@@ -25,6 +25,35 @@ const MOST_PROBES: usize = 64;
 /// The pause after an error of the cell.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// The keys in the metadata of an instance that say why its check fails, and since when, in seconds since 1970.
+const FAILURE: &str = "check-failure";
+const FAILING_SINCE: &str = "check-failing-since";
+const NOTE_CHARS: usize = 100;
+
+/// The health that the checks have found, and what the last one saw.
+pub(super) struct Verdict {
+    health: Health,
+    note: String,
+}
+
+impl Verdict {
+    pub(super) fn apply(&self, instance: &mut Instance) {
+        instance.health = self.health;
+        instance.metadata.retain(|key, _| key != FAILURE && key != FAILING_SINCE);
+        if self.health == Health::Passing {
+            return;
+        }
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().to_string();
+        let note = self.note.chars().filter(|char| !char.is_control()).take(NOTE_CHARS).collect();
+        let mut explained = instance.clone();
+        explained.metadata.extend([(FAILURE.to_owned(), note), (FAILING_SINCE.to_owned(), since)]);
+        // The health must be written even if the metadata has no room.
+        if explained.encode().is_ok() {
+            *instance = explained;
+        }
+    }
+}
+
 /// Checks an instance for ever. `instance` gives its current description. Calls `write` after each check at which the
 /// health differs from the `registered` one, so a write that failed is tried again.
 pub(super) async fn run<F: Future<Output = ()>>(
@@ -32,7 +61,7 @@ pub(super) async fn run<F: Future<Output = ()>>(
     check: &Check,
     permits: &Semaphore,
     registered: impl Fn() -> Health,
-    mut write: impl FnMut(Health) -> F,
+    mut write: impl FnMut(Verdict) -> F,
 ) {
     let mut state = HealthState::new(instance().health, check.rise, check.fall);
     let mut ticks = tokio::time::interval_at(first_tick(check), check.interval());
@@ -47,7 +76,7 @@ pub(super) async fn run<F: Future<Output = ()>>(
             info!(authority = %instance.authority(), %health, note = %observed.note, "the health of an instance changed");
         }
         if state.health() != registered() {
-            write(state.health()).await;
+            write(Verdict { health: state.health(), note: observed.note }).await;
         }
     }
 }
@@ -160,25 +189,25 @@ async fn check_one(
     known: watch::Receiver<Health>,
 ) {
     let Some(check) = &registered.instance.check else { return };
-    let write = |health| write(&client, &registered, health);
+    let write = |verdict| write(&client, &registered, verdict);
     run(|| registered.instance.clone(), check, &permits, || *known.borrow(), write).await;
 }
 
-async fn write(client: &Client, registered: &Registered, health: Health) {
-    let (service, id) = (&registered.service, &registered.id);
-    if let Err(error) = write_once(client, registered, health).await {
+async fn write(client: &Client, registered: &Registered, verdict: Verdict) {
+    let (service, id, health) = (&registered.service, &registered.id, verdict.health);
+    if let Err(error) = write_once(client, registered, &verdict).await {
         warn!(%service, %id, %health, %error, "the health of an instance was not stored; trying again");
     }
 }
 
-async fn write_once(client: &Client, registered: &Registered, health: Health) -> Result<(), Error> {
+async fn write_once(client: &Client, registered: &Registered, verdict: &Verdict) -> Result<(), Error> {
     let path = instance_path(&registered.service, &registered.id)?;
     let file = client.get(&*path).await?;
     let mut instance = Instance::decode(&file.contents)?;
-    if instance.health == health || !is_same_check(&instance, &registered.instance) {
+    if instance.health == verdict.health || !is_same_check(&instance, &registered.instance) {
         return Ok(());
     }
-    instance.health = health;
+    verdict.apply(&mut instance);
     // The condition protects a change by an operator at the same moment.
     client.set(path, instance.encode()?).if_generation(file.stat.content_generation).await.map(drop)
 }

@@ -136,7 +136,8 @@ impl Registration {
         let running = self.client.runtime().spawn(async move {
             let instance = || desired.borrow().value.clone();
             let health = || desired.borrow().value.health;
-            let write = async |health| set_health(&desired, health);
+            let write =
+                async |verdict: checker::Verdict| drop(update(&desired, |instance| verdict.apply(instance)));
             let permits = Semaphore::new(1);
             tokio::select! {
                 () = checker::run(instance, &check, &permits, health, write) => {}

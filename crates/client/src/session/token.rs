@@ -42,7 +42,7 @@ impl Token {
                 text(&read.map_err(|error| format!("cannot read the token in {}: {error}", path.display()))?)
             }
         };
-        let token = token.trim();
+        let token = bare(&token);
         if token.starts_with("-----BEGIN") {
             return Err("this is a certificate or a key, and not a token: give it as such".into());
         }
@@ -60,6 +60,18 @@ impl Token {
         request.metadata_mut().insert("authorization", value);
         Ok(request)
     }
+}
+
+/// A token without what people copy along with it: blanks, quotes, and the words before it in a header.
+fn bare(text: &str) -> &str {
+    let mut token = text;
+    for word in ["authorization:", "bearer ", ""] {
+        token = token.trim_matches(|char: char| char.is_whitespace() || matches!(char, '"' | '\''));
+        if token.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word)) {
+            token = &token[word.len()..];
+        }
+    }
+    token
 }
 
 /// Decodes a token file. A token has only ASCII characters, but some editors and shells write a byte order mark
@@ -90,6 +102,13 @@ mod tests {
         let error =
             Token::Given("-----BEGIN CERTIFICATE-----\n".into()).sign(()).await.expect_err("no token");
         assert!(error.contains("a certificate or a key"), "{error}");
+    }
+
+    #[test]
+    fn a_token_is_taken_out_of_quotes_and_headers() {
+        for text in ["AQ-x", "\"AQ-x\"\n", "'Bearer AQ-x'", "Authorization: bearer \"AQ-x\""] {
+            assert_eq!(bare(text), "AQ-x");
+        }
     }
 
     #[test]

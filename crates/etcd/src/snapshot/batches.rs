@@ -9,8 +9,8 @@ use crate::pb;
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_RECORDS: usize = 2_000;
 
-/// What the 1.5 MiB of a request leave for one record.
-const MAX_RECORD_BYTES: usize = (1536 << 10) - 17;
+/// What a request takes besides its records.
+const REQUEST_BYTES: usize = 17;
 
 /// The request for a step of the import with this id.
 pub fn import_request(id: u64, step: &ImportStep) -> pb::ImportRequest {
@@ -23,18 +23,24 @@ pub struct Batches<I> {
     records: I,
     /// The record that did not fit into the last portion.
     left_over: Option<Record>,
+    max_record_bytes: usize,
 }
 
 impl<I: Iterator<Item = Result<Record, Error>>> Batches<I> {
-    /// The portions of these records.
+    /// The portions of these records, for requests of 1.5 MiB.
     pub fn of(records: I) -> Batches<I> {
-        Batches { records, left_over: None }
+        Batches::up_to(1536 << 10, records)
+    }
+
+    /// The same for requests of this size.
+    pub fn up_to(request_bytes: usize, records: I) -> Batches<I> {
+        Batches { records, left_over: None, max_record_bytes: request_bytes.saturating_sub(REQUEST_BYTES) }
     }
 
     fn fill(&mut self) -> Result<Vec<Record>, Error> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.left_over.take().map(Ok).or_else(|| self.records.next()).transpose()? {
-            bytes += size_of(&record)?;
+            bytes += size_of(&record, self.max_record_bytes)?;
             if (bytes > BATCH_BYTES && !batch.is_empty()) || batch.len() == BATCH_RECORDS {
                 self.left_over = Some(record);
                 break;
@@ -53,10 +59,10 @@ impl<I: Iterator<Item = Result<Record, Error>>> Iterator for Batches<I> {
     }
 }
 
-fn size_of(record: &Record) -> Result<usize, Error> {
+fn size_of(record: &Record, max_bytes: usize) -> Result<usize, Error> {
     let counter = postcard::ser_flavors::Size::default();
     let bytes = postcard::serialize_with_flavor(record, counter).expect("a record can be encoded");
-    if bytes <= MAX_RECORD_BYTES {
+    if bytes <= max_bytes {
         return Ok(bytes);
     }
     let version = match record {

@@ -111,6 +111,8 @@ pub struct Effects {
 /// What the rest of the state means for a call.
 pub(crate) struct Surroundings<'a> {
     pub(crate) principal: &'a Principal,
+    /// The token that proves the principal was revoked.
+    pub(crate) is_revoked: bool,
     pub(crate) acls_allow: bool,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
@@ -170,6 +172,7 @@ impl Keyspace {
         let is_corrupt = self.alarms.iter().any(|alarm| alarm.is_corruption);
         match operation {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
+            _ if around.is_revoked => Err(Error::InvalidToken),
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),

@@ -43,6 +43,9 @@ pub const SINCE_VERSION: u32 = 3;
 /// Maximum size of an encoded request with a [`Call`]: etcd's 1.5 MiB, and room for the other fields.
 pub const MAX_CALL_BYTES: usize = (1536 + 64) << 10;
 
+/// The same from [`HISTORY_VERSION`](crate::HISTORY_VERSION) on: 10 MiB, the most that etcd recommends.
+pub const MAX_LARGE_CALL_BYTES: usize = (10 * 1024 + 64) << 10;
+
 /// Maximum size of the keyspace, with its history, unless the root directory has a quota of bytes.
 pub const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter, check_order};
-use crate::keyspace::{Alarm, Error, Import, Keyspace, MAX_CALL_BYTES, Sender, Totals};
+use crate::keyspace::{Alarm, Error, Import, Keyspace, MAX_LARGE_CALL_BYTES, Sender, Totals};
 
 /// A version has a few numbers more than the call that made it.
-const MAX_RECORD_BYTES: usize = MAX_CALL_BYTES + 128;
+const MAX_RECORD_BYTES: usize = MAX_LARGE_CALL_BYTES + 128;
 
 #[derive(Serialize, Deserialize)]
 struct Head {

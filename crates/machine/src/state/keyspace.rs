@@ -28,6 +28,15 @@ impl State {
         Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))
     }
 
+    /// Refuses a caller that may not take a step of an import.
+    ///
+    /// # Errors
+    /// As the step itself would.
+    pub fn permit_import(&self, principal: &Principal, token: Option<&Token>) -> Result<(), Error> {
+        Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))?
+            .permit_administration()
+    }
+
     /// Whether every caller may do everything with the keyspace.
     pub fn keyspace_is_open(&self) -> bool {
         self.keyspace_access(&Principal::anonymous(), None).is_ok()
@@ -49,6 +58,7 @@ impl State {
         &mut self,
         call: Call,
         principal: &Principal,
+        is_revoked: bool,
         effects: &mut Effects,
     ) -> Outcome {
         if self.version < SINCE_VERSION {
@@ -56,6 +66,7 @@ impl State {
         }
         let around = Surroundings {
             principal,
+            is_revoked,
             acls_allow: self.acls_open_keyspace(principal),
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,

@@ -61,7 +61,7 @@ pub(super) fn report_snapshot(observer: &Observer, caller: &Caller, revision: i6
 }
 
 fn user(caller: &Caller) -> Option<String> {
-    caller.token.as_ref().map(|token| token.user.clone()).filter(|user| !user.is_empty())
+    caller.user().map(str::to_owned)
 }
 
 pub(super) fn sender(caller: &Caller) -> Arc<Sender> {

@@ -1,5 +1,7 @@
 //! The service Auth: users, roles, passwords and tokens.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bramah_etcd::pb::permission::Type;
@@ -9,13 +11,16 @@ use bytes::Bytes;
 
 use super::caller::Caller;
 use super::service::Etcd;
-use super::tokens;
+use crate::identity::etcd_tokens;
 
 /// The cost of bcrypt, as in etcd.
 const COST: u32 = 10;
 
 /// An imported hash with a higher cost is never tried, because it would keep all others from signing in.
 const MAX_COST: u32 = 15;
+
+/// How long a password waits for its turn: long enough for a thousand clients that start together. They do not retry.
+const HASHING_LIMIT: Duration = Duration::from_secs(60);
 
 /// bcrypt would ignore further bytes.
 const MAX_PASSWORD_BYTES: usize = 72;
@@ -66,7 +71,9 @@ impl Etcd {
         }
         self.administered(caller).await?;
         let salt = rand::random();
-        let hash = self.in_turn(&self.hashing, move || bcrypt::hash_with_salt(password, COST, salt)).await?;
+        let hash = self
+            .in_turn(&self.hashing, HASHING_LIMIT, move || bcrypt::hash_with_salt(password, COST, salt))
+            .await?;
         Ok(hash.map_err(|error| Status::new(Code::Internal, error))?.to_string().into())
     }
 
@@ -98,7 +105,7 @@ impl Etcd {
         }
         let hash = auth.user(&name).map_err(|_| Status::AUTH_FAILED)?.password.clone().ok_or(NO_PASSWORD)?;
         let verify = move || matches(&password, &hash);
-        if !self.in_turn(&self.hashing, verify).await? {
+        if !self.in_turn(&self.hashing, HASHING_LIMIT, verify).await? {
             return Err(Status::AUTH_FAILED);
         }
         if auth.token_key().is_none() {
@@ -109,7 +116,7 @@ impl Etcd {
             (self.front.sources.clock.now_ms() / 1_000).saturating_add(self.options.token_lifetime.as_secs());
         // With the revision at which the password was read: if it has changed since, the token is invalid.
         let token = Token { user: name, revision: auth.revision() };
-        let token = tokens::sign(&key.ok_or(Status::AUTH_NOT_ENABLED)?, token, ends);
+        let token = etcd_tokens::sign(&key.ok_or(Status::AUTH_NOT_ENABLED)?, token, ends);
         Ok(pb::AuthenticateResponse { header: Some(self.current_header()), token })
     }
 

@@ -2,7 +2,6 @@
 
 use bramah_cell::{Change, ChangeError, Member, ReplicaId};
 use bramah_etcd::{Code, Status, pb};
-use bramah_machine::keyspace::Error;
 use http::Uri;
 use tokio::time::Instant;
 
@@ -16,24 +15,51 @@ use crate::audit;
 /// How many numbers a new member tries, because those of removed members are never used again.
 const NUMBERS_TRIED: u64 = 100;
 
+const NOT_AN_ADMINISTRATOR: Status = Status::of(
+    Code::PermissionDenied,
+    "etcdserver: permission denied: changing the members needs the right to change the ACL of /",
+);
+
 impl Etcd {
-    /// Everybody may list the members, as in the status of a replica.
-    pub(super) async fn members(
+    /// As in etcd, every user may list the members. Without Auth everybody may, as in the status of a replica.
+    pub(super) async fn list_members(
         &self,
+        caller: &Caller,
         request: pb::MemberListRequest,
     ) -> Result<pb::MembersResponse, Status> {
         if request.linearizable {
             self.barrier().await?;
         }
+        if self.front.cell.read(|state| state.keyspace().auth().is_enabled()) {
+            self.permit(caller, |_| Ok(())).await?;
+        }
+        Ok(self.members(caller))
+    }
+
+    /// A caller at `etcd.listen` gets that port of each member, because a firewall may close the other one.
+    fn client_address(&self, caller: &Caller, id: ReplicaId, member: &Member) -> String {
+        let port = || self.overview.etcd_port_of(id).unwrap_or(self.front.sources.etcd_port);
+        match member
+            .client_address
+            .rsplit_once(':')
+            .filter(|_| caller.is_at_etcd_port)
+            .map(|(host, _)| (host, port()))
+        {
+            Some((host, port @ 1..)) => format!("{host}:{port}"),
+            _ => member.client_address.clone(),
+        }
+    }
+
+    fn members(&self, caller: &Caller) -> pb::MembersResponse {
         let scheme = if self.tls { "https" } else { "http" };
         let members = self.front.cell.members().into_iter().map(|(id, member, votes)| pb::Member {
             id,
             name: format!("replica-{id}"),
             peer_ur_ls: vec![format!("{scheme}://{}", member.peer_address)],
-            client_ur_ls: vec![format!("{scheme}://{}", member.client_address)],
+            client_ur_ls: vec![format!("{scheme}://{}", self.client_address(caller, id, &member))],
             is_learner: !votes,
         });
-        Ok(pb::MembersResponse { header: Some(self.header(0)), members: members.collect() })
+        pb::MembersResponse { header: Some(self.header(0)), members: members.collect() }
     }
 
     /// A new member is always a learner. Its port for clients is taken to be the one below that for peers, as both etcd
@@ -60,7 +86,7 @@ impl Etcd {
                 }
                 changed => changed.map_err(|error| failures::of_change(&error))?,
             }
-            let pb::MembersResponse { header, members } = self.members_after_change(id).await?;
+            let pb::MembersResponse { header, members } = self.members_after_change(caller, id).await;
             return Ok(pb::MemberAddResponse {
                 header,
                 member: members.iter().find(|new| new.id == id).cloned(),
@@ -119,7 +145,7 @@ impl Etcd {
         let (_, member, votes) = found.ok_or(Status::MEMBER_NOT_FOUND)?;
         let changed = self.change_members(caller, operation, id, change(member, votes)?).await;
         changed.map_err(|error| failures::of_change(&error))?;
-        self.members_after_change(id).await
+        Ok(self.members_after_change(caller, id).await)
     }
 
     async fn change_members(
@@ -136,11 +162,11 @@ impl Etcd {
         Ok(())
     }
 
-    async fn members_after_change(&self, changed: ReplicaId) -> Result<pb::MembersResponse, Status> {
+    async fn members_after_change(&self, caller: &Caller, changed: ReplicaId) -> pb::MembersResponse {
         // A replica that was itself removed never sees the change.
         let limit = if changed == self.front.cell.replica() { CALL_LIMIT / 10 } else { CALL_LIMIT / 2 };
         let _ = self.front.read_barrier(Instant::now() + limit).await;
-        self.members(pb::MemberListRequest::default()).await
+        self.members(caller)
     }
 
     /// The members concern the whole cell, so the caller must administer both the keyspace and the tree.
@@ -150,7 +176,7 @@ impl Etcd {
             .front
             .cell
             .read(|state| state.permissions(&caller.identity.principal).permit_administration());
-        may.map_err(|_| Error::PermissionDenied.into())
+        may.map_err(|_| NOT_AN_ADMINISTRATOR)
     }
 }
 

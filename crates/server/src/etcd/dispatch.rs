@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use bramah_etcd::framing::decode;
-use bramah_etcd::{Method, Status, pb};
+use bramah_etcd::{Code, Method, Status, pb};
 use bramah_machine::keyspace::{AuthChange, KeyRange};
-use bramah_wire::transport;
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
 use http::HeaderMap;
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
 use super::service::Etcd;
 use super::{failures, translate};
-use crate::metrics::{RequestKind, RequestOutcome};
+use crate::front::connection::Connection;
+use crate::metrics::{CountedCall, RequestKind, RequestOutcome};
 
 impl Etcd {
     /// Answers a call that came with these headers on this connection.
@@ -21,17 +23,16 @@ impl Etcd {
         self: &Arc<Self>,
         method: Method,
         headers: &HeaderMap,
-        connection: Option<&transport::Caller>,
+        connection: &Connection,
         requests: Requests,
     ) -> Result<Answer, Status> {
-        let arrival = self.front.observer.arrival();
+        let (arrival, counted) = (self.front.observer.arrival(), self.counts.begin(method));
         let answer = async {
-            let caller = &Caller::of(&self.front, headers, connection).await?;
-            self.require_leader(caller).await?;
+            let caller = &self.admit(method, headers, connection).await?;
             let request = match method {
-                Method::Watch => return Ok(self.watch(caller, requests)),
+                Method::Watch => return Ok(self.watch(caller, requests.peeked().await?)),
                 Method::LeaseKeepAlive => return Ok(self.keep_alive(caller, requests)),
-                _ => requests.only().await?,
+                _ => requests.only(self.options.max_request_bytes).await?,
             };
             match method {
                 Method::Range => self.range(caller, decode(request)?).await,
@@ -42,11 +43,17 @@ impl Etcd {
                 _ => Box::pin(self.rare_call(method, caller, request)).await,
             }
         };
-        let answer = answer.await;
+        let answer = answer.await.map_err(|status| self.explained(status));
         if let Some(kind) = kind_of(method) {
             arrival.count_now(kind, answer.as_ref().err().map_or(RequestOutcome::Ok, failures::outcome));
         }
-        answer
+        match answer {
+            Ok(Answer::Pieces(pieces)) => Ok(Answer::Pieces(counted_at_end(pieces, counted))),
+            answer => {
+                counted.end(answer.as_ref().err().map_or(Code::Ok, |status| status.code));
+                answer
+            }
+        }
     }
 
     async fn rare_call(
@@ -65,7 +72,7 @@ impl Etcd {
             Method::MemberAdd => Answer::of(&self.add_member(caller, decode(request)?).await?),
             Method::MemberRemove => Answer::of(&self.remove_member(caller, decode(request)?).await?),
             Method::MemberUpdate => Answer::of(&self.update_member(caller, decode(request)?).await?),
-            Method::MemberList => Answer::of(&self.members(decode(request)?).await?),
+            Method::MemberList => Answer::of(&self.list_members(caller, decode(request)?).await?),
             Method::MemberPromote => Answer::of(&self.promote_member(caller, decode(request)?).await?),
             Method::Alarm => Answer::of(&self.alarm(caller, decode(request)?).await?),
             Method::Status => Answer::of(&self.status(caller)?),
@@ -101,6 +108,23 @@ impl Etcd {
     }
 }
 
+fn counted_at_end(
+    mut pieces: BoxStream<'static, Result<Bytes, Status>>,
+    counted: CountedCall,
+) -> BoxStream<'static, Result<Bytes, Status>> {
+    let mut counted = Some(counted);
+    Box::pin(stream::poll_fn(move |context| {
+        pieces.poll_next_unpin(context).map(|next| {
+            if let Some(counted) = counted.take_if(|_| !matches!(next, Some(Ok(_)))) {
+                counted.end(
+                    next.as_ref().and_then(|last| last.as_ref().err()).map_or(Code::Ok, |status| status.code),
+                );
+            }
+            next
+        })
+    }))
+}
+
 /// The calls of Auth that need nothing but the state machine.
 fn plain_auth_change(method: Method, request: Bytes) -> Result<AuthChange, Status> {
     Ok(match method {
@@ -122,10 +146,7 @@ fn plain_auth_change(method: Method, request: Bytes) -> Result<AuthChange, Statu
             AuthChange::RevokePermission { role, range: KeyRange { start: key, end: range_end } }
         }
         _ => {
-            return Err(Status::new(
-                bramah_etcd::Code::Unimplemented,
-                format_args!("unknown method {}", method.path()),
-            ));
+            return Err(Status::new(Code::Unimplemented, format_args!("unknown method {}", method.path())));
         }
     })
 }

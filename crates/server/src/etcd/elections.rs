@@ -45,6 +45,14 @@ impl Drop for Waiting {
     }
 }
 
+/// The place of a candidate at a revision.
+struct Place {
+    before: Option<Arc<Version>>,
+    /// When its key was last written.
+    written: i64,
+    revision: i64,
+}
+
 /// A transaction that does a step if a key has this property.
 fn provided(key: &Bytes, target: Target, step: Step) -> Operation {
     let compare = Compare { range: KeyRange::key(key.clone()), target, holds_if: [false, true, false] };
@@ -109,17 +117,25 @@ impl Etcd {
             tokio::spawn(Arc::clone(self).enter(caller.clone(), key.clone(), put(&key, &value, lease)));
         let (mut waiting, created, written) = entering.await.map_err(|_| Status::STOPPED)??;
         let own = Version { key: key.clone(), created, ..Version::default() };
-        let (mut before, mut revision) = self.candidate_before(caller, &name, &own).await?;
-        if before.is_some() {
-            let caller = &caller.continuing();
+        let mut place = self.place_of(caller, &name, &own).await?;
+        let caller = &caller.continuing();
+        if place.before.is_some() {
             waiting.key = Some((key.clone(), written));
-            while let Some(other) = before {
-                self.await_deletion(caller, [other.key.clone(), key.clone()], revision).await?;
-                (before, revision) = self.candidate_before(caller, &name, &own).await?;
+            while let Some(other) = &place.before {
+                self.await_deletion(caller, [other.key.clone(), key.clone()], place.revision).await?;
+                place = self.place_of(caller, &name, &own).await?;
             }
             // The lease may have ended, and this replica may not know yet.
             self.barrier().await?;
-            revision = self.candidate_before(caller, &name, &own).await?.1;
+            place = self.place_of(caller, &name, &own).await?;
+        }
+        let mut revision = place.revision;
+        if place.written != written {
+            // A later call with this lease would delete the key if it were cancelled. Writing the key prevents that.
+            let touch = Step::Put(Put { key: key.clone(), ..Put::default() });
+            let applied = self.write(caller, provided(&key, Target::Created(created), touch)).await?;
+            let Reply::Txn(true, _) = applied.reply else { return Err(EXPIRED) };
+            revision = applied.revision;
         }
         waiting.key = None;
         let leader = pb::LeaderKey { name, key, rev: own.created, lease };
@@ -141,19 +157,18 @@ impl Etcd {
         Ok((Waiting { writer: Arc::clone(&self.writer), caller: caller.continuing(), key }, created, written))
     }
 
-    /// The candidate before one that still exists, and the revision at which this holds.
-    async fn candidate_before(
-        &self,
-        caller: &Caller,
-        name: &[u8],
-        own: &Version,
-    ) -> Result<(Option<Arc<Version>>, i64), Status> {
+    /// Fails if the candidate no longer exists.
+    async fn place_of(&self, caller: &Caller, name: &[u8], own: &Version) -> Result<Place, Status> {
         let last_two =
             Query { limit: 2, descending: true, created: (0, own.created), ..first_candidate(name) };
         let (found, revision) = self.read(caller, &last_two).await?;
         let (own, others): (Vec<_>, Vec<_>) =
             found.versions.into_iter().partition(|version| version.key == own.key);
-        if own.is_empty() { Err(EXPIRED) } else { Ok((others.into_iter().next(), revision)) }
+        Ok(Place {
+            before: others.into_iter().next(),
+            written: own.first().ok_or(EXPIRED)?.revision,
+            revision,
+        })
     }
 
     /// Waits until one of these keys may have been deleted after a revision.

@@ -7,6 +7,7 @@ use bramah_etcd::{Code, Status};
 use bramah_machine::keyspace::Error;
 use bramah_wire::v1::{self, failure};
 
+use crate::admission::NoMemory;
 use crate::front::calls::outage_failure;
 use crate::metrics::RequestOutcome;
 
@@ -44,7 +45,18 @@ pub(super) fn of_change(error: &ChangeError) -> Status {
         ChangeError::Unknown { .. } | ChangeError::Removed { .. } => Status::MEMBER_NOT_FOUND,
         ChangeError::AddressTaken { .. } => Status::PEER_URL_EXISTS,
         ChangeError::BadAddress { .. } => Status::BAD_MEMBER_URLS,
+        ChangeError::NoLiveMajority { .. } => Status::of(Code::Unavailable, "etcdserver: unhealthy cluster"),
+        ChangeError::NoVoterLeft => Status::of(
+            Code::FailedPrecondition,
+            "etcdserver: re-configuration failed due to not enough started members",
+        ),
         _ => Status::new(Code::FailedPrecondition, error),
+    }
+}
+
+impl From<NoMemory> for Status {
+    fn from(error: NoMemory) -> Status {
+        Status::new(Code::ResourceExhausted, error)
     }
 }
 

@@ -19,7 +19,7 @@ fn etcd_requests() {
             deframer.push(Bytes::copy_from_slice(bytes));
             let framed = std::iter::from_fn(|| deframer.pop().ok().flatten());
             let requests = framed.chain(json::requests(Method::Txn, bytes).unwrap_or_default());
-            requests.filter_map(|request| translate::txn(decode(request).ok()?).ok()).collect::<Vec<_>>()
+            requests.filter_map(|request| translate::txn(decode(request).ok()?, 128).ok()).collect::<Vec<_>>()
         });
         let calls = transactions.iter().chain(&transactions).zip(1..).map(|(txn, number)| {
             let origin = Origin { sender: 1, number, settled: 0 };

@@ -7,29 +7,28 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bramah_etcd::Method;
-use bramah_wire::transport::Caller;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Frame;
-use hyper::body::Incoming;
 use tonic::body::Body;
 
 use super::exchange::{Answer, Requests};
 use super::service::Etcd;
+use crate::front::connection::Connection;
 
 /// Answers one call.
 pub(crate) async fn serve(
     etcd: Arc<Etcd>,
     method: Method,
-    request: Request<Incoming>,
-    connection: Caller,
+    request: Request<Body>,
+    connection: Connection,
 ) -> Response<Body> {
     etcd.front.observer.note_grpc_call(Some(connection.remote));
     let (head, body) = request.into_parts();
-    let requests = Requests::arriving(method, body, etcd.incomplete.reservation(connection.remote));
-    let answer = etcd.call(method, &head.headers, Some(&connection), requests).await;
+    let requests = Requests::arriving(method, body, etcd.options.max_request_bytes);
+    let answer = etcd.call(method, &head.headers, &connection, requests).await;
     let mut response = Response::new(Body::empty());
     // The map of the request has the room already.
     *response.headers_mut() = head.headers;

@@ -3,27 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_etcd::framing::{frame, put_prefix};
+use bramah_etcd::framing::frame;
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
-use bytes::Bytes;
 use futures_util::stream;
-use prost::Message;
 use prost::encoding::message;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES};
-use super::service::{Etcd, MAX_RESPONSE_BYTES};
+use super::long_responses::{KVS_FIELD, LongResponse};
+use super::service::Etcd;
 use super::translate::{self, shown};
 
-/// The number of the field `kvs` in the response to a read.
-const KVS_FIELD: u32 = 2;
-
-/// A longer reply to a write is encoded on another thread.
+/// A longer reply to a write is prepared on another thread.
 const SHORT_REPLY_BYTES: u64 = 2 << 20;
 
 /// The size of the responses of a `RangeStream`.
@@ -36,13 +31,14 @@ impl Etcd {
     pub(super) async fn range(&self, caller: &Caller, request: pb::RangeRequest) -> Result<Answer, Status> {
         let (serializable, query) = (request.serializable, translate::query(request)?);
         let (versions, mut response) = self.find(caller, &query, serializable).await?;
-        if let [] | [_] = versions[..] {
+        if versions.len() <= 1 && versions.iter().all(|version| version.value.len() <= CHUNK_BYTES) {
             response.kvs.extend(versions.iter().map(|version| shown(version, &query)));
             return Ok(Answer::of(&response));
         }
         let count = versions.len();
-        let encode = move || encode_lazily(&response, versions, query);
-        if count > 1_000 { Box::pin(self.long(encode)).await? } else { encode() }
+        let measure = move || long_range(&response, versions, query);
+        if count > 1_000 { Box::pin(self.long(measure)).await? } else { measure() }
+            .into_answer(&caller.memory)
     }
 
     pub(super) async fn range_stream(
@@ -50,17 +46,18 @@ impl Etcd {
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<Answer, Status> {
-        let (serializable, mut query) = (request.serializable, translate::query(request)?);
+        let (serializable, query) = (request.serializable, translate::query(request)?);
         if !query.is_in_key_order() && !query.limits_first {
             return Err(Status::of(Code::Unimplemented, "RangeStream does not support custom sort orders"));
         }
         if query.has_filter() {
             return Err(Status::of(Code::Unimplemented, "RangeStream does not support revision filters"));
         }
-        query.sort_by = Default::default();
         let (versions, last) = self.find(caller, &query, serializable).await?;
+        let charge = caller.memory.take(size_of_val(&versions[..]))?;
         let (mut versions, mut last) = (versions.into_iter(), Some(last));
         let responses = std::iter::from_fn(move || {
+            let _until_the_end = &charge;
             last.as_ref()?;
             let (mut kvs, mut bytes) = (Vec::new(), 0);
             while let Some(version) = (bytes < STREAMED_BYTES).then(|| versions.next()).flatten() {
@@ -82,6 +79,9 @@ impl Etcd {
         serializable: bool,
     ) -> Result<(Vec<Arc<Version>>, pb::RangeResponse), Status> {
         self.prepare_read(serializable).await?;
+        if serializable {
+            self.permit(caller, |access| access.permit_read(&query.range)).await?;
+        }
         let (Found { versions, more, count }, revision) = self.read(caller, query).await?;
         let header = Some(self.header(revision));
         Ok((versions, pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 }))
@@ -94,7 +94,7 @@ impl Etcd {
 
     async fn change_keys(&self, caller: &Caller, operation: Operation) -> Result<Answer, Status> {
         self.write_delay.wait(&operation).await;
-        self.answer(self.write(caller, operation).await?).await
+        self.answer(caller, self.write(caller, operation).await?).await
     }
 
     pub(super) async fn txn(&self, caller: &Caller, request: pb::TxnRequest) -> Result<Answer, Status> {
@@ -106,31 +106,37 @@ impl Etcd {
         });
         // etcd reads a transaction with no operations locally, too, although its comparisons may then be stale.
         let serializable = serializable && !(request.success.is_empty() && request.failure.is_empty());
-        let txn = translate::txn(request)?;
+        let txn = translate::txn(request, self.options.max_txn_ops)?;
         if !txn.steps().all(|step| matches!(step, Step::Read(_))) {
             return self.change_keys(caller, Operation::Txn(txn)).await;
         }
         self.prepare_read(serializable).await?;
+        if serializable {
+            self.permit(caller, |access| txn.permit(&access)).await?;
+        }
         let keyspace =
             self.look(caller, |keyspace, access| txn.permit(&access).map(|()| keyspace.clone()))?;
         let is_long = txn.compares_ranges();
         let read = move || keyspace.read_txn(txn);
-        self.answer(if is_long { Box::pin(self.long(read)).await? } else { read() }?).await
+        self.answer(caller, if is_long { Box::pin(self.long(read)).await? } else { read() }?).await
     }
 
-    async fn answer(&self, applied: Applied) -> Result<Answer, Status> {
-        let (is_long, header) = (applied.reply.is_long(SHORT_REPLY_BYTES), self.header(0));
-        let memory = is_long.then(|| Arc::clone(&self.unsent));
-        let encode = move || match translate::response(applied, header)? {
-            Response::ResponseRange(response) => bounded(&response, memory),
-            Response::ResponsePut(response) => bounded(&response, memory),
-            Response::ResponseDeleteRange(response) => bounded(&response, memory),
-            Response::ResponseTxn(response) => bounded(&response, memory),
-        };
-        match is_long {
+    async fn answer(&self, caller: &Caller, applied: Applied) -> Result<Answer, Status> {
+        let header = self.header(0);
+        if !applied.reply.is_long(CHUNK_BYTES as u64) {
+            return Ok(match translate::response(applied, header)? {
+                Response::ResponseRange(response) => Answer::of(&response),
+                Response::ResponsePut(response) => Answer::of(&response),
+                Response::ResponseDeleteRange(response) => Answer::of(&response),
+                Response::ResponseTxn(response) => Answer::of(&response),
+            });
+        }
+        let (is_slow, memory) = (applied.reply.is_long(SHORT_REPLY_BYTES), caller.memory.clone());
+        let prepare = move || LongResponse::of(translate::response(applied, header)?).0.into_answer(&memory);
+        match is_slow {
             // A write was done by now, which only this error allows for.
-            true => Box::pin(self.long(encode)).await.map_err(|_| Status::TIMED_OUT)?,
-            false => encode(),
+            true => Box::pin(self.long(prepare)).await.map_err(|_| Status::TIMED_OUT)?,
+            false => prepare(),
         }
     }
 
@@ -151,59 +157,10 @@ impl Etcd {
     }
 }
 
-fn check_length(length: usize) -> Result<(), Status> {
-    if length > MAX_RESPONSE_BYTES { Err(translate::REPLY_TOO_LARGE) } else { Ok(()) }
-}
-
-/// Encodes a response, which takes its length from `memory` until it is sent.
-fn bounded(response: &impl Message, memory: Option<Arc<Semaphore>>) -> Result<Answer, Status> {
-    struct Counted {
-        bytes: Bytes,
-        _taken: OwnedSemaphorePermit,
-    }
-    impl AsRef<[u8]> for Counted {
-        fn as_ref(&self) -> &[u8] {
-            &self.bytes
-        }
-    }
-    let Some(memory) = memory else { return Ok(Answer::of(response)) };
-    let length = u32::try_from(response.encoded_len()).unwrap_or(u32::MAX);
-    let taken = memory.try_acquire_many_owned(length).map_err(|_| translate::REPLY_TOO_LARGE)?;
-    Ok(Answer::One(Bytes::from_owner(Counted { bytes: frame(response), _taken: taken })))
-}
-
-/// Encodes the keys of a response only as its client takes them, so that a large one needs little memory.
-fn encode_lazily(
-    response: &pb::RangeResponse,
-    versions: Vec<Arc<Version>>,
-    query: Query,
-) -> Result<Answer, Status> {
-    let lengths = versions.iter().map(|version| message::encoded_len(KVS_FIELD, &shown(version, &query)));
-    let length = response.encoded_len() + lengths.sum::<usize>();
-    check_length(length)?;
-    let (mut piece, mut versions) = (Vec::with_capacity(length.min(CHUNK_BYTES) + 8), versions.into_iter());
-    put_prefix(length, &mut piece);
-    response.encode_raw(&mut piece);
-    let pieces = std::iter::from_fn(move || {
-        while let Some(version) = (piece.len() < CHUNK_BYTES).then(|| versions.next()).flatten() {
-            message::encode(KVS_FIELD, &shown(&version, &query), &mut piece);
-        }
-        (!piece.is_empty()).then(|| Ok(Bytes::from(std::mem::take(&mut piece))))
-    });
-    Ok(Answer::Pieces(Box::pin(stream::iter(pieces))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_responses_share_their_memory_until_they_are_sent() {
-        let (memory, response) = (Arc::new(Semaphore::new(150)), pb::Name { name: "n".repeat(100) });
-        let encode = || bounded(&response, Some(Arc::clone(&memory)));
-        let first = encode();
-        assert_eq!((first.is_ok(), encode().err()), (true, Some(translate::REPLY_TOO_LARGE)));
-        drop(first);
-        assert!(encode().is_ok());
-    }
+fn long_range(response: &pb::RangeResponse, versions: Vec<Arc<Version>>, query: Query) -> LongResponse {
+    let length =
+        versions.iter().map(|version| message::encoded_len(KVS_FIELD, &shown(version, &query))).sum();
+    let bytes = size_of_val(&versions[..]);
+    let keys = versions.into_iter().map(move |version| shown(&version, &query));
+    LongResponse::new(response, KVS_FIELD, keys, length, bytes)
 }

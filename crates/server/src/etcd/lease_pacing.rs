@@ -1,16 +1,16 @@
 //! Keeps a client that floods the replica with calls for leases from slowing down the others.
 //!
-//! While other clients use the replica, the calls of each connection are delayed so that they keep to a rate (the generic
-//! cell rate algorithm). Delayed calls go on together. They then share a log entry, and the cell is idle in between.
+//! While other clients use the replica, the calls of each connection are delayed so that they keep to a rate.
+//! Delayed calls go on together. They then share a log entry, and the cell is idle in between.
 //!
 //! The delay is short compared with the time of a lease. A client with very many calls under way therefore exceeds the rate.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::admission::RateLimiter;
 
 /// A connection that has paused may make the calls of this time at once.
 const BURST: Duration = Duration::from_millis(100);
@@ -21,22 +21,13 @@ const STEP_MS: u64 = 10;
 /// A keep-alive costs less than a grant, because it needs no call of its own.
 const RENEWALS_PER_CHANGE: u32 = 6;
 
-/// How often connections without a delay are forgotten.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Decides when calls of one kind go on.
 pub(super) struct LeasePacing {
-    /// The time that one call uses up.
-    interval: Duration,
+    limiter: RateLimiter<SocketAddr>,
+    /// How many calls take the longest delay.
+    max_calls: usize,
     max_delay: Duration,
     began: Instant,
-    table: Mutex<Table>,
-}
-
-struct Table {
-    /// When the calls that each connection has made are paid for.
-    paid_until: BTreeMap<SocketAddr, Instant>,
-    swept: Instant,
 }
 
 impl LeasePacing {
@@ -51,29 +42,17 @@ impl LeasePacing {
     }
 
     fn new(rate: u32, max_delay: Duration) -> Self {
-        let began = Instant::now();
-        let table = Mutex::new(Table { paid_until: BTreeMap::new(), swept: began });
-        Self {
-            interval: Duration::from_secs(1).checked_div(rate).unwrap_or_default(),
-            max_delay,
-            began,
-            table,
-        }
+        let max_calls = (f64::from(rate) * max_delay.as_secs_f64()).ceil() as usize;
+        Self { limiter: RateLimiter::new(rate, BURST), max_calls, max_delay, began: Instant::now() }
     }
 
     /// When calls that have waited since they `arrived` may go on; `None` for now.
     pub(super) fn admit(&self, connection: SocketAddr, calls: usize, arrived: Instant) -> Option<Instant> {
-        let (now, latest, mut table) = (Instant::now(), arrived + self.max_delay, self.table.lock());
-        if now - table.swept > SWEEP_INTERVAL {
-            table.swept = now;
-            table.paid_until.retain(|_, paid_until| *paid_until > now);
-        }
-        let paid_until = table.paid_until.entry(connection).or_insert(now);
-        let due = now + paid_until.saturating_duration_since(now + BURST);
+        let (now, latest) = (Instant::now(), arrived + self.max_delay);
         // Calls beyond the longest delay are free, so that a flood is soon paid for.
-        if due <= latest {
-            *paid_until = now.max(*paid_until) + (self.interval * calls as u32).min(self.max_delay);
-        }
+        let (Ok(delay) | Err(delay)) =
+            self.limiter.admit(connection, calls.min(self.max_calls) as u32, latest - now);
+        let due = now + delay;
         (due.min(latest) > now).then(|| self.next_step(due).min(latest))
     }
 
@@ -121,7 +100,6 @@ mod tests {
         delays(&pacing, 1, 100_000, Instant::now());
         pacing.admit(SocketAddr::from(([127, 0, 0, 1], 3)), 100_000, Instant::now());
         sleep(pacing.max_delay + BURST * 2).await;
-        assert_eq!(delays(&pacing, 2, 1, Instant::now()), [0]);
-        assert_eq!(pacing.table.lock().paid_until.len(), 1);
+        assert_eq!([1, 3].map(|port| delays(&pacing, port, 1, Instant::now())), [[0], [0]]);
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::{Status, pb};
-use bramah_machine::Principal;
 use bramah_machine::keyspace::{Error, Operation};
 use futures_util::FutureExt;
 use tempfile::TempDir;
@@ -13,22 +12,22 @@ use tokio::time::{Instant, advance};
 use super::caller::Caller;
 use super::keep_alives::Turn;
 use super::service::Etcd;
-use crate::etcd_options::EtcdOptions;
-use crate::front::authenticator::Identity;
-use crate::front::testing::{alone, front};
+use crate::front::testing::{alone, connection, front};
+use crate::options::EtcdOptions;
+use crate::overview::Overview;
 
 async fn without_replies() -> (TempDir, Arc<Etcd>) {
     let folder = tempfile::tempdir().expect("a folder");
-    let etcd = Etcd::new(front(alone(folder.path()).await), EtcdOptions::default(), false, 1);
+    let front = front(alone(folder.path()).await);
+    let etcd =
+        Etcd::new(Arc::clone(&front), Arc::new(Overview::new(front)), EtcdOptions::default(), false, 1);
     let has_keyspace = async { while etcd.await_keyspace().await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(60), has_keyspace).await.expect("the version is raised");
     (folder, Arc::new(etcd))
 }
 
 fn caller(port: u16) -> Caller {
-    let (identity, address) =
-        (Identity::without_token(Principal::anonymous()), ([127, 0, 0, 1], port).into());
-    Caller { identity, token: None, address: Some(address), needs_leader: false }
+    Caller { address: Some(([127, 0, 0, 1], port).into()), ..Caller::internal(connection(port).memory) }
 }
 
 /// Polls a call once, so that it gets as far as it can without waiting.

@@ -71,6 +71,11 @@ impl Etcd {
         Ok(pb::AlarmResponse { header: Some(self.current_header()), alarms })
     }
 
+    /// Whether an operator has raised the alarm `CORRUPT`.
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.front.cell.read(|state| state.keyspace().alarms().any(|alarm| alarm.is_corruption))
+    }
+
     /// Why `/health` fails, in the words of etcd. Alarms with the excluded names do not count.
     pub(crate) async fn illness(&self, serializable: bool, excluded: &[&str]) -> Option<String> {
         let alarms = self.front.cell.read(|state| self.alarms(state));

@@ -4,20 +4,21 @@
 //! file of the service. All services use the keyspace through [`Etcd`]: `writer` sends their calls to the cell, and
 //! `watch` passes its events on.
 
-mod tokens;
 mod caller;
 mod failures;
 mod audit;
 mod writer;
-mod request_memory;
 mod exchange;
+mod pieces;
 mod watch;
 mod keep_alives;
 mod lease_pacing;
 mod write_delay;
 mod service;
+mod door;
 mod upkeep;
 mod translate;
+mod long_responses;
 mod kv;
 mod watches;
 mod leases;
@@ -33,5 +34,5 @@ mod fuzz;
 #[cfg(test)]
 mod limit_tests;
 
-pub(crate) use exchange::{Answer, Requests};
+pub(crate) use exchange::{Answer, Requests, unread};
 pub(crate) use service::Etcd;

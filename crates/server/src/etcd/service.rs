@@ -21,24 +21,18 @@ use super::exchange::Answer;
 use super::failures;
 use super::keep_alives::KeepAlives;
 use super::lease_pacing::LeasePacing;
-use super::request_memory::RequestMemory;
 use super::watch::Hub;
 use super::write_delay::WriteDelay;
 use super::writer::{CALL_LIMIT, Writer};
-use crate::etcd_options::EtcdOptions;
+use crate::admission::{Pool, PoolError};
 use crate::front::calls::Front;
-
-/// How many long reads run at the same time. Others wait for their turn.
-const LONG_READS: usize = 4;
+use crate::identity::etcd_tokens::EtcdTokens;
+use crate::metrics::EtcdCalls;
+use crate::options::EtcdOptions;
+use crate::overview::Overview;
 
 /// How many leases are granted or revoked at the same time. Others wait for their turn, so that writes do not wait for them.
 const LEASE_CHANGES: usize = 128;
-
-/// How many bytes of incomplete requests a replica keeps for all clients together.
-const INCOMPLETE_BYTES: usize = 256 << 20;
-
-/// Maximum size of a response in gRPC.
-pub(super) const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// How long a caller that needs a leader waits for one when its call begins. Most elections take less.
 const LEADER_LIMIT: Duration = Duration::from_secs(1);
@@ -61,39 +55,43 @@ pub(crate) struct Etcd {
     pub(super) writer: Arc<Writer>,
     pub(super) hub: Arc<Hub>,
     pub(super) leadership: watch::Receiver<Leadership>,
-    /// Limits the memory of requests that have not arrived completely.
-    pub(super) incomplete: Arc<RequestMemory>,
-    /// Limits the memory of long responses that their clients have not taken yet.
-    pub(super) unsent: Arc<Semaphore>,
+    pub(super) overview: Arc<Overview>,
+    pub(super) tokens: EtcdTokens,
+    pub(crate) counts: Arc<EtcdCalls>,
     /// One password is hashed at a time, because that takes a core for a twentieth of a second.
-    pub(super) hashing: Arc<Semaphore>,
+    pub(super) hashing: Pool,
     pub(super) keep_alives: Arc<KeepAlives>,
     /// The grants and revocations of leases that are under way.
     pub(super) lease_changes: Semaphore,
     pub(super) change_pacing: LeasePacing,
     pub(super) renewal_pacing: LeasePacing,
     pub(super) write_delay: WriteDelay,
-    long_reads: Arc<Semaphore>,
     has_keyspace: AtomicBool,
     /// Whether this replica has passed a barrier since it started.
     has_caught_up: AtomicBool,
 }
 
 impl Etcd {
-    pub(super) fn new(front: Arc<Front>, options: EtcdOptions, tls: bool, sender: u64) -> Etcd {
+    pub(super) fn new(
+        front: Arc<Front>,
+        overview: Arc<Overview>,
+        options: EtcdOptions,
+        tls: bool,
+        sender: u64,
+    ) -> Etcd {
         Etcd {
             writer: Writer::new(front.cell.clone(), front.observer.clone(), sender),
             hub: Hub::new(front.cell.clone()),
             leadership: front.cell.leadership(),
-            incomplete: RequestMemory::new(INCOMPLETE_BYTES),
-            unsent: Arc::new(Semaphore::new(MAX_RESPONSE_BYTES)),
-            hashing: Arc::new(Semaphore::new(1)),
+            overview,
+            tokens: EtcdTokens::new(options.token_lifetime.as_secs()),
+            counts: Arc::default(),
+            hashing: Pool::new(1),
             keep_alives: Arc::default(),
             lease_changes: Semaphore::new(LEASE_CHANGES),
             change_pacing: LeasePacing::of_changes(options.lease_rate),
             renewal_pacing: LeasePacing::of_renewals(options.lease_rate),
             write_delay: WriteDelay::new(&options),
-            long_reads: Arc::new(Semaphore::new(LONG_READS)),
             has_keyspace: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
             front,
@@ -118,6 +116,16 @@ impl Etcd {
     /// The number of watches of the keyspace at this replica.
     pub(crate) fn watch_count(&self) -> usize {
         self.hub.count()
+    }
+
+    /// Maximum size of a request.
+    pub(crate) fn max_request_bytes(&self) -> usize {
+        self.options.max_request_bytes
+    }
+
+    /// How many calls the cell could not take, or did not answer in time.
+    pub(crate) fn failed_proposals(&self) -> u64 {
+        self.writer.failures()
     }
 
     pub(super) fn header(&self, revision: i64) -> pb::Header {
@@ -257,20 +265,20 @@ impl Etcd {
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, Status> {
-        self.in_turn(&self.long_reads, work).await
+        self.in_turn(&self.front.admission.long_reads, CALL_LIMIT, work).await
     }
 
-    /// Does work on another thread, once one of these places is free.
+    /// Does work on a thread of a pool, unless it has to wait for longer than `limit`.
     pub(super) async fn in_turn<R: Send + 'static>(
         &self,
-        places: &Arc<Semaphore>,
+        pool: &Pool,
+        limit: Duration,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, Status> {
-        let Ok(Ok(place)) = timeout(CALL_LIMIT, Arc::clone(places).acquire_owned()).await else {
-            return Err(Error::TooManyRequests.into());
-        };
-        let done = self.front.cell.read_long(move |_| (work(), drop(place)).0).await;
-        done.map_err(|_| Status::STOPPED)
+        pool.run(&self.front.cell, Instant::now() + limit, |_| work()).await.map_err(|error| match error {
+            PoolError::Busy => Error::TooManyRequests.into(),
+            PoolError::Stopping => Status::STOPPED,
+        })
     }
 
     /// Refuses a caller that needs a leader while there is none.
@@ -306,7 +314,10 @@ impl Etcd {
                 true => Status::NO_LEADER,
                 false => failures::of_outage(outage),
             },
-            () = self.front.authenticator.clone().until_revoked(Some(caller.identity.clone())) => Error::InvalidToken.into(),
+            ended = self.front.authenticator.until_ended(&caller.identity) => match caller.identity.has_token() {
+                true => Error::InvalidToken.into(),
+                false => Status::new(Code::Unauthenticated, ended.message),
+            },
         }
     }
 

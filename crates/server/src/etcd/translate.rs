@@ -1,5 +1,7 @@
 //! Checks the requests of the service KV in the order in which etcd does, and translates them and their replies.
 
+use std::sync::Arc;
+
 use bramah_etcd::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bramah_etcd::pb::range_request::{SortOrder, SortTarget as Sorted};
 use bramah_etcd::pb::request_op::Request;
@@ -12,15 +14,15 @@ use bramah_machine::keyspace::{
 };
 use bytes::Bytes;
 
-/// Maximum number of comparisons of a transaction, and of operations in each branch. A nested one gets what is left.
-const MAX_OPERATIONS: usize = 128;
-
-/// Maximum number of comparisons and operations with all nested transactions, which would multiply the limit above.
+/// Maximum number of comparisons and operations with all nested transactions, which would multiply `etcd.max_txn_ops`.
 const MAX_IN_ALL: usize = 4_096;
 
 /// Maximum size of the keys in the response to a transaction. Each key that a read only counts takes a little, too.
 const MAX_REPLY_BYTES: u64 = 2 << 30;
 const COUNTED_BYTES: u64 = 16;
+
+/// A key counts as at least this, which limits a response to a million keys.
+const KEY_BYTES: u64 = 2 << 10;
 
 pub(super) const REPLY_TOO_LARGE: Status =
     Status::of(Code::ResourceExhausted, "the call was done, but its response is too large to be sent");
@@ -74,10 +76,12 @@ pub(super) fn delete(request: pb::DeleteRangeRequest) -> Result<Step, Status> {
     }))
 }
 
-pub(super) fn txn(request: pb::TxnRequest) -> Result<Txn, Status> {
+/// `most` limits the comparisons, and the operations of each branch. A nested transaction gets what is left.
+pub(super) fn txn(request: pb::TxnRequest, most: usize) -> Result<Txn, Status> {
     let mut txn = Txn::default();
-    add_branches(request, MAX_OPERATIONS, &mut txn)?;
-    if txn.steps().count() + txn.0.iter().map(|branches| branches.compares.len()).sum::<usize>() > MAX_IN_ALL
+    add_branches(request, most, &mut txn)?;
+    if txn.steps().count() + txn.0.iter().map(|branches| branches.compares.len()).sum::<usize>()
+        > MAX_IN_ALL.max(3 * most)
     {
         return Err(Error::TooManyOperations.into());
     }
@@ -151,6 +155,10 @@ pub(super) fn response(applied: Applied, header: pb::Header) -> Result<Response,
     response_within(&mut room, applied, header)
 }
 
+fn bytes_of(versions: &[Arc<Version>]) -> u64 {
+    versions.iter().map(|version| version.bytes().max(KEY_BYTES)).sum()
+}
+
 /// Responses within a transaction have only a revision in their header.
 fn response_within(
     room: &mut u64,
@@ -162,7 +170,7 @@ fn response_within(
         Reply::Read(read) => {
             let Read { query, reading } = *read;
             let Found { versions, more, count } = reading.finish(&query);
-            let bytes = count * COUNTED_BYTES + versions.iter().map(|version| version.bytes()).sum::<u64>();
+            let bytes = count * COUNTED_BYTES + bytes_of(&versions);
             *room = room.checked_sub(bytes).ok_or(REPLY_TOO_LARGE)?;
             let kvs = versions.iter().map(|version| shown(version, &query)).collect();
             Response::ResponseRange(pb::RangeResponse { header, kvs, more, count: count as i64 })
@@ -171,6 +179,7 @@ fn response_within(
             Response::ResponsePut(pb::PutResponse { header, prev_kv: previous.as_deref().map(Into::into) })
         }
         Reply::Deleted(count, previous) => {
+            *room = room.checked_sub(bytes_of(&previous)).ok_or(REPLY_TOO_LARGE)?;
             let prev_kvs = previous.iter().map(|version| (&**version).into()).collect();
             Response::ResponseDeleteRange(pb::DeleteRangeResponse { header, deleted: count as i64, prev_kvs })
         }

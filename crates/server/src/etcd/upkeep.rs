@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::State;
 use bramah_machine::keyspace::Operation;
-use bramah_machine::{Principal, State};
 use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
 use super::service::Etcd;
-use crate::etcd_options::EtcdOptions;
-use crate::front::authenticator::Identity;
 use crate::front::calls::Front;
+use crate::options::EtcdOptions;
+use crate::overview::Overview;
 
 /// How often the leader looks for something to do.
 const TICK: Duration = Duration::from_millis(250);
@@ -28,10 +28,15 @@ const STEPS_PER_AGE: u32 = 10;
 
 impl Etcd {
     /// Starts the tasks of the front on this runtime, with which they end. A cell can have only one such front.
-    pub(crate) fn start(front: Arc<Front>, options: EtcdOptions, tls: bool) -> Arc<Etcd> {
+    pub(crate) fn start(
+        front: Arc<Front>,
+        overview: Arc<Overview>,
+        options: EtcdOptions,
+        tls: bool,
+    ) -> Arc<Etcd> {
         let cell = front.cell.clone();
         let feed = cell.follow_keyspace().expect("a replica starts its fronts once");
-        let etcd = Arc::new(Etcd::new(front, options, tls, feed.sender()));
+        let etcd = Arc::new(Etcd::new(front, overview, options, tls, feed.sender()));
         let writer = Arc::clone(&etcd.writer);
         tokio::spawn(cell.supervise("watches of the keyspace", Arc::clone(&etcd).follow(feed)));
         tokio::spawn(cell.supervise("calls of the keyspace", Arc::clone(&writer).submit_calls()));
@@ -48,8 +53,7 @@ impl Etcd {
     }
 
     async fn keep_up(self: Arc<Self>) {
-        let identity = Identity::without_token(Principal::anonymous());
-        let replica = Caller { identity, token: None, address: None, needs_leader: false };
+        let replica = Caller::internal(self.front.admission.memory.share());
         let (mut ages, mut leadership) = (Ages::default(), self.leadership.clone());
         let (mut reachable_since, mut looked) = (Instant::now(), Instant::now());
         let mut long_entries = self.front.cell.long_entries();

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use bramah_etcd::pb;
 use bramah_etcd::pb::watch_create_request::FilterType;
 use bramah_etcd::pb::watch_request::RequestUnion;
+use bramah_etcd::{Code, Status, pb};
 use bramah_machine::keyspace::KeyRange;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::caller::Caller;
-use super::exchange::{Answer, CHUNK_BYTES, Requests};
+use super::exchange::{Answer, Requests};
+use super::pieces::Pieces;
 use super::service::Etcd;
 use super::watch::{WatchOptions, Watcher};
 
@@ -24,15 +25,21 @@ impl Etcd {
         let (etcd, watcher, every) =
             (Arc::clone(self), self.hub.watcher(caller), self.options.progress_interval);
         // The watches go on after the last request.
-        let mut requests = requests.decoded::<pb::WatchRequest>().fuse();
+        let checking = (Arc::clone(self), caller.clone());
+        let requests =
+            requests.decoded().and_then(move |request| checking.0.once_known(&checking.1, request));
+        let mut requests = requests.boxed().fuse();
         let mut progress = interval_at(Instant::now() + every, every);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut output, mut charge) = (Pieces::default(), caller.memory.empty_charge());
         let responses = stream::poll_fn(move |context| {
-            let (mut output, header, mut taken) = (Vec::new(), etcd.header(0), 0);
+            let (header, mut taken) = (etcd.header(0), 0);
             while progress.poll_tick(context).is_ready() {
                 watcher.note_progress();
             }
-            while let Poll::Ready(Some(request)) = requests.poll_next_unpin(context)? {
+            while !output.is_full()
+                && let Poll::Ready(Some(request)) = requests.poll_next_unpin(context)?
+            {
                 obey(&watcher, request);
                 taken += 1;
                 if taken == REQUESTS_AT_ONCE {
@@ -40,14 +47,40 @@ impl Etcd {
                     break;
                 }
             }
-            while output.len() < CHUNK_BYTES
+            while !output.is_full()
                 && let Poll::Ready(message) = watcher.poll_next(context)
             {
                 message.encode(header, &mut output);
             }
-            if output.is_empty() { Poll::Pending } else { Poll::Ready(Some(Ok(output.into()))) }
+            let piece = output.pop();
+            // Clients resume their watches after this code.
+            charge.resize(output.own_bytes()).map_err(|error| Status::new(Code::Unavailable, error))?;
+            piece.map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(piece))))
         });
         self.streaming(caller, |_| true, responses)
+    }
+
+    /// Holds back a watch that this replica would refuse until it has passed a barrier, because it may lack a permission.
+    fn once_known(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: pb::WatchRequest,
+    ) -> impl Future<Output = Result<pb::WatchRequest, Status>> + use<> {
+        let is_refused = match &request.request_union {
+            Some(RequestUnion::CreateRequest(create)) if self.hub.is_restricted() => {
+                let range = KeyRange { start: create.key.clone(), end: create.range_end.clone() };
+                self.look(caller, |_, access| access.permit_read(&range)).is_err()
+            }
+            _ => false,
+        };
+        let barrier =
+            is_refused.then(|| Arc::clone(self)).map(|etcd| Box::pin(async move { etcd.barrier().await }));
+        async move {
+            if let Some(barrier) = barrier {
+                barrier.await?;
+            }
+            Ok(request)
+        }
     }
 }
 

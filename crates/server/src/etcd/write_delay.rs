@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::etcd_options::EtcdOptions;
+use crate::options::EtcdOptions;
 
 /// A group with this many writes leaves at once. More would save little, and take memory.
 const GROUP_WRITES: usize = 256;

@@ -8,12 +8,13 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use bramah_cell::{Cell, Outcomes, Requests};
+use bramah_cell::{Cell, Outcomes};
 use bramah_etcd::Status;
-use bramah_machine::keyspace::{Applied, Call, Error, Operation, Origin, Reply};
-use bramah_machine::{Answer, Command, Identity, MAX_BATCH_REQUESTS, Request};
+use bramah_machine::keyspace::{Applied, Call, Error, MAX_CALL_BYTES, Operation, Origin, Reply};
+use bramah_machine::{Answer, Command, HISTORY_VERSION, Identity, Request, State};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 use super::audit::Audited;
 use super::caller::Caller;
 use super::failures;
+use crate::admission::Submission;
 use crate::front::observer::Observer;
 
 /// How long a call may take, as in etcd.
@@ -30,9 +32,6 @@ pub(super) const CALL_LIMIT: Duration = Duration::from_secs(7);
 /// Together they leave room in the queue of the cell for its other clients.
 const MAX_WRITES: usize = 32_768;
 const MAX_RENEWALS: usize = 16_384;
-
-/// A submission takes further calls until it has this size. A larger call has one of its own.
-const SUBMISSION_BYTES: usize = 256 << 10;
 
 /// How long a renewal waits for this replica to apply it before the leader's outcome is used.
 const LOCAL_REPLY_LIMIT: Duration = Duration::from_millis(100);
@@ -47,6 +46,7 @@ pub(super) struct Writer {
     calls: Mutex<Calls>,
     /// Tells the task that sends calls that there are some.
     unsent: Notify,
+    failures: AtomicU64,
 }
 
 struct Calls {
@@ -56,7 +56,7 @@ struct Calls {
     writes: usize,
     renewals: usize,
     /// The newest calls, which are not submitted yet.
-    unsent: Requests,
+    unsent: Submission<()>,
 }
 
 struct Waiting {
@@ -91,18 +91,30 @@ impl Calls {
     }
 
     /// The calls that are not submitted, with their numbers.
-    fn take_unsent(&mut self) -> (Requests, Range<u64>) {
+    fn take_unsent(&mut self) -> (Submission<()>, Range<u64>) {
         let (requests, next) = (std::mem::take(&mut self.unsent), self.next_number());
-        let numbers = next - requests.len() as u64..next;
+        let numbers = next - requests.calls.len() as u64..next;
         (requests, numbers)
     }
 }
 
 impl Writer {
     pub(super) fn new(cell: Cell, observer: Observer, sender: u64) -> Arc<Writer> {
-        let calls =
-            Calls { waiting: VecDeque::new(), first: 1, writes: 0, renewals: 0, unsent: Requests::default() };
-        Arc::new(Writer { cell, observer, sender, calls: Mutex::new(calls), unsent: Notify::new() })
+        let calls = Calls {
+            waiting: VecDeque::new(),
+            first: 1,
+            writes: 0,
+            renewals: 0,
+            unsent: Submission::default(),
+        };
+        Arc::new(Writer {
+            cell,
+            observer,
+            sender,
+            calls: Mutex::new(calls),
+            unsent: Notify::new(),
+            failures: AtomicU64::new(0),
+        })
     }
 
     /// Has the cell do an operation, whether or not anybody waits for the reply. The cell must have a keyspace.
@@ -115,6 +127,8 @@ impl Writer {
             _ => MAX_WRITES,
         };
         let audited = if is_renewal { None } else { Audited::of(&self.observer, caller, &operation) };
+        let version = || self.cell.read(State::version);
+        let conditions = caller.identity.conditions(version);
         let mut calls = self.calls.lock();
         if *calls.count_of(is_renewal) >= limit {
             return Err(Error::TooManyRequests.into());
@@ -123,30 +137,22 @@ impl Writer {
         let command = Command::Keyspace(Box::new(Call { origin, token: caller.token.clone(), operation }));
         let request =
             Request { identity: Identity::sessionless(caller.identity.principal.clone(), None), command };
-        let encoded = request.encode().map_err(|_| Error::TooLarge)?;
-        let is_full = calls.unsent.bytes() + encoded.len() > SUBMISSION_BYTES
-            || calls.unsent.len() >= MAX_BATCH_REQUESTS;
-        let full = is_full.then(|| calls.take_unsent());
-        if calls.unsent.is_empty() {
+        let encoded = request.encode_with(&conditions).map_err(|_| Error::TooLarge)?;
+        if encoded.len() > MAX_CALL_BYTES && version() < HISTORY_VERSION {
+            return Err(Error::TooLarge.into());
+        }
+        let full = (!calls.unsent.has_room(&encoded)).then(|| calls.take_unsent());
+        if calls.unsent.push(&request, &encoded, ()) == 0 {
             self.unsent.notify_one();
         }
-        let pushed = calls.unsent.push_encoded(&request, &encoded).map(|()| {
-            let (reply, awaited) = oneshot::channel();
-            calls.waiting.push_back(Some(Waiting {
-                reply,
-                deadline: Instant::now() + CALL_LIMIT,
-                is_renewal,
-                renewed: None,
-                audited,
-            }));
-            *calls.count_of(is_renewal) += 1;
-            awaited
-        });
+        let ((reply, awaited), deadline) = (oneshot::channel(), Instant::now() + CALL_LIMIT);
+        calls.waiting.push_back(Some(Waiting { reply, deadline, is_renewal, renewed: None, audited }));
+        *calls.count_of(is_renewal) += 1;
         drop(calls);
         if let Some(full) = full {
             self.submit(full);
         }
-        pushed.map_err(|_| Error::TooLarge.into())
+        Ok(awaited)
     }
 
     /// Submits the calls that arrive together, once all connections that are ready have had their turn.
@@ -159,7 +165,7 @@ impl Writer {
         }
     }
 
-    fn submit(self: &Arc<Self>, (requests, numbers): (Requests, Range<u64>)) {
+    fn submit(self: &Arc<Self>, (requests, numbers): (Submission<()>, Range<u64>)) {
         if requests.is_empty() {
             return;
         }
@@ -173,10 +179,11 @@ impl Writer {
             };
             let (status, mut calls) = (failures::of_proposal(&error), writer.calls.lock());
             for waiting in numbers.filter_map(|number| calls.take(number)) {
+                writer.failures.fetch_add(1, Relaxed);
                 let _ = waiting.reply.send(Err(status.clone()));
             }
         };
-        self.cell.submit(requests, deadline, Box::new(done));
+        self.cell.submit(requests.requests, deadline, Box::new(done));
     }
 
     fn note_renewals(&self, numbers: Range<u64>, outcomes: Outcomes) {
@@ -216,6 +223,10 @@ impl Writer {
         }
     }
 
+    pub(super) fn failures(&self) -> u64 {
+        self.failures.load(Relaxed)
+    }
+
     #[cfg(test)]
     pub(super) fn under_way(&self) -> usize {
         self.calls.lock().waiting.iter().flatten().count()
@@ -228,6 +239,7 @@ impl Writer {
         while calls.waiting.front().and_then(Option::as_ref).is_some_and(|oldest| oldest.deadline <= now) {
             let first = calls.first;
             if let Some(waiting) = calls.take(first) {
+                self.failures.fetch_add(1, Relaxed);
                 let _ = waiting.reply.send(Err(Status::TIMED_OUT));
             }
         }

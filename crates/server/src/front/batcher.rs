@@ -1,4 +1,4 @@
-//! Takes single calls to the thread of consensus together.
+//! Batches unary calls before it hands them to the consensus thread.
 //!
 //! Waking that thread costs more than parsing a request, and it begins a round of messages for the first call that it
 //! sees. So a task lets all connections that are ready have their turn, and then passes on their calls at once. It never
@@ -6,16 +6,15 @@
 
 use std::time::Duration;
 
-use bramah_cell::{Cell, Outcomes, ProposeError, Requests};
-use bramah_machine::{MAX_BATCH_REQUESTS, Request};
+use bramah_cell::{Cell, Outcomes, ProposeError};
+use bramah_machine::Request;
 use bramah_wire::v1;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::observer::{Observed, Observer};
 use super::translate::{self, propose_failure};
-
-/// Size of the requests that are submitted together: several such submissions fit into one log entry.
-pub(super) const SUBMISSION_BYTES: usize = 256 << 10;
+use crate::admission::Submission;
 
 /// A call joins a batch only if that brings its deadline forward by at most this.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(10);
@@ -24,7 +23,14 @@ type Answer<T> = oneshot::Sender<Result<T, v1::Failure>>;
 
 enum Waiting {
     Read(Answer<()>),
-    Write(Box<Request>, Answer<v1::Outcome>),
+    Write(Box<Write>, Answer<v1::Outcome>),
+}
+
+pub(super) struct Write {
+    pub(super) request: Request,
+    pub(super) encoded: Vec<u8>,
+    /// It is reported even if its caller goes away.
+    pub(super) observed: Option<Observed>,
 }
 
 /// Accepts calls. The queue needs no limit, because the task empties it without waiting for the cell.
@@ -32,9 +38,9 @@ pub(super) struct Batcher(mpsc::UnboundedSender<(Waiting, Instant)>);
 
 impl Batcher {
     /// Starts the task on this runtime. It runs until the batcher is dropped.
-    pub(super) fn spawn(cell: Cell) -> Self {
+    pub(super) fn spawn(cell: Cell, observer: Observer) -> Self {
         let (sender, queue) = mpsc::unbounded_channel();
-        tokio::spawn(cell.supervise("single calls", run(cell.clone(), queue)));
+        tokio::spawn(cell.supervise("single calls", run(cell.clone(), observer, queue)));
         Self(sender)
     }
 
@@ -44,13 +50,9 @@ impl Batcher {
         answered.await.map_err(|_| stopped(false))?
     }
 
-    pub(super) async fn propose(
-        &self,
-        request: Request,
-        deadline: Instant,
-    ) -> Result<v1::Outcome, v1::Failure> {
+    pub(super) async fn propose(&self, write: Write, deadline: Instant) -> Result<v1::Outcome, v1::Failure> {
         let (answer, answered) = oneshot::channel();
-        let _ = self.0.send((Waiting::Write(Box::new(request), answer), deadline));
+        let _ = self.0.send((Waiting::Write(Box::new(write), answer), deadline));
         answered.await.map_err(|_| stopped(true))?
     }
 }
@@ -59,7 +61,7 @@ pub(super) fn stopped(under_way: bool) -> v1::Failure {
     propose_failure(&ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way })
 }
 
-async fn run(cell: Cell, mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>) {
+async fn run(cell: Cell, observer: Observer, mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>) {
     while let Some((first, deadline)) = queue.recv().await {
         tokio::task::yield_now().await;
         let mut is_alone = may_wait_for_caches(&first, &cell);
@@ -68,23 +70,23 @@ async fn run(cell: Cell, mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>)
             let was_alone = std::mem::replace(&mut is_alone, may_wait_for_caches(&call, &cell));
             match !was_alone && !is_alone && batch.fits(&call, deadline) {
                 true => batch.push(call),
-                false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(&cell),
+                false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(&cell, &observer),
             }
         }
-        batch.send(&cell);
+        batch.send(&cell, &observer);
     }
 }
 
 /// The leader holds a submission back as a whole, so such a write must not share one with those of other callers.
 fn may_wait_for_caches(call: &Waiting, cell: &Cell) -> bool {
-    matches!(call, Waiting::Write(request, _) if cell.read(|state| state.may_wait_for_caches(request)))
+    matches!(call, Waiting::Write(write, _) if cell.read(|state| state.may_wait_for_caches(&write.request)))
 }
 
 struct Batch {
     deadline: Instant,
     readers: Vec<Answer<()>>,
-    requests: Requests,
-    writers: Vec<Answer<v1::Outcome>>,
+    writes: Submission<Answer<v1::Outcome>>,
+    observed: Vec<Observed>,
     /// Whether the cell may send the requests again. One that it may not would take that from the others.
     retriable: Option<bool>,
 }
@@ -94,8 +96,8 @@ impl Batch {
         let mut batch = Self {
             deadline,
             readers: Vec::new(),
-            requests: Requests::default(),
-            writers: Vec::new(),
+            writes: Submission::default(),
+            observed: Vec::new(),
             retriable: None,
         };
         batch.push(first);
@@ -105,34 +107,33 @@ impl Batch {
     fn fits(&self, call: &Waiting, deadline: Instant) -> bool {
         let is_alike = match call {
             Waiting::Read(_) => true,
-            Waiting::Write(request, _) => {
-                self.retriable.is_none_or(|all| all == request.identity.recognises_copies())
+            Waiting::Write(write, _) => {
+                self.retriable.is_none_or(|all| all == write.request.identity.recognises_copies())
+                    && self.writes.has_room(&write.encoded)
             }
         };
-        is_alike
-            && (self.deadline..=self.deadline + DEADLINE_TOLERANCE).contains(&deadline)
-            && self.requests.bytes() < SUBMISSION_BYTES
-            && self.requests.len() < MAX_BATCH_REQUESTS
+        is_alike && (self.deadline..=self.deadline + DEADLINE_TOLERANCE).contains(&deadline)
     }
 
     fn push(&mut self, call: Waiting) {
         match call {
             Waiting::Read(answer) => self.readers.push(answer),
-            Waiting::Write(request, answer) => match self.requests.push(&request) {
-                Ok(()) => {
-                    self.retriable = Some(request.identity.recognises_copies());
-                    self.writers.push(answer);
+            Waiting::Write(write, answer) => {
+                self.retriable = Some(write.request.identity.recognises_copies());
+                let place = self.writes.push(&write.request, &write.encoded, answer);
+                if let Some(observed) = write.observed {
+                    observed.submit(place, &mut self.writes.requests, &mut self.observed);
                 }
-                Err(error) => drop(answer.send(Err(translate::batch_failure(&error)))),
-            },
+            }
         }
     }
 
-    fn send(self, cell: &Cell) {
-        let Self { deadline, readers, requests, writers, .. } = self;
+    fn send(self, cell: &Cell, observer: &Observer) {
+        let Self { deadline, readers, writes: Submission { requests, calls: writers }, observed, .. } = self;
         if !writers.is_empty() {
             let (done, outcomes) = oneshot::channel();
-            cell.submit(requests, deadline, Box::new(move |outcomes| drop(done.send(outcomes))));
+            let done = observer.report(observed, Box::new(move |outcomes| drop(done.send(outcomes))));
+            cell.submit(requests, deadline, done);
             // The answers return to this thread together, too.
             tokio::spawn(async move { outcomes.await.map(|outcomes| answer(writers, outcomes)) });
         }
@@ -167,7 +168,11 @@ mod tests {
     #[test]
     fn no_call_changes_the_deadline_or_the_retries_of_another() {
         let write = |identity| {
-            Waiting::Write(Box::new(Request { identity, command: Command::PassTime }), oneshot::channel().0)
+            let request = Request { identity, command: Command::PassTime };
+            Waiting::Write(
+                Box::new(Write { request, encoded: vec![0], observed: None }),
+                oneshot::channel().0,
+            )
         };
         let (keyed, deadline) = (|| write(Identity::Key(vec![1])), Instant::now() + Duration::from_secs(10));
         let batch = Batch::of(keyed(), deadline);

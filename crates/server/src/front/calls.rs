@@ -2,24 +2,25 @@
 
 use std::sync::Arc;
 
-use bramah_cell::{Cell, Done, Outage, Requests};
-use bramah_machine::{Identity, Request, SessionId};
+use bramah_cell::{Cell, Outage};
+use bramah_machine::{Conditions, Request, SessionId};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use super::authenticator::Authenticator;
-use super::batcher::{Batcher, stopped};
-use super::long_reads::LongReads;
+use super::batcher::{Batcher, Write};
 use super::members;
 use super::observer::{Observer, describe_members};
 use super::pinned::PinnedStates;
+use super::session_addresses::SessionAddresses;
 use super::status::{StatusSources, status};
-use super::translate::{self, Caller, Work, propose_failure};
+use super::translate::{self, Caller, Read, Work};
+use crate::admission::Admission;
 use crate::audit::{Change, Sender};
 use crate::backups::Pieces;
+use crate::identity::authenticator::{Authenticator, Identity};
 use crate::metrics::{RequestKind, RequestOutcome};
 
 /// Maximum length of a caller's idempotency key: the limit of the state machine without the prefix.
@@ -37,15 +38,19 @@ pub(crate) struct Front {
     /// Turns true when the replica stops serving clients.
     pub(crate) stop: watch::Receiver<bool>,
     outage: watch::Receiver<Option<Outage>>,
-    pub(super) pinned: PinnedStates,
-    pub(super) long_reads: LongReads,
+    pub(crate) admission: Admission,
+    pub(crate) pinned: PinnedStates,
+    pub(crate) session_addresses: SessionAddresses,
     batcher: Batcher,
     backups: Arc<Semaphore>,
 }
 
 /// One operation outside the stream of a session.
 pub(crate) struct SingleCall<'a> {
+    pub(crate) identity: &'a Identity,
     pub(crate) operation: Option<v1::Operation>,
+    /// For a write.
+    pub(crate) conditions: Conditions,
     pub(crate) deduplication: Deduplication,
     pub(crate) deadline: Instant,
     pub(crate) traceparent: &'a str,
@@ -67,15 +72,29 @@ impl Front {
     pub(crate) fn new(
         cell: Cell,
         authenticator: Authenticator,
+        admission: Admission,
         observer: Observer,
         sources: StatusSources,
         stop: watch::Receiver<bool>,
     ) -> Self {
-        let (pinned, long_reads) = (PinnedStates::default(), LongReads::default());
-        let backups = Arc::new(Semaphore::new(MAX_BACKUPS));
-        let batcher = Batcher::spawn(cell.clone());
-        let outage = cell.outage();
-        Self { cell, authenticator, observer, sources, stop, outage, pinned, long_reads, batcher, backups }
+        Self {
+            outage: cell.outage(),
+            pinned: PinnedStates::default(),
+            session_addresses: SessionAddresses::default(),
+            batcher: Batcher::spawn(cell.clone(), observer.clone()),
+            backups: Arc::new(Semaphore::new(MAX_BACKUPS)),
+            cell,
+            authenticator,
+            admission,
+            observer,
+            sources,
+            stop,
+        }
+    }
+
+    /// The conditions of every write by this caller.
+    pub(crate) fn conditions_of(&self, identity: &Identity) -> Conditions {
+        identity.conditions(|| self.cell.read(bramah_machine::State::version))
     }
 
     /// Executes a call, and counts it.
@@ -87,59 +106,56 @@ impl Front {
     }
 
     async fn answer(&self, mut sender: Sender, call: SingleCall<'_>) -> Result<v1::Outcome, v1::Failure> {
-        let SingleCall { operation, deduplication, deadline, traceparent } = call;
+        let SingleCall { identity, operation, conditions, deduplication, deadline, traceparent } = call;
         if matches!(&deduplication, Deduplication::Key(key) if key.len() > MAX_KEY_BYTES) {
             return Err(translate::invalid("an idempotency key can have at most 120 bytes"));
         }
         match translate::work_for(&self.cell, operation)? {
             Work::Read(read) => {
                 let _span = self.observer.begin_read(&sender, traceparent);
-                self.read_barrier(deadline).await?;
+                self.read_barrier_for(identity, deadline).await?;
                 let caller = Caller { principal: sender.principal, session: None };
                 if read.is_long() {
-                    return Ok(self.long_reads.read(&self.cell, self.pinned.clone(), caller, read).await);
+                    return Ok(Box::pin(self.read_long(caller, read, deadline)).await);
                 }
                 Ok(translate::read(&self.cell.view(), &self.pinned, &caller, &read))
             }
             Work::Write(command) => {
-                let identity = match deduplication {
-                    Deduplication::Key(key) => translate::caller_identity(sender.principal.clone(), &key),
+                let (identity, number) = match deduplication {
+                    Deduplication::Key(key) => {
+                        (translate::caller_identity(sender.principal.clone(), &key), None)
+                    }
                     Deduplication::Number { session, number, confirmed } => {
                         sender.session = Some(session.0);
-                        Identity::Session { session, number, confirmed }
+                        (bramah_machine::Identity::Session { session, number, confirmed }, Some(number))
                     }
                 };
-                self.propose(sender, traceparent, Request { identity, command }, deadline).await
+                let request = Request { identity, command };
+                let encoded =
+                    request.encode_with(&conditions).map_err(|error| translate::batch_failure(&error))?;
+                let observed =
+                    self.observer.observe(&self.cell, &sender, number, traceparent, &request.command);
+                self.batcher.propose(Write { request, encoded, observed }, deadline).await
             }
         }
     }
 
-    /// Has the cell execute a request. An observed one is reported even if its caller goes away.
-    async fn propose(
+    /// Reads the state on a thread for blocking work.
+    pub(crate) async fn read_long(&self, caller: Caller, read: Read, deadline: Instant) -> v1::Outcome {
+        let pinned = self.pinned.clone();
+        let read = move |state: &_| translate::read(state, &pinned, &caller, &read);
+        let reading = self.admission.long_reads.run(&self.cell, deadline, read);
+        reading.await.unwrap_or_else(|error| translate::failed(error.into()))
+    }
+
+    /// Passes a barrier for a caller, whose token may turn out to be revoked.
+    pub(crate) async fn read_barrier_for(
         &self,
-        sender: Sender,
-        traceparent: &str,
-        request: Request,
+        identity: &Identity,
         deadline: Instant,
-    ) -> Result<v1::Outcome, v1::Failure> {
-        let number =
-            if let Identity::Session { number, .. } = request.identity { Some(number) } else { None };
-        let Some(observed) =
-            self.observer.observe(&self.cell, &sender, 0, number, traceparent, &request.command)
-        else {
-            return self.batcher.propose(request, deadline).await;
-        };
-        let mut requests = Requests::default();
-        requests.push(&request).map_err(|error| translate::batch_failure(&error))?;
-        if let Some(context) = observed.trace() {
-            requests.trace(context);
-        }
-        let (answer, answered) = oneshot::channel();
-        let done: Done = Box::new(move |outcomes| drop(answer.send(outcomes)));
-        self.cell.submit(requests, deadline, self.observer.report(&Arc::new(sender), vec![observed], done));
-        let outcomes = answered.await.map_err(|_| stopped(true))?.map_err(|error| propose_failure(&error))?;
-        let outcome = outcomes.list.into_iter().next().ok_or_else(|| stopped(true))?;
-        Ok(translate::outcome(outcome, outcomes.tried_before))
+    ) -> Result<(), v1::Failure> {
+        self.read_barrier(deadline).await?;
+        self.authenticator.check(identity)
     }
 
     /// Waits until the state of this replica contains everything that was acknowledged.
@@ -179,6 +195,7 @@ impl Front {
     /// Changes the members. If callers are not distinguished, everybody may.
     pub(crate) async fn change_members(
         &self,
+        identity: &Identity,
         sender: Sender,
         request: v1::ChangeMembersRequest,
     ) -> Result<(), v1::Failure> {
@@ -187,6 +204,7 @@ impl Front {
             if self.authenticator.identifies_callers() {
                 members::permit(&self.cell, &sender.principal, translate::deadline(request.deadline_ms))
                     .await?;
+                self.authenticator.check(identity)?;
             }
             members::change(&self.cell, request).await
         };
@@ -199,9 +217,14 @@ impl Front {
     }
 
     /// Begins a backup that contains everything that was acknowledged.
-    pub(crate) async fn backup(&self, sender: Sender, deadline: Instant) -> Result<Pieces, v1::Failure> {
+    pub(crate) async fn backup(
+        &self,
+        identity: &Identity,
+        sender: Sender,
+        deadline: Instant,
+    ) -> Result<Pieces, v1::Failure> {
         let principal = &sender.principal;
-        self.read_barrier(deadline).await?;
+        self.read_barrier_for(identity, deadline).await?;
         let backup = self.cell.backup();
         // Its own ACLs decide: an ACL that was removed a moment later still hides what is in the backup.
         if !backup.state().permissions(principal).may_read_everything() {

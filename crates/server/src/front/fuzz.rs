@@ -10,13 +10,12 @@ use bramah_machine::{
 use bramah_wire::v1;
 use prost::Message;
 
-use super::authenticator::Authenticator;
 use super::members;
 use super::pinned::PinnedStates;
 use super::translate::{self, Caller, Work};
-use crate::principals::{TokenError, TokenKey};
-use crate::revocation::RevokedTokens;
-use crate::token_keys::TokenKeys;
+use crate::identity::authenticator::{Authenticator, Policy, bearer_token};
+use crate::identity::principals::{TokenError, TokenKey};
+use crate::identity::token_keys::TokenKeys;
 
 /// serde reserves up to 1 MiB for the claimed length of a list.
 const LISTS_BYTES: usize = 1 << 20;
@@ -158,15 +157,15 @@ fn tokens() {
     let key = TokenKey::new(&[7; 32]).expect("long enough");
     fuzz!("tokens", |bytes| {
         within_bytes(in_proportion(bytes), || {
-            if let Ok(value) = tonic::metadata::MetadataValue::try_from(bytes) {
-                let keys = Arc::new(TokenKeys::of(Some(key.clone())));
-                let clock = bramah_cell::WallClock::from_fn(|| 1_000);
-                let authenticator = Authenticator::new(keys, RevokedTokens::new(|| None), false, clock);
-                let mut request = tonic::Request::new(());
-                request.metadata_mut().insert("authorization", value);
-                // Without the key, nobody can find a valid token.
-                let refused = authenticator.principal_of(&request).expect_err("nobody signed it");
-                assert!(!refused.message.is_empty());
+            if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
+                let policy = Policy { keys: Arc::new(TokenKeys::of(Some(key.clone()))), ..Policy::default() };
+                let authenticator =
+                    Authenticator::new(policy, |_| {}, bramah_cell::WallClock::from_fn(|| 1_000));
+                let headers = http::HeaderMap::from_iter([(http::header::AUTHORIZATION, value)]);
+                let connection = authenticator.certified(None);
+                let caller =
+                    bearer_token(&headers).and_then(|token| authenticator.identify(token, &connection));
+                assert!(!caller.is_ok_and(|caller| caller.has_token()), "nobody has signed it");
             }
             match key.verify(&key.signed(bytes), 1) {
                 Ok(principal) => {

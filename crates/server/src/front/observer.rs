@@ -7,9 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bramah_cell::spans::{OpenSpan, SpanRecorder, SpanValue};
-use bramah_cell::{Cell, Done, Outcomes, ProposeError, WallClock};
+use bramah_cell::{Cell, Done, Outcomes, ProposeError, Requests, WallClock};
 use bramah_machine::{Answer, Command, HandleId, Path, SessionId, TxnOperation, Verb};
-use bramah_wire::trace_context::TraceContext;
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change as Members;
 use parking_lot::Mutex;
@@ -17,9 +16,9 @@ use tokio::time::Instant;
 use tracing::Level;
 
 use super::translate;
+use crate::admission::recent_clients::RecentClients;
 use crate::audit::{AuditLog, Change, Record, Sender};
 use crate::metrics::{Arrival, RequestCounts};
-use crate::recent_clients::RecentClients;
 
 /// The part of the log that has a message for each change.
 const CHANGES: &str = "bramah_server::changes";
@@ -42,9 +41,10 @@ struct Activity {
 }
 
 /// A change that is under way.
-pub(super) struct Observed {
+pub(crate) struct Observed {
     /// Its place among the requests that are submitted together.
     place: usize,
+    sender: Arc<Sender>,
     call: Option<u64>,
     change: Change,
     /// The operations of a transaction whose guards do not hold.
@@ -54,9 +54,13 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    /// The context for what the cell does for a traced call.
-    pub(super) fn trace(&self) -> Option<TraceContext> {
-        self.span.as_ref().map(OpenSpan::context)
+    /// Adds the change to those of a submission, in which it has this place.
+    pub(crate) fn submit(mut self, place: usize, requests: &mut Requests, all: &mut Vec<Observed>) {
+        self.place = place;
+        if let Some(span) = &self.span {
+            requests.trace(span.context());
+        }
+        all.push(self);
     }
 }
 
@@ -106,17 +110,15 @@ impl Observer {
     }
 
     /// The span of a read, which ends when it is dropped. `None` if the call is not traced.
-    pub(super) fn begin_read(&self, sender: &Sender, traceparent: &str) -> Option<OpenSpan> {
+    pub(crate) fn begin_read(&self, sender: &Sender, traceparent: &str) -> Option<OpenSpan> {
         self.spans.begin_call(traceparent, "read").map(|span| described(span, "read", sender, None))
     }
 
-    /// Describes a command before it is submitted as number `place` of several, if somebody wants to know of
-    /// it.
-    pub(super) fn observe(
+    /// Describes a command before it is submitted, if somebody wants to know of it.
+    pub(crate) fn observe(
         &self,
         cell: &Cell,
         sender: &Sender,
-        place: usize,
         call: Option<u64>,
         traceparent: &str,
         command: &Command,
@@ -138,17 +140,17 @@ impl Observer {
             span.rename(change.operation);
             described(span, change.operation, sender, change.path.as_ref())
         });
-        Some(Observed { place, call, change, otherwise, span })
+        Some(Observed { place: 0, sender: Arc::new(sender.clone()), call, change, otherwise, span })
     }
 
     /// Reports the observed changes before `done` is told their outcomes.
-    pub(super) fn report(&self, sender: &Arc<Sender>, observed: Vec<Observed>, done: Done) -> Done {
+    pub(crate) fn report(&self, observed: Vec<Observed>, done: Done) -> Done {
         if observed.is_empty() {
             return done;
         }
-        let (observer, sender) = (self.clone(), Arc::clone(sender));
+        let observer = self.clone();
         Box::new(move |outcomes| {
-            observer.ended(&sender, observed, &outcomes);
+            observer.ended(observed, &outcomes);
             done(outcomes);
         })
     }
@@ -162,14 +164,10 @@ impl Observer {
     }
 
     /// Runs on the thread of consensus.
-    fn ended(
-        &self,
-        sender: &Arc<Sender>,
-        observed: Vec<Observed>,
-        outcomes: &Result<Outcomes, ProposeError>,
-    ) {
+    fn ended(&self, observed: Vec<Observed>, outcomes: &Result<Outcomes, ProposeError>) {
         let mut records = Vec::new();
-        for Observed { place, call, mut change, otherwise, mut span } in observed {
+        for Observed { place, sender, call, mut change, otherwise, mut span } in observed {
+            let sender = &sender;
             let answer = match outcomes {
                 Ok(outcomes) => match outcomes.list.get(place) {
                     Some(Ok(answer)) => answer,
@@ -337,7 +335,7 @@ fn describe(command: &Command, path_of: impl Fn(HandleId) -> Option<Path>) -> Ch
 }
 
 /// What a change of the members does.
-pub(super) fn describe_members(change: &Members) -> Change {
+pub(crate) fn describe_members(change: &Members) -> Change {
     let (operation, members) = match change {
         Members::Add(new) => ("add_member", vec![new.replica]),
         Members::Promote(them) => ("promote_members", them.replicas.clone()),

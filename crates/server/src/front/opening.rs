@@ -10,9 +10,9 @@ use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use tokio::time::Instant;
 
-use super::authenticator::same_secret;
 use super::members::{leader, members};
 use super::translate;
+use crate::identity::authenticator::same_secret;
 
 /// The lease of a session if the client does not request one (Chubby §2.8).
 const DEFAULT_LEASE_MS: u32 = 12_000;

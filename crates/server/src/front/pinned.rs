@@ -43,7 +43,7 @@ struct PinnedState {
 
 impl PinnedStates {
     /// Keeps a state for the next pages of a listing of a session, or of a caller without one.
-    pub(in crate::front) fn keep(&self, state: &State, session: Option<SessionId>) {
+    pub(crate) fn keep(&self, state: &State, session: Option<SessionId>) {
         let mut pins = self.0.lock();
         pins.drop_expired();
         pins.evict_for_session(session, state.revision());
@@ -58,7 +58,7 @@ impl PinnedStates {
     }
 
     /// The state of a revision, if it is still kept.
-    pub(in crate::front) fn at(&self, revision: u64) -> Option<State> {
+    pub(crate) fn at(&self, revision: u64) -> Option<State> {
         let mut pins = self.0.lock();
         pins.drop_expired();
         let pin = pins.states.get_mut(&revision)?;

@@ -19,6 +19,8 @@ pub(crate) struct StatusSources {
     /// Distinguishes this process from one with a copy of its data folder; 0: there are no copies.
     pub(crate) process: u64,
     pub(crate) backups: BackupReports,
+    /// The port of `etcd.listen`, or 0.
+    pub(crate) etcd_port: u16,
 }
 
 /// The status without a digest.
@@ -67,6 +69,14 @@ pub(super) async fn status(
         keyspace: Some(keyspace_status(&cell.view())),
         links: cell.links().into_iter().map(link).collect(),
         no_leader_reason: cell.why_no_leader().unwrap_or_default(),
+        certificate_expires: sources
+            .warnings
+            .certificate_ends()
+            .iter()
+            .map(|(_, end)| *end)
+            .min()
+            .unwrap_or(0),
+        etcd_port: sources.etcd_port.into(),
         history: cell.read(|state| state.history().id),
     }
 }

@@ -9,12 +9,12 @@ use bramah_cell::{Cell, CellConfig, Member, Tuning, WallClock, World};
 use bramah_wire::transport::Tcp;
 use tokio::sync::watch;
 
-use super::authenticator::Authenticator;
 use super::calls::Front;
+use super::connection::Connection;
 use super::observer::Observer;
 use super::status::StatusSources;
-use crate::revocation::RevokedTokens;
-use crate::token_keys::TokenKeys;
+use crate::admission::Admission;
+use crate::identity::authenticator::{Authenticator, Identity, Policy};
 
 /// A cell of one replica, which leads.
 pub(crate) async fn alone(folder: &Path) -> Cell {
@@ -39,10 +39,19 @@ pub(crate) async fn alone(folder: &Path) -> Cell {
 
 pub(crate) fn front(cell: Cell) -> Arc<Front> {
     let clock = WallClock::system();
-    let authenticator =
-        Authenticator::new(Arc::new(TokenKeys::of(None)), RevokedTokens::new(|| None), false, clock.clone());
+    let authenticator = Authenticator::new(Policy::default(), |_| {}, clock.clone());
     let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
-    let sources =
-        StatusSources { warnings: Default::default(), clock, process: 0, backups: Default::default() };
-    Arc::new(Front::new(cell, authenticator, observer, sources, watch::channel(false).1))
+    let (warnings, backups) = Default::default();
+    let sources = StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 };
+    Arc::new(Front::new(cell, authenticator, Admission::new(&[]), observer, sources, watch::channel(false).1))
+}
+
+/// An anonymous connection from this port.
+pub(crate) fn connection(port: u16) -> Connection {
+    Connection {
+        remote: ([127, 0, 0, 1], port).into(),
+        certified: Ok(Identity::anonymous()),
+        memory: Admission::new(&[]).memory.share(),
+        is_at_etcd_port: false,
+    }
 }

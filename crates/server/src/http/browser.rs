@@ -90,7 +90,7 @@ impl BrowserPolicy {
         with_header(
             with_header(response, ACCESS_CONTROL_ALLOW_CREDENTIALS, "true"),
             ACCESS_CONTROL_EXPOSE_HEADERS,
-            "ETag",
+            "ETag, Bramah-Generation",
         )
     }
 

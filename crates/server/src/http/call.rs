@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Begun, Cell, Follower, Interest};
-use bramah_machine::{Path, Permissions, Principal, SessionId};
-use bramah_wire::transport::Caller;
+use bramah_machine::{Conditions, HISTORY_VERSION, Path, Permissions, Principal, Session, SessionId, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
@@ -16,14 +15,16 @@ use sha2::{Digest, Sha256};
 use tokio::time::{Instant, timeout_at};
 
 use super::context::Context;
-use super::headers::{CALL, CONFIRMED, IDEMPOTENCY_KEY, SESSION, SessionKey, number};
-use super::pacing::Admission;
+use super::fencing::Fence;
+use super::headers::{
+    CALL, CONFIRMED, IDEMPOTENCY_KEY, SEQUENCER, SESSION, SessionKey, number, required_tag,
+};
 use super::problem::{Problem, Result};
 use crate::audit::Sender;
-use crate::front::authenticator::Identity;
 use crate::front::calls::{Deduplication, Front, SingleCall, outage_failure};
+use crate::front::connection::Connection;
 use crate::front::opening::{self, Credentials};
-use crate::front::translate;
+use crate::identity::authenticator::Identity;
 use crate::metrics::{RequestKind, RequestOutcome};
 
 /// A request that has passed all checks.
@@ -37,7 +38,34 @@ pub(super) struct Call {
     pub(super) path: String,
     /// How long the cell may try for each step.
     pub(super) timeout: Duration,
-    pub(super) _admission: Arc<Admission>,
+    pub(super) arrival: Arrival,
+}
+
+/// A client gives up on a request, sends it elsewhere and goes on only after much more than this time.
+const PROMPT: Duration = Duration::from_millis(250);
+
+/// What the replica knew when a request arrived. Changes that it learns of later may have been made after the client gave
+/// up on the request, which must not undo them.
+pub(super) struct Arrival {
+    at: Instant,
+    pub(super) revision: u64,
+    /// The highest number of a command of the session in the header.
+    pub(super) highest: u64,
+}
+
+impl Arrival {
+    pub(super) fn now(cell: &Cell, headers: &HeaderMap) -> Arrival {
+        let session = SESSION.read(headers, SessionKey::parse).ok().flatten();
+        let highest =
+            |state: &State| session.and_then(|key| state.session(key.id)).map_or(0, Session::highest);
+        let (revision, highest) = cell.read(|state| (state.revision(), highest(state)));
+        Arrival { at: Instant::now(), revision, highest }
+    }
+
+    /// Whether the client may have gone on since.
+    pub(super) fn is_long_ago(&self) -> bool {
+        self.at.elapsed() > PROMPT
+    }
 }
 
 impl Call {
@@ -67,7 +95,7 @@ impl Call {
     }
 
     pub(super) fn sender(&self) -> Sender {
-        let address = self.head.extensions.get::<Caller>().map(|caller| caller.remote);
+        let address = Some(Connection::of(&self.head.extensions).remote);
         Sender { principal: self.principal().clone(), address, session: None, over_http: true }
     }
 
@@ -82,9 +110,31 @@ impl Call {
         }
     }
 
-    /// Executes a command: only once, if the headers say how to recognise a retry.
+    /// Waits until this replica has everything that was acknowledged.
+    pub(super) async fn barrier(&self) -> std::result::Result<(), v1::Failure> {
+        self.front().read_barrier_for(&self.identity, self.deadline()).await
+    }
+
+    /// Whether the cell can check the conditions of a write. It cannot while it is being upgraded from an older release.
+    pub(super) fn has_conditions(&self) -> bool {
+        self.cell().read(State::version) >= HISTORY_VERSION
+    }
+
+    /// Executes a command on the node of the request, as its headers say: only once, on a tag, and under a lock.
     pub(super) async fn write(&self, operation: Operation) -> Result<Outcome> {
-        self.execute(operation, self.deduplication().await?).await
+        let mut conditions = self.front().conditions_of(&self.identity);
+        if let Some((_, Some(revision))) = required_tag(self.headers())?
+            && self.has_conditions()
+        {
+            conditions.created_by = Some((self.node()?, revision));
+        }
+        let deduplication = self.deduplication().await?;
+        match SEQUENCER.read(self.headers(), Fence::parse)? {
+            Some(fence) => {
+                Fence::outcome(self.execute_if(conditions, fence.around(operation)?, deduplication).await?)
+            }
+            None => self.execute_if(conditions, operation, deduplication).await,
+        }
     }
 
     pub(super) async fn execute(
@@ -92,10 +142,26 @@ impl Call {
         operation: Operation,
         deduplication: Deduplication,
     ) -> Result<Outcome> {
+        self.execute_if(self.front().conditions_of(&self.identity), operation, deduplication).await
+    }
+
+    pub(super) async fn execute_if(
+        &self,
+        conditions: Conditions,
+        operation: Operation,
+        deduplication: Deduplication,
+    ) -> Result<Outcome> {
         let traceparent =
             self.headers().get("traceparent").and_then(|text| text.to_str().ok()).unwrap_or_default();
         let operation = Some(v1::Operation { operation: Some(operation) });
-        let call = SingleCall { operation, deduplication, deadline: self.deadline(), traceparent };
+        let call = SingleCall {
+            identity: &self.identity,
+            operation,
+            conditions,
+            deduplication,
+            deadline: self.deadline(),
+            traceparent,
+        };
         match self.front().execute(self.sender(), call).await.outcome {
             Some(Outcome::Failure(failure)) => Err(failure.into()),
             outcome => {
@@ -110,19 +176,9 @@ impl Call {
         read: impl FnOnce(&Permissions<'_>, u64) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (deadline, principal) = (self.deadline(), self.principal().clone());
-        self.counted(RequestKind::List, self.front().read_barrier(deadline)).await?;
-        let Ok(Ok(permit)) = timeout_at(deadline, Arc::clone(&self.context.long_reads).acquire_owned()).await
-        else {
-            return Err(Problem::new(
-                Code::Overloaded,
-                "too many long reads are under way at this replica; try again",
-            ));
-        };
-        let reading = self.cell().read_long(move |state| {
-            let _permit = permit;
-            read(&state.permissions(&principal), state.revision())
-        });
-        reading.await.map_err(|error| translate::propose_failure(&error))?
+        self.counted(RequestKind::List, self.barrier()).await?;
+        let read = move |state: &State| read(&state.permissions(&principal), state.revision());
+        self.front().admission.long_reads.run(self.cell(), deadline, read).await.map_err(v1::Failure::from)?
     }
 
     /// Refuses a request that would keep one of the last connections for long.
@@ -164,9 +220,7 @@ impl Call {
         tokio::select! {
             () = self.front().stopped() => Problem::new(Code::Unavailable, "this replica is stopping; ask another one"),
             outage = self.front().until_outage(|outage| outage.is_lasting) => outage_failure(outage).into(),
-            () = self.front().authenticator.clone().until_revoked(Some(self.identity.clone())) => {
-                Problem::new(Code::Unauthenticated, "the token was revoked")
-            }
+            ended = self.front().authenticator.until_ended(&self.identity) => ended.into(),
         }
     }
 
@@ -195,7 +249,14 @@ impl Call {
         self.front().refuse_if_stalled()?;
         let credentials = Credentials { principal: self.principal(), secret: session.secret };
         let renewing = opening::resume(self.cell(), session.id, &credentials, self.deadline());
-        self.counted(RequestKind::KeepAlive, renewing).await.map(|(_, granted_ms)| granted_ms)
+        let (_, granted_ms) = self.counted(RequestKind::KeepAlive, renewing).await?;
+        self.front().authenticator.check(&self.identity)?;
+        self.front().session_addresses.note(
+            self.cell(),
+            session.id,
+            Connection::of(&self.head.extensions).remote,
+        );
+        Ok(granted_ms)
     }
 
     async fn deduplication(&self) -> Result<Deduplication> {
@@ -208,8 +269,8 @@ impl Call {
                 Err(Problem::invalid("send either `Idempotency-Key` or `Bramah-Call`, and not both"))
             }
             (_, None) if session.is_some() => Err(Problem::invalid(
-                "a write uses `Bramah-Session` only with `Bramah-Call`; to write under a lock, send a transaction with \
-                 the guard `held`, and without this header",
+                "a write uses `Bramah-Session` only with `Bramah-Call`; to write under a lock, send \
+                 `Bramah-Sequencer` instead",
             )),
             (Some(key), None) => {
                 // A key that is used again by mistake must not hide a write to another node.

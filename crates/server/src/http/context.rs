@@ -5,9 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use http::Version;
 use http::request::Parts;
-use tokio::sync::Semaphore;
 
-use super::body::Bodies;
 use super::browser::BrowserPolicy;
 use super::metrics::Metrics;
 use super::pacing::Pacing;
@@ -15,9 +13,6 @@ use crate::etcd::Etcd;
 use crate::front::calls::Front;
 use crate::metrics::Traffic;
 use crate::overview::Overview;
-
-/// Maximum number of reads of many nodes at the same time.
-const MAX_LONG_READS: usize = 4;
 
 /// The settings of a replica that concern HTTP.
 pub(crate) struct HttpOptions {
@@ -41,8 +36,6 @@ pub(crate) struct Context {
     pub(super) urgent_pacing: Pacing,
     /// Whether the places for HTTP/1.1 connections are running out.
     is_crowded: Box<dyn Fn() -> bool + Send + Sync>,
-    pub(super) bodies: Bodies,
-    pub(super) long_reads: Arc<Semaphore>,
     /// How many commands this replica has numbered for sessions.
     pub(super) numbered_commands: AtomicU64,
 }
@@ -64,8 +57,6 @@ impl Context {
             pacing: Pacing::new(options.client_rate),
             urgent_pacing: Pacing::new(options.client_rate),
             is_crowded,
-            bodies: Bodies::new(),
-            long_reads: Arc::new(Semaphore::new(MAX_LONG_READS)),
             numbered_commands: AtomicU64::new(0),
             front,
         }

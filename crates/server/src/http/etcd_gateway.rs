@@ -4,22 +4,39 @@ use std::io;
 use std::sync::Arc;
 
 use bramah_etcd::framing::Deframer;
-use bramah_etcd::{Method, Status, VERSION, json};
-use bytes::Bytes;
+use bramah_etcd::{Code, Method, Status, VERSION, json};
+use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use http::request::Parts;
+use http_body_util::BodyExt;
 use serde_json::json;
+use tonic::body::Body;
 
 use super::response::{JSON, Response, respond, streamed};
-use crate::etcd::{Answer, Etcd, Requests};
-
-/// The largest request in base64, and the JSON around it.
-pub(super) const MAX_BODY_BYTES: usize = 3 << 20;
+use crate::admission::Charge;
+use crate::etcd::{Answer, Etcd, Requests, unread};
+use crate::front::connection::Connection;
 
 /// A longer request or response is translated on another thread.
 const SHORT_BYTES: usize = 64 << 10;
+
+/// A message takes this many times its size while it is translated, and each value in a request some more.
+const COPIES: usize = 3;
+const VALUE_BYTES: usize = 512;
+
+/// The body of a call.
+pub(super) enum RequestBody {
+    Whole(Bytes),
+    /// Its requests are done as they arrive.
+    Arriving(Body),
+}
+
+/// The largest request in base64, and the JSON around it.
+pub(super) fn max_body_bytes(etcd: &Etcd) -> usize {
+    etcd.max_request_bytes().saturating_mul(2)
+}
 
 pub(super) fn version() -> Response {
     let versions = json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
@@ -37,22 +54,37 @@ pub(super) async fn health(etcd: &Etcd, head: &Parts) -> Response {
     respond(status, JSON, json!({ "health": health, "reason": reason }).to_string())
 }
 
-/// Answers a call whose body has all its requests.
-pub(super) async fn call(etcd: &Arc<Etcd>, method: Method, head: &Parts, body: Bytes) -> Response {
-    let answering = async {
-        let requests = translated(etcd, body.len(), move || json::requests(method, &body)).await?;
-        let pieces = match etcd
-            .call(method, &head.headers, head.extensions.get(), Requests::complete(requests))
-            .await?
-        {
-            Answer::One(response) => stream::iter([Ok(response)]).boxed(),
-            Answer::Pieces(pieces) => pieces,
-        };
-        let mut responses =
-            Responses { etcd: Arc::clone(etcd), method, pieces, deframer: Deframer::new(usize::MAX) };
-        if !method.streams() {
-            return Ok(respond(StatusCode::OK, JSON, responses.next().await?.unwrap_or_default()));
+pub(super) async fn call(etcd: &Arc<Etcd>, method: Method, head: &Parts, body: RequestBody) -> Response {
+    let connection = Connection::of(&head.extensions);
+    let charge = connection.memory.empty_charge();
+    let requests = match body {
+        RequestBody::Whole(body) => {
+            stream::once(only_request(Arc::clone(etcd), method, body, charge)).boxed()
         }
+        RequestBody::Arriving(body) => {
+            let arriving = Arriving { method, body, unparsed: BytesMut::new(), charge, is_first: true };
+            stream::try_unfold(arriving, async |mut arriving| {
+                Ok(arriving.next().await?.map(|it| (it, arriving)))
+            })
+            .boxed()
+        }
+    };
+    let answering = async {
+        let pieces =
+            match etcd.call(method, &head.headers, connection, Requests::Translated(requests)).await? {
+                Answer::One(response) => stream::iter([Ok(response)]).boxed(),
+                Answer::Pieces(pieces) => pieces,
+            };
+        let (deframer, charge) = (Deframer::new(usize::MAX), connection.memory.empty_charge());
+        let mut responses = Responses { etcd: Arc::clone(etcd), method, pieces, deframer, charge };
+        if !method.streams() {
+            let response = responses.next().await?.unwrap_or_default();
+            // Its end counts the call as done.
+            responses.next().await?;
+            return Ok(respond(StatusCode::OK, JSON, response));
+        }
+        // Clients take a keep-alive with status 200 and no time to live for a lost lease.
+        let first = if method == Method::LeaseKeepAlive { responses.next().await? } else { None };
         // An error is the last line.
         let lines = stream::unfold(Some(responses), move |responses| async move {
             let mut responses = responses?;
@@ -61,11 +93,67 @@ pub(super) async fn call(etcd: &Arc<Etcd>, method: Method, head: &Parts, body: B
                 Err(status) => (json::error(method, &status).into(), None),
             })
         });
-        Ok(streamed(JSON, lines.map(io::Result::Ok)))
+        Ok(streamed(JSON, stream::iter(first).chain(lines).map(io::Result::Ok)))
     };
     answering
         .await
         .unwrap_or_else(|status| respond(json::http_status(&status), JSON, json::error(method, &status)))
+}
+
+async fn only_request(
+    etcd: Arc<Etcd>,
+    method: Method,
+    body: Bytes,
+    mut charge: Charge,
+) -> Result<Bytes, Status> {
+    let values = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b',')).count();
+    charge.resize(COPIES * body.len() + VALUE_BYTES * values)?;
+    let bytes = body.len();
+    let translate = move || {
+        let _until_the_end = charge;
+        Ok(json::requests(method, &body)?.swap_remove(0))
+    };
+    translated(&etcd, bytes, translate).await
+}
+
+/// The requests of a stream.
+struct Arriving {
+    method: Method,
+    body: Body,
+    unparsed: BytesMut,
+    charge: Charge,
+    is_first: bool,
+}
+
+impl Arriving {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let is_first = std::mem::take(&mut self.is_first);
+        tokio::task::coop::consume_budget().await;
+        loop {
+            self.unparsed.advance(self.unparsed.len() - self.unparsed.trim_ascii_start().len());
+            let beginning = &self.unparsed[..self.unparsed.len().min(SHORT_BYTES)];
+            if let Some((request, bytes)) = json::first_request(self.method, beginning)? {
+                self.unparsed.advance(bytes);
+                return Ok(Some(request));
+            }
+            if beginning.len() == SHORT_BYTES {
+                return Err(Status::of(
+                    Code::InvalidArgument,
+                    "a request of a stream can have at most 64 KiB",
+                ));
+            }
+            let Some(frame) = self.body.frame().await else {
+                // An empty body is one empty request, and an incomplete one is an error.
+                let rest = json::requests(self.method, &std::mem::take(&mut self.unparsed))?;
+                return Ok(rest.into_iter().next().filter(|_| is_first));
+            };
+            if let Some(data) = frame.map_err(|error| unread(&error))?.data_ref() {
+                // The buffer keeps its size.
+                self.charge.resize(self.charge.bytes().max(2 * (self.unparsed.len() + data.len())))?;
+                self.unparsed.extend_from_slice(data);
+            }
+        }
+    }
 }
 
 async fn translated<T: Send + 'static>(
@@ -86,6 +174,7 @@ struct Responses {
     method: Method,
     pieces: BoxStream<'static, Result<Bytes, Status>>,
     deframer: Deframer,
+    charge: Charge,
 }
 
 impl Responses {
@@ -95,10 +184,15 @@ impl Responses {
                 let (method, bytes, mut text) = (self.method, response.len(), Vec::new());
                 let translate =
                     move || json::put_response(method, response, &mut text).map(|()| Some(text.into()));
-                return translated(&self.etcd, bytes, translate).await;
+                let text = translated(&self.etcd, bytes, translate).await;
+                self.charge.shrink(COPIES * bytes);
+                return text;
             }
             let Some(piece) = self.pieces.next().await else { return Ok(None) };
             self.deframer.push(piece?);
+            self.charge.resize(COPIES * self.deframer.buffered()).map_err(|error| {
+                Status::new(Code::ResourceExhausted, format_args!("the call was done, but {error}"))
+            })?;
             tokio::task::coop::consume_budget().await;
         }
     }

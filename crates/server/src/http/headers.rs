@@ -61,9 +61,9 @@ pub(super) const CONFIRMED: Header = Header {
 
 pub(super) const IF_MATCH: Header = Header {
     name: "If-Match",
-    about: "The generation that the node must have, as in `ETag`.",
-    pattern: r#"^(W/)?"?[0-9]{1,19}"?$"#,
-    form: "one generation, as in the header `ETag`",
+    about: "The `ETag` that the node must have. A generation alone also matches a later node of the same name.",
+    pattern: r#"^(W/)?"?[0-9]{1,19}(-[0-9]{1,19})?"?$"#,
+    form: "one generation, or one tag from the header `ETag`",
     required: false,
 };
 
@@ -72,6 +72,14 @@ pub(super) const IF_NONE_MATCH: Header = Header {
     about: "With `*`, the node must not exist.",
     pattern: "^[*]$",
     form: "`*`",
+    required: false,
+};
+
+pub(super) const SEQUENCER: Header = Header {
+    name: "Bramah-Sequencer",
+    about: "The write is done only while the lock of this sequencer is held. Escape it like a path.",
+    pattern: "^/[!-~]*$",
+    form: "the `sequencer` from the answer that granted a lock",
     required: false,
 };
 
@@ -115,14 +123,23 @@ pub(super) fn number(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| text.len() <= 19 && !text.starts_with('+'))
 }
 
-/// The generation that a write requires; 0: the node must not exist.
-pub(super) fn required_generation(headers: &HeaderMap) -> Result<Option<u64>> {
+/// The generation in `If-Match`, and the revision at which the node had it.
+pub(super) fn required_tag(headers: &HeaderMap) -> Result<Option<(u64, Option<u64>)>> {
     // Shells remove the quotes, and proxies that compress mark the tag as weak.
-    let matching = IF_MATCH.read(headers, |text| {
+    IF_MATCH.read(headers, |text| {
         let text = text.strip_prefix("W/").unwrap_or(text);
         let text = text.strip_prefix('"').unwrap_or(text);
-        number(text.strip_suffix('"').unwrap_or(text))
-    })?;
+        let text = text.strip_suffix('"').unwrap_or(text);
+        match text.split_once('-') {
+            Some((generation, revision)) => Some((number(generation)?, Some(number(revision)?))),
+            None => Some((number(text)?, None)),
+        }
+    })
+}
+
+/// The generation that a write requires; 0: the node must not exist.
+pub(super) fn required_generation(headers: &HeaderMap) -> Result<Option<u64>> {
+    let matching = required_tag(headers)?.map(|(generation, _)| generation);
     match (matching, IF_NONE_MATCH.read(headers, |text| (text == "*").then_some(0))?) {
         (Some(_), Some(_)) => {
             Err(Problem::invalid("send either `If-Match` or `If-None-Match`, and not both"))

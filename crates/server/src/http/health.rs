@@ -19,29 +19,38 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
 /// How long a read may wait for the leader: less than the second after which a probe of Kubernetes gives up.
 const READ_LIMIT: Duration = Duration::from_millis(800);
 
+const READ: &str = "linearizable-read";
+
 /// A question about the replica, and what is wrong, if anything.
 struct Check {
     name: &'static str,
     problem: Option<String>,
 }
 
-pub(super) fn live(front: &Front, head: &Parts) -> Response {
-    report("livez", head, live_checks(&front.cell))
+pub(super) fn live(front: &Front, head: &Parts, only: Option<&str>) -> Response {
+    report("livez", head, only, live_checks(&front.cell))
 }
 
-pub(super) async fn ready(front: &Front, head: &Parts) -> Response {
+pub(super) async fn ready(front: &Front, is_corrupt: bool, head: &Parts, only: Option<&str>) -> Response {
     let mut checks = live_checks(&front.cell);
     let stops = *front.stop.borrow() || front.cell.is_stopping();
     checks.push(Check { name: "shutdown", problem: stops.then(|| "the replica is stopping".to_owned()) });
     checks.push(Check { name: "membership", problem: front.cell.absence() });
+    checks.push(Check {
+        name: "data-corruption",
+        problem: is_corrupt.then(|| "the alarm CORRUPT is raised".to_owned()),
+    });
+    let needs_read =
+        only.is_none_or(|only| own_name(only) == READ) && !excluded(head).any(|name| own_name(name) == READ);
     let problem = match front.outage().filter(Outage::is_stall) {
+        _ if !needs_read => None,
         Some(stall) => Some(stall.to_string()),
         None => {
             front.cell.read_barrier(Instant::now() + READ_LIMIT).await.err().map(|error| error.to_string())
         }
     };
-    checks.push(Check { name: "linearizable-read", problem });
-    report("readyz", head, checks)
+    checks.push(Check { name: READ, problem });
+    report("readyz", head, only, checks)
 }
 
 fn live_checks(cell: &Cell) -> Vec<Check> {
@@ -58,15 +67,41 @@ fn blocked(idle: Duration) -> Option<String> {
         .then(|| format!("its thread has been blocked for {seconds} s; start the replica again"))
 }
 
+/// The check that has this name here or in etcd.
+fn own_name(name: &str) -> &str {
+    match name {
+        "linearizable_read" => READ,
+        "serializable_read" => "consensus",
+        "non_learner" => "membership",
+        "data_corruption" => "data-corruption",
+        name => name,
+    }
+}
+
+fn query(head: &Parts) -> impl Iterator<Item = &str> {
+    head.uri.query().unwrap_or_default().split('&')
+}
+
+fn excluded(head: &Parts) -> impl Iterator<Item = &str> {
+    query(head).filter_map(|part| part.strip_prefix("exclude="))
+}
+
 /// Lists the checks if one failed, or if the query has `verbose`. `exclude=NAME` leaves a check out of the result.
-fn report(endpoint: &str, head: &Parts, checks: Vec<Check>) -> Response {
-    let query = || head.uri.query().unwrap_or_default().split('&');
-    let excluded = |name: &str| query().any(|part| part.strip_prefix("exclude=") == Some(name));
+fn report(endpoint: &str, head: &Parts, only: Option<&str>, mut checks: Vec<Check>) -> Response {
+    checks.retain(|check| only.is_none_or(|only| own_name(only) == check.name));
+    if checks.is_empty() {
+        return text(
+            StatusCode::NOT_FOUND,
+            format!("there is no such check; /{endpoint}?verbose lists them\n"),
+        );
+    }
     let (mut list, mut passed) = (String::new(), true);
     for Check { name, problem } in &checks {
         // Writing to a string cannot fail.
         let _ = match problem {
-            _ if excluded(name) => writeln!(list, "[+]{name} excluded: ok"),
+            _ if excluded(head).any(|excluded| own_name(excluded) == *name) => {
+                writeln!(list, "[+]{name} excluded: ok")
+            }
             None => writeln!(list, "[+]{name} ok"),
             Some(problem) => {
                 passed = false;
@@ -74,12 +109,12 @@ fn report(endpoint: &str, head: &Parts, checks: Vec<Check>) -> Response {
             }
         };
     }
-    for unknown in query().filter_map(|part| part.strip_prefix("exclude=")) {
-        if !checks.iter().any(|check| check.name == unknown) {
+    for unknown in excluded(head) {
+        if !checks.iter().any(|check| check.name == own_name(unknown)) {
             let _ = writeln!(list, "warn: there is no check {unknown:?} to exclude");
         }
     }
-    let verbose = query().any(|part| part == "verbose" || part.starts_with("verbose="));
+    let verbose = query(head).any(|part| part == "verbose" || part.starts_with("verbose="));
     match (passed, verbose) {
         (true, false) => text(StatusCode::OK, "ok"),
         (true, true) => text(StatusCode::OK, format!("{list}{endpoint} check passed\n")),
@@ -99,7 +134,7 @@ mod tests {
             Check { name: "replica", problem: None },
             Check { name: "reads", problem: problem.map(str::to_owned) },
         ];
-        let (head, body) = report("readyz", &head, checks).into_parts();
+        let (head, body) = report("readyz", &head, None, checks).into_parts();
         let body = body.collect().await.expect("a short text").to_bytes();
         (head.status.as_u16(), String::from_utf8(body.to_vec()).expect("text"))
     }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::response::{Response, respond};
+use crate::etcd::Etcd;
 use crate::front::calls::Front;
 use crate::metrics::{Sources, Traffic, write};
 
@@ -43,7 +44,7 @@ impl Metrics {
         Self { traffic, max_connections, newest: NewestText::default() }
     }
 
-    pub(super) async fn serve(&self, front: &Front, keyspace_watches: usize) -> Response {
+    pub(super) async fn serve(&self, front: &Front, etcd: &Etcd) -> Response {
         let warnings = front.sources.warnings.now(&front.cell).await;
         let sources = Sources {
             warnings: &warnings,
@@ -52,7 +53,11 @@ impl Metrics {
             requests: front.observer.requests(),
             traffic: &self.traffic,
             max_connections: self.max_connections,
-            keyspace_watches,
+            keyspace_watches: etcd.watch_count(),
+            etcd_calls: &etcd.counts,
+            failed_proposals: etcd.failed_proposals(),
+            memory: &front.admission.memory,
+            certificate_ends: &front.sources.warnings.certificate_ends(),
         };
         respond(StatusCode::OK, MetricsText::CONTENT_TYPE, self.newest.get(|| write(&sources)))
     }

@@ -15,6 +15,7 @@ mod assets;
 mod dashboard;
 mod etcd_gateway;
 mod context;
+mod fencing;
 mod call;
 mod route;
 mod api;
@@ -22,5 +23,6 @@ mod openapi;
 mod router;
 
 pub(crate) use context::{Context, HttpOptions};
+pub(crate) use problem::no_memory;
 pub(crate) use response::Response;
 pub(crate) use router::{Router, is_grpc};

@@ -64,6 +64,7 @@ fn in_path(name: &str) -> Value {
             "The path of a node without its first slash. Do not escape its other slashes.",
             json!({ "type": "string" }),
         ),
+        "id" => ("The id of a session.", json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX })),
         _ => ("A DNS label.", json!({ "type": "string", "pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$" })),
     };
     json!({ "name": name, "in": "path", "required": true, "description": description, "schema": schema })

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::response::{Response, json_line, respond, with_header};
+use crate::admission::NoMemory;
 use crate::front::translate;
 
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
@@ -109,6 +110,11 @@ impl Problem {
             _ => response,
         }
     }
+}
+
+/// The answer to a request for which, or for whose response, its connection has no memory.
+pub(crate) fn no_memory(was_done: bool) -> Response {
+    Problem::from(v1::Failure { may_have_been_done: was_done, ..NoMemory.into() }).into_response()
 }
 
 impl From<v1::Failure> for Problem {

@@ -30,7 +30,10 @@ pub(super) fn streamed(
     media_type: &'static str,
     pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> Response {
-    with_body(StatusCode::OK, media_type, Body::new(StreamBody::new(pieces.map_ok(Frame::data))))
+    let response =
+        with_body(StatusCode::OK, media_type, Body::new(StreamBody::new(pieces.map_ok(Frame::data))));
+    // Otherwise nginx would hold the pieces back.
+    with_header(response, HeaderName::from_static("x-accel-buffering"), "no")
 }
 
 /// Nobody may cache a response, because it is only true now, and browsers must not guess what it contains.

@@ -1,12 +1,14 @@
 //! A route of the API. The types of its handler decide both how a request is parsed and what the OpenAPI document
 //! says, so the two cannot differ.
 
+use std::borrow::Cow;
+
 use bramah_machine::MAX_CONTENTS_BYTES;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_SECURITY_POLICY, ETAG};
-use http::{Method, StatusCode};
+use http::{HeaderName, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
@@ -29,7 +31,7 @@ pub(super) struct Route {
     pub(super) name: &'static str,
     pub(super) summary: &'static str,
     pub(super) headers: Vec<Header>,
-    /// It also answers callers whose token is no longer valid.
+    /// It also answers callers whose token is no longer valid, if it answers anonymous ones.
     pub(super) is_public: bool,
     /// A session or a lock depends on it, so it is paced apart from the other routes.
     pub(super) is_urgent: bool,
@@ -130,9 +132,30 @@ fn percent_decoded(text: &str, what: &str) -> Result<String> {
 pub(super) fn parse_query<Q: DeserializeOwned>(query: &str) -> Result<Q> {
     // The parser would replace what it cannot decode.
     percent_decoded(query, "query")?;
-    let pairs = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
-    serde_path_to_error::deserialize(pairs)
-        .map_err(|error| Problem::invalid(format!("in the query: {error}")))
+    let mut query = Cow::Borrowed(query);
+    loop {
+        let pairs = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
+        let error = match serde_path_to_error::deserialize(pairs) {
+            Ok(parsed) => return Ok(parsed),
+            Err(error) => error,
+        };
+        let plain = with_plain_switch(&query, &error.path().to_string())
+            .filter(|_| error.to_string().contains("`true`"));
+        query = plain.ok_or_else(|| Problem::invalid(format!("in the query: {error}")))?.into();
+    }
+}
+
+/// The same query with `true` or `false` for another spelling, such as Python's `True`. `None` if there is none.
+fn with_plain_switch(query: &str, name: &str) -> Option<String> {
+    let mut pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).collect();
+    let (_, value) =
+        pairs.iter_mut().find(|(other, value)| other == name && value != "true" && value != "false")?;
+    *value = match value.to_ascii_lowercase().as_str() {
+        "true" | "1" | "yes" | "on" => "true".into(),
+        "false" | "0" | "no" | "off" => "false".into(),
+        _ => return None,
+    };
+    Some(form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish())
 }
 
 /// A query without parameters, or an answer without fields.
@@ -143,8 +166,13 @@ pub(super) struct Empty {}
 /// A body in JSON.
 pub(super) struct Json<T>(pub(super) T);
 
-/// An answer with a generation as its `ETag`.
-pub(super) struct Tagged<T>(pub(super) u64, pub(super) T);
+/// An answer with an `ETag`. Generations begin again when a node is created again, so the tag also has a revision.
+pub(super) struct Tagged<T> {
+    pub(super) generation: u64,
+    /// That of the last change of the node; `None` while the cell may have replicas that would refuse it.
+    pub(super) revision: Option<u64>,
+    pub(super) answer: T,
+}
 
 /// The body of a request. Its media type is not checked, because `curl -d` sends a wrong one.
 pub(super) trait Input: Sized {
@@ -237,13 +265,18 @@ impl Output for Bytes {
 
 impl<T: Output> Output for Tagged<T> {
     fn into_response(self) -> Response {
-        with_header(self.1.into_response(), ETAG, &format!("\"{}\"", self.0))
+        let Self { generation, revision, answer } = self;
+        let revision = revision.map(|revision| format!("-{revision}")).unwrap_or_default();
+        let response = with_header(answer.into_response(), ETAG, &format!("\"{generation}{revision}\""));
+        with_header(response, HeaderName::from_static("bramah-generation"), &generation.to_string())
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Value {
         let mut response = T::describe(schemas);
-        let tag = json!({ "description": "The generation, for `If-Match`.", "required": true, "schema": { "type": "string" } });
-        response["headers"] = json!({ "ETag": tag });
+        let header =
+            |about| json!({ "description": about, "required": true, "schema": { "type": "string" } });
+        response["headers"] =
+            json!({ "ETag": header("For `If-Match`."), "Bramah-Generation": header("The generation.") });
         response
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bramah_machine::Principal;
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
-use bramah_wire::transport::Caller;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -15,21 +14,22 @@ use http::header::{ALLOW, CONNECTION, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 use http_body::Body as _;
-use http_body_util::BodyExt;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{BoxError, Service};
 
 use super::api::ROUTES;
-use super::call::Call;
+use super::call::{Arrival, Call};
 use super::context::Context;
-use super::headers::{CALL, IF_MATCH, IF_NONE_MATCH, TIMEOUT, number};
-use super::pacing::Admission;
+use super::etcd_gateway::RequestBody;
+use super::headers::{CALL, IF_MATCH, IF_NONE_MATCH, SEQUENCER, TIMEOUT, number};
+use super::pacing::Turn;
 use super::problem::{Problem, Result};
 use super::response::{JSON, Response, respond, with_header};
 use super::route::{Route, decode_path};
 use super::{body, dashboard, etcd_gateway, health, openapi};
-use crate::front::authenticator::{Identity, bearer_token};
+use crate::front::connection::Connection;
+use crate::identity::authenticator::{Identity, http_token};
 
 /// Answers all requests that are not for a gRPC service of this replica.
 #[derive(Clone)]
@@ -69,8 +69,9 @@ enum Target<'a> {
     Dashboard(dashboard::Asset),
     OpenApi,
     Metrics,
-    Live,
-    Ready,
+    /// With the name of the only check that is asked for.
+    Live(Option<&'a str>),
+    Ready(Option<&'a str>),
 }
 
 impl Target<'_> {
@@ -85,8 +86,10 @@ impl Target<'_> {
             "/health" => Some(Target::EtcdHealth),
             "/openapi.json" => Some(Target::OpenApi),
             "/metrics" => Some(Target::Metrics),
-            "/livez" => Some(Target::Live),
-            "/readyz" => Some(Target::Ready),
+            "/livez" => Some(Target::Live(None)),
+            "/readyz" => Some(Target::Ready(None)),
+            _ if let Some(check) = path.strip_prefix("/livez/") => Some(Target::Live(Some(check))),
+            _ if let Some(check) = path.strip_prefix("/readyz/") => Some(Target::Ready(Some(check))),
             _ => dashboard::find(path).map(Target::Dashboard),
         })
     }
@@ -118,7 +121,7 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
         Some(Target::Etcd(method)) => return call_etcd(context, head, method, body).await,
         Some(Target::EtcdVersion) => etcd_gateway::version(),
         // Monitoring needs no token and is never delayed.
-        Some(Target::Metrics | Target::Live | Target::Ready | Target::EtcdHealth)
+        Some(Target::Metrics | Target::Live(_) | Target::Ready(_) | Target::EtcdHealth)
             if !front.cell.read(|state| state.permissions(&everybody).may_monitor()) =>
         {
             return Err(Problem::new(
@@ -126,15 +129,22 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
                 "the rules of the cell do not allow you to monitor this replica",
             ));
         }
-        Some(Target::Metrics) => return Ok(context.metrics.serve(front, context.etcd.watch_count()).await),
-        Some(Target::Live) => return Ok(health::live(front, head)),
-        Some(Target::Ready) => return Ok(health::ready(front, head).await),
+        Some(Target::Metrics) => {
+            if front.authenticator.requires_identity() {
+                identify(context, head)?;
+            }
+            return Ok(context.metrics.serve(front, &context.etcd).await);
+        }
+        Some(Target::Live(only)) => return Ok(health::live(front, head, only)),
+        Some(Target::Ready(only)) => {
+            return Ok(health::ready(front, context.etcd.is_corrupt(), head, only).await);
+        }
         Some(Target::EtcdHealth) => return Ok(etcd_gateway::health(&context.etcd, head).await),
         Some(Target::OpenApi) => respond(StatusCode::OK, JSON, openapi::DOCUMENT.as_str()),
         Some(Target::Dashboard(asset)) => dashboard::serve(&context.browsers, asset),
         None => no_target(head.uri.path()),
     };
-    Ok(charged(response, head, admit(context, head, everybody, false).await?))
+    Ok(charged(response, &admit(context, head, everybody, false).await?))
 }
 
 async fn call(
@@ -144,14 +154,24 @@ async fn call(
     path: &str,
     body: &mut Body,
 ) -> Result<Response> {
-    let identity = identify(context, head);
+    let (front, identity) = (&context.front, identify(context, head));
+    let arrival = Arrival::now(&front.cell, &head.headers);
     let principal =
         identity.as_ref().map_or_else(|_| Principal::anonymous(), |identity| identity.principal.clone());
-    let admission = admit(context, head, principal, route.is_urgent).await?;
+    let turn = admit(context, head, principal, route.is_urgent).await?;
     let identity = match identity {
-        Err(_) if route.is_public => Identity::without_token(Principal::anonymous()),
+        // Signing out tells nothing.
+        Err(_)
+            if route.is_public
+                && (route.method != Method::GET || !front.authenticator.requires_identity()) =>
+        {
+            Identity::anonymous()
+        }
         identity => identity?,
     };
+    if !route.is_urgent {
+        front.admission.rates.wait(&identity.principal, None).await?;
+    }
     if route.method != Method::GET {
         context.browsers.permit_change(head, identity.has_token() || route.is_public)?;
         refuse_unsupported_conditions(route, &head.headers)?;
@@ -164,12 +184,13 @@ async fn call(
         route: route.name,
         path: decode_path(path)?,
         timeout: timeout.map_or(DEFAULT_DEADLINE, Duration::from_millis).min(MAX_DEADLINE),
-        _admission: Arc::clone(&admission),
+        arrival,
     };
-    let body = context.bodies.read(&head.headers, body, route.max_body_bytes).await?;
-    admission.charge(body.len() as u64);
+    let mut memory = Connection::of(&head.extensions).memory.empty_charge();
+    let body = body::read(&head.headers, body, route.max_body_bytes, &mut memory).await?;
+    turn.charge(body.len() as u64);
     let response = (route.handler)(call, body)?.await?;
-    Ok(charged(response, head, admission))
+    Ok(charged(response, &turn))
 }
 
 /// etcd's gateway has only POST, so every call counts as a change.
@@ -180,54 +201,56 @@ async fn call_etcd(
     body: &mut Body,
 ) -> Result<Response> {
     let is_urgent = method == bramah_etcd::Method::LeaseKeepAlive;
-    let admission = admit(context, head, Principal::anonymous(), is_urgent).await?;
+    let turn = admit(context, head, Principal::anonymous(), is_urgent).await?;
     context.browsers.permit_change(head, false)?;
-    let body = context.bodies.read(&head.headers, body, etcd_gateway::MAX_BODY_BYTES).await?;
-    admission.charge(body.len() as u64);
+    let mut memory = Connection::of(&head.extensions).memory.empty_charge();
+    let body = match method {
+        bramah_etcd::Method::Watch | bramah_etcd::Method::LeaseKeepAlive => {
+            RequestBody::Arriving(std::mem::take(body))
+        }
+        _ => {
+            let body =
+                body::read(&head.headers, body, etcd_gateway::max_body_bytes(&context.etcd), &mut memory)
+                    .await?;
+            turn.charge(body.len() as u64);
+            RequestBody::Whole(body)
+        }
+    };
     // Boxed, so that the future of all other requests stays small.
-    let response = Box::pin(etcd_gateway::call(&context.etcd, method, head, body)).await;
-    Ok(charged(response, head, admission))
+    Ok(charged(Box::pin(etcd_gateway::call(&context.etcd, method, head, body)).await, &turn))
 }
 
-/// Counts a response towards the share of its client. HTTP/2 buffers any number of responses that the client does not
-/// read, so there the request stays open until its bytes are sent.
-fn charged(response: Response, head: &Parts, admission: Arc<Admission>) -> Response {
-    admission.charge(response.body().size_hint().lower());
-    if head.version != Version::HTTP_2 {
-        return response;
-    }
-    response.map(|body| {
-        Body::new(body.map_frame(move |frame| frame.map_data(|data| admission.open_until_sent(data))))
-    })
+/// Counts a response towards the share of its client.
+fn charged(response: Response, turn: &Turn<'_>) -> Response {
+    turn.charge(response.body().size_hint().lower());
+    response
 }
 
 fn identify(context: &Context, head: &Parts) -> Result<Identity> {
-    let token = bearer_token(&head.headers)?.or_else(|| context.browsers.token(&head.headers));
-    Ok(context.front.authenticator.identify_by(token, head.extensions.get())?)
+    let token = http_token(&head.headers)?.or_else(|| context.browsers.token(&head.headers));
+    Ok(context.front.authenticator.identify(token, &Connection::of(&head.extensions).certified)?)
 }
 
 /// Waits until it is the turn of this request.
-async fn admit(
-    context: &Context,
+async fn admit<'a>(
+    context: &'a Context,
     head: &Parts,
     principal: Principal,
     is_urgent: bool,
-) -> Result<Arc<Admission>> {
-    let (observer, connection) =
-        (&context.front.observer, head.extensions.get::<Caller>().map(|caller| caller.remote));
-    observer.note_request(connection);
-    let address = connection.map(|connection| connection.ip());
+) -> Result<Turn<'a>> {
+    let (observer, remote) = (&context.front.observer, Connection::of(&head.extensions).remote);
+    observer.note_request(Some(remote));
     let pacing = if is_urgent { &context.urgent_pacing } else { &context.pacing };
-    let admission = pacing.admit((address, principal), observer.last_grpc_call())?;
-    if !admission.delay.is_zero() {
-        tokio::time::sleep(admission.delay).await;
+    let turn = pacing.admit((remote.ip(), principal), observer.last_grpc_call())?;
+    if !turn.delay.is_zero() {
+        tokio::time::sleep(turn.delay).await;
     }
-    Ok(Arc::new(admission))
+    Ok(turn)
 }
 
 /// A caller that sends one of these relies on it, so it must not be ignored.
 fn refuse_unsupported_conditions(route: &Route, headers: &HeaderMap) -> Result<()> {
-    for name in [IF_MATCH.name, IF_NONE_MATCH.name, CALL.name, "Content-Range"] {
+    for name in [IF_MATCH.name, IF_NONE_MATCH.name, CALL.name, SEQUENCER.name, "Content-Range"] {
         if route.headers.iter().all(|header| header.name != name) && headers.contains_key(name) {
             return Err(Problem::invalid(format!(
                 "`{} {}` does not support the header `{name}`",

@@ -5,8 +5,11 @@
 mod requests;
 mod traffic;
 mod keyspace;
+mod etcd_calls;
+mod etcd_names;
 mod report;
 
+pub(crate) use etcd_calls::{CountedCall, EtcdCalls};
 pub(crate) use keyspace::keyspace_status;
 pub(crate) use report::{Sources, write};
 pub(crate) use requests::{Arrival, RequestCounts, RequestKind, RequestOutcome};

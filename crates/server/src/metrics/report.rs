@@ -6,7 +6,8 @@ use bramah_cell::{Cell, Counts, LinkStatus, Status};
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::v1::{ScheduledBackups, Warning};
 
-use super::{RequestCounts, Traffic, keyspace_status};
+use super::{EtcdCalls, RequestCounts, Traffic, etcd_names, keyspace_status};
+use crate::admission::Budget;
 use crate::process;
 use crate::warnings::TOPICS;
 
@@ -20,6 +21,11 @@ pub(crate) struct Sources<'a> {
     /// How many connections clients may have.
     pub(crate) max_connections: usize,
     pub(crate) keyspace_watches: usize,
+    pub(crate) etcd_calls: &'a EtcdCalls,
+    pub(crate) failed_proposals: u64,
+    pub(crate) memory: &'a Budget,
+    /// The files with certificates, and when each stops working.
+    pub(crate) certificate_ends: &'a [(String, u64)],
 }
 
 /// The text format of Prometheus.
@@ -36,8 +42,26 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_keyspace(&mut text, sources);
     write_clients(&mut text, sources, &counts);
     write_caches(&mut text, &counts);
+    write_limits(&mut text, sources);
     sources.requests.write(&mut text);
-    text.finish()
+    text.finish() + &etcd_names::write(sources, &status, &counts)
+}
+
+fn write_limits(text: &mut MetricsText, sources: &Sources<'_>) {
+    let (limit, used, evictions) = sources.memory.figures();
+    text.single("client_memory_bytes", Kind::Gauge, "Memory that clients make the replica hold", used);
+    text.single("client_memory_limit_bytes", Kind::Gauge, "Maximum of that memory", limit);
+    text.single(
+        "client_evictions_total",
+        Kind::Counter,
+        "Connections that were closed to free that memory",
+        evictions,
+    );
+    let name = "certificate_expiry_timestamp_seconds";
+    text.begin(name, Kind::Gauge, "When the certificate or the newest authority in a file expires");
+    for (file, end) in sources.certificate_ends {
+        text.sample(name, &[("file", file)], end);
+    }
 }
 
 fn write_replica(text: &mut MetricsText, status: &Status) {

@@ -75,6 +75,12 @@ impl Overview {
         known.1.elapsed().as_millis() as u64
     }
 
+    /// The port in `etcd.listen` of a member, which is 0 if it has none. `None` if the member has not told lately.
+    pub(crate) fn etcd_port_of(&self, replica: u64) -> Option<u16> {
+        let history = self.history.lock();
+        history.newest()?.statuses().find(|status| status.replica == replica)?.etcd_port.try_into().ok()
+    }
+
     /// The samples after a time of day, the oldest first.
     pub(crate) fn samples_after(&self, time_ms: u64) -> Vec<Sample> {
         self.history.lock().samples_after(time_ms)

@@ -27,6 +27,15 @@ pub(crate) struct CellStatus {
     replicas: Vec<Replica>,
     /// Null if no replica has `backup.to`.
     backups: Option<Backups>,
+    /// Null if the cell has no keyspace yet.
+    keyspace: Option<KeyspaceSize>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct KeyspaceSize {
+    keys: u64,
+    bytes: u64,
+    quota_bytes: u64,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -119,6 +128,20 @@ struct Figures {
     disk_free_bytes: u64,
     memory_bytes: u64,
     uptime_ms: u64,
+    /// The version of the rules that the cell works at, and the newest one that this program supports.
+    cell_version: u32,
+    newest_version: u32,
+    /// When the first of its certificates and authorities expires, in seconds since 1970; null without TLS.
+    certificate_expires: Option<u64>,
+    /// What an operator should know although it works.
+    warnings: Vec<ReplicaWarning>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct ReplicaWarning {
+    /// As in the metric `bramah_warnings`.
+    about: String,
+    text: String,
 }
 
 impl CellStatus {
@@ -147,6 +170,11 @@ impl CellStatus {
             problems: diagnosis.problems.into_iter().map(Finding::from).collect(),
             replicas,
             backups: Backups::of(round),
+            keyspace: newest.keyspace.as_ref().map(|it| KeyspaceSize {
+                keys: it.keys,
+                bytes: it.bytes,
+                quota_bytes: it.quota_bytes,
+            }),
         }
     }
 }
@@ -168,6 +196,14 @@ fn replica(answer: &Answer, diagnosis: &Diagnosis) -> Replica {
         disk_free_bytes: status.disk_free_bytes,
         memory_bytes: status.memory_bytes,
         uptime_ms: status.uptime_ms,
+        cell_version: status.cell_version,
+        newest_version: status.newest_version,
+        certificate_expires: Some(status.certificate_expires).filter(|expires| *expires > 0),
+        warnings: status
+            .warnings
+            .iter()
+            .map(|it| ReplicaWarning { about: it.about.clone(), text: it.text.clone() })
+            .collect(),
     });
     Replica { member: answer.member.clone().into(), role: role.to_owned(), figures }
 }

@@ -36,7 +36,7 @@ const WRITE_LIMIT: Duration = Duration::from_secs(30);
 const READ_AT_ONCE: usize = 32 << 10;
 
 /// The beginning of every HTTP/2 connection. The HTTP server sends no pings until it has all of it.
-const HTTP2_BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const HTTP2_BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The answer to an HTTP/1.1 client for which there is no place.
 const NO_PLACE: &str = concat!(
@@ -284,7 +284,7 @@ mod tests {
             connection.read(&mut [0]).await.expect_err("it is silent").kind(),
             io::ErrorKind::TimedOut
         );
-        assert_eq!(began.elapsed().as_secs(), 50);
+        assert_eq!(began.elapsed().as_secs(), 320);
     }
 
     #[tokio::test(start_paused = true)]
@@ -389,6 +389,6 @@ mod tests {
         assert!(grpc.read(&mut [0; 64]).await.expect("it has sent something") > 0);
         let began = Instant::now();
         let error = grpc.read(&mut [0; 64]).await.expect_err("it answers no ping");
-        assert_eq!((error.kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 30));
+        assert_eq!((error.kind(), began.elapsed().as_secs()), (io::ErrorKind::TimedOut, 300));
     }
 }

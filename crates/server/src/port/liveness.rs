@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-/// How long a client may be silent once it should have read everything.
-const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+/// How long a client may be silent once it should have read everything. It may stand still in a debugger, and many of
+/// etcd's clients do not resume their watches.
+const SILENCE_LIMIT: Duration = Duration::from_secs(300);
 
 /// The slowest reader that is waited for takes this long for a byte: 50 kB/s.
 const NANOS_PER_BYTE: u64 = 20_000;
@@ -70,7 +71,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_has_time_to_read_what_was_sent() {
-        for (sent, seconds) in [(0, 30), (5_000_000, 130), (1 << 30, 270)] {
+        for (sent, seconds) in [(0, 300), (5_000_000, 400), (1 << 30, 540)] {
             let mut liveness = Liveness::new();
             liveness.note_sent(sent);
             liveness.note_received();
@@ -81,7 +82,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stall_of_the_replica_is_not_blamed_on_the_client() {
         let liveness = Liveness::new();
-        tokio::time::advance(Duration::from_secs(60)).await;
+        tokio::time::advance(2 * SILENCE_LIMIT).await;
         assert_eq!(seconds_until_gone(liveness).await, GRACE.as_secs());
     }
 }

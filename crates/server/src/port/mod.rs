@@ -3,6 +3,10 @@
 mod places;
 mod liveness;
 mod connection;
+mod hpack;
+mod authority;
+mod unread;
+mod metering;
 mod services;
 mod protocols;
 mod serve;

@@ -4,14 +4,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_wire::transport::{Caller, Stream};
-use futures_util::FutureExt;
+use bramah_wire::transport::Stream;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::sync::watch;
 
 use super::services::Services;
+use super::unread::{CONNECTION_WINDOW, Inspected, Unread};
+use crate::front::calls::Front;
+use crate::front::connection::Connection;
 
 /// How often an idle connection is pinged.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -25,9 +26,10 @@ const MAX_STREAMS: u32 = 16_384;
 /// How many calls a client may cancel before they were read. A Kubernetes API server cancels many at once.
 const MAX_CANCELLED: usize = 4_096;
 
-/// How much a client may send ahead on one connection: several of the largest requests, so that a stream whose client
-/// does not read, and which is therefore not read either, does not block the others.
-const CONNECTION_WINDOW: u32 = 4 << 20;
+/// Limits the head of an HTTP/1.1 request, and the buffers of its connection.
+const HTTP1_BUFFER_BYTES: usize = 128 << 10;
+
+/// How much a client may send ahead on one stream.
 const STREAM_WINDOW: u32 = 1 << 20;
 
 /// A server of gRPC alone with the same limits.
@@ -45,13 +47,14 @@ pub(crate) fn grpc_server() -> tonic::transport::Server {
 pub(super) struct Protocols {
     settings: Builder<TokioExecutor>,
     services: Services,
+    front: Arc<Front>,
 }
 
 impl Protocols {
-    pub(super) fn new(services: Services) -> Arc<Protocols> {
+    pub(super) fn new(services: Services, front: Arc<Front>) -> Arc<Protocols> {
         let mut settings = Builder::new(TokioExecutor::new());
         // With a timer, the head of each request has a time limit.
-        settings.http1().timer(TokioTimer::new());
+        settings.http1().timer(TokioTimer::new()).max_buf_size(HTTP1_BUFFER_BYTES);
         settings
             .http2()
             .timer(TokioTimer::new())
@@ -62,26 +65,39 @@ impl Protocols {
             .max_pending_accept_reset_streams(MAX_CANCELLED)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .initial_stream_window_size(STREAM_WINDOW);
-        Arc::new(Protocols { settings, services })
+        Arc::new(Protocols { settings, services, front })
     }
 
-    /// Serves a connection until it ends. Once `stop` turns true, only the requests under way are answered.
-    pub(super) async fn serve(
-        self: Arc<Self>,
-        stream: impl Stream,
-        caller: Caller,
-        mut stop: watch::Receiver<bool>,
-    ) {
-        let protocols = Arc::clone(&self);
-        let service = service_fn(move |request| protocols.services.call(request, caller.clone()));
-        let mut connection = pin!(self.settings.serve_connection(TokioIo::new(stream), service));
+    /// Serves a connection until it ends. Once the replica stops or the certificate of the client expires, only the requests
+    /// under way are answered.
+    pub(super) async fn serve(self: Arc<Self>, stream: impl Stream, client: Connection) {
+        let unread = Unread::new(&client.memory);
+        let stream = TokioIo::new(Inspected::new(stream, Arc::clone(&unread)));
+        let service = service_fn(|request| self.services.call(request, client.clone(), &unread));
+        let mut connection = pin!(self.settings.serve_connection(stream, service));
+        let expired = async {
+            match &client.certified {
+                Ok(identity) => drop(self.front.authenticator.until_ended(identity).await),
+                Err(_) => std::future::pending().await,
+            }
+        };
+        let serving = async {
+            tokio::select! {
+                biased;
+                served = &mut connection => return served,
+                () = self.front.stopped() => {}
+                () = expired => {}
+            }
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        };
         let served = tokio::select! {
             biased;
-            served = &mut connection => served,
-            () = stop.wait_for(|stop| *stop).map(drop) => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
+            () = client.memory.evicted() => {
+                let address = client.remote;
+                return tracing::warn!(%address, "closed a connection that held the memory that other clients need");
             }
+            served = serving => served,
         };
         if let Err(error) = served {
             tracing::debug!(%error, "the connection of a client has failed");

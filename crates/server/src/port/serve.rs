@@ -1,9 +1,9 @@
 //! Starts everything that serves the port for clients.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bramah_cell::Cell;
-use bramah_machine::Path;
 use bramah_wire::transport::{self, Listener};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
@@ -14,25 +14,24 @@ use super::connection::ClientConnection;
 use super::places::Places;
 use super::protocols::Protocols;
 use super::services::Services;
+use crate::admission::Admission;
 use crate::etcd::Etcd;
-use crate::etcd_options::EtcdOptions;
-use crate::front::authenticator::Authenticator;
 use crate::front::calls::Front;
-use crate::front::grpc;
+use crate::front::connection::Connection;
 use crate::front::observer::Observer;
 use crate::front::status::StatusSources;
+use crate::grpc;
 use crate::http::{Context, HttpOptions, Router};
+use crate::identity::authenticator::{Authenticator, Policy};
 use crate::metrics::Traffic;
+use crate::options::EtcdOptions;
 use crate::overview::Overview;
-use crate::revocation::{REVOKED_TOKENS, RevokedTokens};
-use crate::token_keys::TokenKeys;
 
 /// Options for serving clients.
 pub(crate) struct ServeOptions {
-    /// The keys that verify tokens.
-    pub(crate) token_keys: TokenKeys,
-    /// Whether the certificates of callers identify them.
-    pub(crate) by_certificate: bool,
+    pub(crate) identity: Policy,
+    pub(crate) admission: Admission,
+    pub(crate) trusted_proxies: Vec<IpAddr>,
     pub(crate) sources: StatusSources,
     /// Who is told of requests.
     pub(crate) observer: Observer,
@@ -50,22 +49,41 @@ pub(crate) async fn serve(
     options: ServeOptions,
     stopping: impl Future<Output = ()> + Send + 'static,
 ) {
-    let ServeOptions { token_keys, by_certificate, sources, observer, http, etcd, records_history } = options;
-    let (stop, token_keys) = (watch::Sender::new(false), Arc::new(token_keys));
-    tokio::spawn(cell.supervise("token keys", Arc::clone(&token_keys).follow()));
+    let ServeOptions {
+        identity,
+        admission,
+        trusted_proxies,
+        mut sources,
+        observer,
+        http,
+        etcd,
+        records_history,
+    } = options;
+    let stop = watch::Sender::new(false);
+    tokio::spawn(cell.supervise("token keys", Arc::clone(&identity.keys).follow()));
     tokio::spawn(sources.warnings.clone().log());
-    let authenticator =
-        Authenticator::new(token_keys, revoked_tokens(&cell), by_certificate, sources.clock.clone());
-    let front = Arc::new(Front::new(cell, authenticator, observer, sources, stop.subscribe()));
-    let etcd = Etcd::start(Arc::clone(&front), etcd, http.tls);
+    sources.etcd_port =
+        listeners.get(1).and_then(|it| it.local_address().ok()).map_or(0, |address| address.port());
+    let (reading, clock) = (cell.clone(), sources.clock.clone());
+    let authenticator = Authenticator::new(identity, move |look| reading.read(look), clock);
+    let front = Arc::new(Front::new(cell, authenticator, admission, observer, sources, stop.subscribe()));
+    let following = Arc::clone(&front);
+    tokio::spawn(
+        front
+            .cell
+            .supervise("revocations", async move { following.authenticator.follow_revocations().await }),
+    );
     let overview = Arc::new(Overview::new(Arc::clone(&front)));
+    let etcd = Etcd::start(Arc::clone(&front), Arc::clone(&overview), etcd, http.tls);
     if records_history {
         tokio::spawn(Arc::clone(&overview).record());
     }
     let (traffic, places) = (Arc::<Traffic>::default(), Places::of(http.max_connections));
-    let accept =
-        |listener| transport::incoming_callers(listener, Places::to_accept(http.max_connections)).boxed();
-    let incoming = stream::select_all(listeners.into_iter().map(accept));
+    let accept = |(place, listener)| {
+        let incoming = transport::incoming_callers(listener, Places::to_accept(http.max_connections));
+        incoming.map(move |accepted| (accepted, place > 0)).boxed()
+    };
+    let incoming = stream::select_all(listeners.into_iter().enumerate().map(accept));
     let is_crowded = Box::new({
         let places = places.clone();
         move || places.are_crowded()
@@ -78,23 +96,23 @@ pub(crate) async fn serve(
         is_crowded,
         http,
     ));
-    let protocols = Protocols::new(Services::new(grpc::routes(&front), etcd, router));
+    let protocols = Protocols::new(
+        Services::new(grpc::routes(&front), etcd, router, trusted_proxies),
+        Arc::clone(&front),
+    );
     let (mut incoming, mut connections) = (incoming.take_until(Box::pin(stopping)), JoinSet::new());
-    while let Some(accepted) = incoming.next().await {
+    while let Some((accepted, is_at_etcd_port)) = incoming.next().await {
         let Ok(stream) = accepted else { continue };
         let caller = stream.connect_info();
+        let certified = front.authenticator.certified(caller.certificate.as_deref());
+        let memory = front.admission.memory.share();
+        let client = Connection { remote: caller.remote, certified, memory, is_at_etcd_port };
         let stream = ClientConnection::new(stream, places.clone(), Arc::clone(&traffic));
-        connections.spawn(Arc::clone(&protocols).serve(stream, caller, stop.subscribe()));
+        connections.spawn(Arc::clone(&protocols).serve(stream, client));
         while connections.try_join_next().is_some() {}
     }
     drop(incoming);
     // Otherwise open streams would keep the server running.
     stop.send_replace(true);
     while connections.join_next().await.is_some() {}
-}
-
-/// The tokens that the newest state of this replica lists as revoked.
-fn revoked_tokens(cell: &Cell) -> RevokedTokens {
-    let (cell, path) = (cell.clone(), Path::parse(REVOKED_TOKENS).expect("a valid name"));
-    RevokedTokens::new(move || cell.view().get_contents(&path).ok().map(|file| file.contents))
 }

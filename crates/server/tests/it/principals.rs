@@ -14,7 +14,7 @@ use crate::raw::{
     open_for_reading, set, shown, watch,
 };
 
-const KEY: [u8; 32] = [42; 32];
+pub(crate) const KEY: [u8; 32] = [42; 32];
 
 pub(crate) fn token(name: &str) -> String {
     TokenKey::new(&KEY).and_then(|key| key.create(name, None)).expect("a token")

@@ -83,6 +83,13 @@ pub(crate) async fn alone_with_options(options: ServerOptions) -> Alone {
     Alone { server: Server::start_with(config, options).await.expect("a new cell starts"), _folder: folder }
 }
 
+/// The same with a key for tokens.
+pub(crate) async fn alone_with_key(options: ServerOptions) -> Alone {
+    let (folder, mut config) = config(1, &[(1, member())]);
+    crate::principals::key_file(&mut config, &crate::principals::KEY, 0o600);
+    Alone { server: Server::start_with(config, options).await.expect("a new cell starts"), _folder: folder }
+}
+
 /// A cell of three replicas.
 pub(crate) async fn three() -> Vec<Alone> {
     three_with(|_| ()).await

@@ -5,15 +5,18 @@
 
 mod applications_die;
 mod cache_drift;
+mod cancelled_twins;
 mod clock_jump;
 mod clock_rate;
 mod compacted_deletion;
+mod copied_requests;
 mod crash;
 mod crash_at_step;
 mod curious_caller;
 mod damaged_snapshot;
 mod delay;
 mod duplication;
+mod ending_tokens;
 mod failed_arrival;
 mod failing_disk;
 mod flapping;
@@ -22,6 +25,7 @@ mod full_disk;
 mod interrupted_invalidation;
 mod largest_answers;
 mod lasting;
+mod late_requests;
 mod leader_change;
 mod loss;
 mod lost_acknowledgements;
@@ -42,8 +46,8 @@ mod slow_disk;
 mod slow_replica;
 mod slow_syncs;
 mod stalled_watcher;
-
 mod suspended_cache;
+
 mod selection;
 
 pub use crate::storm::Fault;
@@ -93,21 +97,25 @@ fn of_caches() -> Vec<Box<dyn Fault>> {
 fn of_cell() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(applications_die::ApplicationsDie),
+        Box::new(cancelled_twins::CancelledTwins),
         Box::new(clock_jump::ClockJump),
         Box::new(clock_rate::ClockRate),
         Box::new(compacted_deletion::CompactedDeletion),
+        Box::new(copied_requests::CopiedRequests),
         Box::new(crash::Crash),
         Box::new(crash_at_step::CrashAtStep),
         Box::new(curious_caller::CuriousCaller),
         Box::new(damaged_snapshot::DamagedSnapshot),
         Box::new(delay::Delay),
         Box::new(duplication::Duplication),
+        Box::new(ending_tokens::EndingTokens),
         Box::new(failed_arrival::FailedArrival),
         Box::new(failing_disk::FailingDisk),
         Box::new(flapping::Flapping),
         Box::new(flipped_bit::FlippedBit),
         Box::new(full_disk::FullDisk),
         Box::new(largest_answers::LargestAnswers),
+        Box::new(late_requests::LateRequests),
         Box::new(leader_change::LeaderChange),
         Box::new(loss::Loss),
         Box::new(members_change::MembersChange),

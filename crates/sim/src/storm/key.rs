@@ -36,6 +36,11 @@ impl Key {
         self.0.0.clone()
     }
 
+    /// A token for this principal that expires at this second of a replica's clock.
+    pub(super) fn token_until(&self, principal: &str, expires: u64) -> String {
+        TokenKey::new(&BYTES).and_then(|key| key.create(principal, Some(expires))).expect("a key and a name")
+    }
+
     /// A token for this principal that does not expire.
     pub(super) fn token(&self, principal: &str) -> String {
         TokenKey::new(&BYTES).and_then(|key| key.create(principal, None)).expect("a key and a name")

@@ -30,6 +30,9 @@ mod overtaken;
 mod slow_syncs;
 mod snapshots;
 mod keyspace_trials;
+mod http;
+mod late_requests;
+mod recipes;
 mod upgrade;
 mod probes;
 mod conditions;
@@ -419,7 +422,8 @@ impl Storm {
 
     /// Whether all members are running, follow the same leader, and have applied the same entries.
     fn has_recovered(&self) -> bool {
-        if self.replicas.iter().any(|replica| replica.lost_at.is_some() && !replica.retired) {
+        let stays = |replica: &&Replica| !replica.retired && !self.leaving.contains(&replica.number);
+        if self.replicas.iter().filter(stays).any(|replica| replica.lost_at.is_some()) {
             // While a member is being added again, it is not a member, but soon will be.
             return false;
         }

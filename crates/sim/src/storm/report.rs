@@ -147,7 +147,9 @@ fn rules(storm: &Storm) -> sessions::Rules {
     let observed_until = storm.engine.now_ms() * 1_000_000;
     // Leaders that crash during lasting faults continue the chain of leases.
     let bound = LATEST_END.as_nanos() as u64 + storm.lasting_until_ms * 1_000_000;
-    sessions::Rules { drift_ppm: 20_000, bound, observed_until }
+    // That fault tries the margin of caches, which is wider than that of sessions.
+    let drift_ppm = if storm.fired.contains_key("cache drift") { 150_000 } else { 20_000 };
+    sessions::Rules { drift_ppm, bound, observed_until }
 }
 
 /// A lease of the keyspace follows the clock of the leader, with no margin. So it may end early only in a storm in which

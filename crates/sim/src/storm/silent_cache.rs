@@ -25,7 +25,7 @@ const LIMIT_MS: u64 = 20_000;
 /// A healthy cell has another leader after this time.
 const HAND_OVER_MS: u64 = 500;
 
-type Verdict = Result<(), String>;
+pub(super) type Verdict = Result<(), String>;
 
 impl Storm {
     /// Does the trial in a cell that has caching, and whose replicas are close enough to tell the times apart.
@@ -45,11 +45,11 @@ impl Storm {
                     self.hand_over(leader);
                     self.run_for(HAND_OVER_MS);
                 }
+                let has_slow_syncs = self.sync_ms > 0;
                 let ((written, is_written), at) = (oneshot::channel(), self.leader());
-                self.start_client(
-                    at,
-                    |application| async move { drop(written.send(write(application).await)) },
-                );
+                self.start_client(at, |application| async move {
+                    drop(written.send(write(application, has_slow_syncs).await))
+                });
                 self.wait_for_verdict(is_written)
             });
             match verdict {
@@ -61,7 +61,7 @@ impl Storm {
         }
     }
 
-    fn wait_for_verdict(&mut self, mut verdict: oneshot::Receiver<Verdict>) -> Verdict {
+    pub(super) fn wait_for_verdict(&mut self, mut verdict: oneshot::Receiver<Verdict>) -> Verdict {
         let limit = self.now_ms() + LIMIT_MS;
         while verdict.is_empty() && self.now_ms() < limit {
             self.run_for(50);
@@ -87,7 +87,7 @@ async fn fill_cache(application: Application, filled: oneshot::Sender<Verdict>) 
     std::future::pending().await
 }
 
-async fn write(application: Application) -> Verdict {
+async fn write(application: Application, has_slow_syncs: bool) -> Verdict {
     let client = application.connect(Route::Leader, &mut StdRng::seed_from_u64(application.seed)).await;
     let second = Duration::from_secs(1);
     let timeouts =
@@ -117,7 +117,8 @@ async fn write(application: Application) -> Verdict {
     if other_took > PROMPT || held_for < PROMPT {
         return Err(format!("a write to its file took {held_for:?}, and one to another file {other_took:?}"));
     }
-    let says_why = |failure: &v1::Failure| failure.message.contains("caches the node");
+    // Its deadline may pass while it still waits for the disks.
+    let says_why = |failure: &v1::Failure| has_slow_syncs || failure.message.contains("caches the node");
     match (impatient, first, later) {
         (Some(v1::outcome::Outcome::Failure(failure)), Ok(first), Ok(later))
             if says_why(&failure) && first.revision < later.revision =>

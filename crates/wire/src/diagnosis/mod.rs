@@ -24,9 +24,12 @@ pub const SLOW_SYNC_US: u64 = 50_000;
 /// The topic of warnings about ports that accept plain text from other machines.
 pub const PLAIN_TEXT: &str = "plain_text";
 
-/// Whether a warning needs action soon. Plain text does not, because many cells use it on purpose.
+/// The topic of the warning that callers without a certificate are served, although certificates are verified.
+pub const ANONYMOUS: &str = "anonymous";
+
+/// Whether a warning needs action soon. Plain text and anonymous access do not, because many cells have them on purpose.
 pub fn is_urgent(about: &str) -> bool {
-    about != PLAIN_TEXT
+    about != PLAIN_TEXT && about != ANONYMOUS
 }
 
 /// The state of a cell at one moment.

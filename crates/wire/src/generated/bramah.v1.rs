@@ -1403,6 +1403,12 @@ pub struct StatusReply {
     /// The random identity of the cell's history. 0 before version 5 of the cell.
     #[prost(fixed64, tag = "38")]
     pub history: u64,
+    /// When the first of its certificates and authorities expires, in seconds since 1970. 0: it has none.
+    #[prost(uint64, tag = "39")]
+    pub certificate_expires: u64,
+    /// The port of `etcd.listen`. 0: it has none.
+    #[prost(uint32, tag = "40")]
+    pub etcd_port: u32,
 }
 /// The connections from one replica to the peer port of another. The opposite direction is a link of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1468,7 +1474,7 @@ pub struct KeyspaceStatus {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Warning {
-    /// plain_text, certificate, backup, audit_log, other_cell or panic. Later programs may add others.
+    /// plain_text, anonymous, certificate, backup, audit_log, other_cell or panic. Later programs may add others.
     #[prost(string, tag = "1")]
     pub about: ::prost::alloc::string::String,
     /// For people.
@@ -2354,7 +2360,7 @@ pub struct IntroduceReply {
     /// The newest version of the cell that the answering replica supports. The first programs say nothing, and support 1.
     #[prost(uint32, tag = "9")]
     pub newest_version: u32,
-    /// For probes: the answering replica claims to lead.
+    /// The answering replica claims to lead. Before version 5, only for probes.
     #[prost(bool, tag = "10")]
     pub leads: bool,
     /// For probes: as in HealthReply.

@@ -14,8 +14,9 @@ use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::configuration::{CertificateFiles, server_config};
@@ -28,7 +29,7 @@ use super::members::MemberVerifier;
 use super::own_certificate::{check_as_caller, renewal_check};
 use super::plain_text::{Begun, linger};
 use super::refusal_log::RefusalLog;
-use super::renewal::Renewed;
+use super::renewal::{CHECK_AGAIN, Renewed};
 use crate::transport::{Accepted, Listener, Stream};
 
 /// How long a handshake may take, from the first byte of the connection on.
@@ -52,10 +53,16 @@ pub struct AcceptSettings {
     pub plain_text: bool,
 }
 
+/// What is made from the files.
+struct Trust {
+    config: Arc<ServerConfig>,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
+}
+
 /// Makes accepted connections secure.
 #[derive(Clone)]
 pub(super) struct Acceptor {
-    config: Arc<Renewed<ServerConfig>>,
+    config: Arc<Renewed<Trust>>,
     plain_text: bool,
     pub(super) refusals: Arc<RefusalLog>,
 }
@@ -73,15 +80,15 @@ impl Acceptor {
             let protocols: &[&[u8]] = if http1 { &[b"h2", b"http/1.1"] } else { &[b"h2"] };
             let mut config = server_config(&certificate, verifier.clone(), protocols)?;
             // Only a warning: an authority that is removed from the file must lose its trust in any case.
-            if let (Some(members), Some(_)) = (verifier, &callers)
-                && let Err(error) = check_as_caller(&certificate, &*members)
+            if let (Some(members), Some(_)) = (&verifier, &callers)
+                && let Err(error) = check_as_caller(&certificate, &**members)
             {
                 tracing::warn!(%error, "other replicas with the same settings refuse this one");
             }
             // A resumed session would skip the check of a certificate that has expired since.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
-            Ok(config)
+            Ok(Trust { config: Arc::new(config), verifier })
         })?;
         let config =
             config.only_if(renewal_check(Some(settings.certificate.clone()), settings.authorities.clone()));
@@ -113,17 +120,39 @@ impl Acceptor {
             begun.refuse_plain_text().await;
             return None;
         }
-        match TlsAcceptor::from(self.config.get()).accept(begun).into_fallible().await {
+        let trust = self.config.get();
+        match TlsAcceptor::from(Arc::clone(&trust.config)).accept(begun).into_fallible().await {
             Ok(stream) => {
-                let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let certificate = shown.map(|shown| Bytes::copy_from_slice(shown));
-                let stream = Box::new(EncryptedStream::new(stream, remote.to_string(), None));
-                Some(Accepted { stream, remote, certificate })
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                let certificate = chain.first().map(|shown| Bytes::copy_from_slice(shown));
+                let mut stream = EncryptedStream::new(stream, remote.to_string(), None);
+                if !chain.is_empty() {
+                    stream.end_with(Box::pin(self.until_distrusted(trust, chain, remote)));
+                }
+                Some(Accepted { stream: Box::new(stream), remote, certificate })
             }
             Err((error, stream)) => {
                 self.refusals.note(&remote, &explain(error, &remote.to_string()));
                 linger(stream).await;
                 None
+            }
+        }
+    }
+
+    /// Completes when the authority of a caller's certificate was removed from the file.
+    async fn until_distrusted(
+        self,
+        mut trust: Arc<Trust>,
+        chain: Vec<CertificateDer<'static>>,
+        remote: SocketAddr,
+    ) {
+        loop {
+            sleep(CHECK_AGAIN).await;
+            let previous = std::mem::replace(&mut trust, self.config.get());
+            if let Some(verifier) = trust.verifier.as_ref().filter(|_| !Arc::ptr_eq(&previous, &trust))
+                && let Err(error) = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now())
+            {
+                return self.refusals.note(&remote, &explain(io::Error::other(error), &remote.to_string()));
             }
         }
     }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use rustls::crypto::ring;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use super::connection_error::{NEW_KEY, certificate_problem};
 use super::file_error::TlsError;
 use super::files::{certificates, private_key};
 
@@ -21,12 +23,30 @@ pub struct CertificateFiles {
 
 impl CertificateFiles {
     fn unusable(&self, error: rustls::Error) -> TlsError {
+        let invalid = |problem: String| TlsError::Invalid { path: self.certificates.clone(), problem };
         match error {
+            rustls::Error::InconsistentKeys(_) if self.key_fits_a_later_certificate() => invalid(
+                "is not the first one in its file: put it first, and the certificates of its authorities after it".into(),
+            ),
             rustls::Error::InconsistentKeys(_) => {
                 TlsError::OtherKey { certificates: self.certificates.clone(), key: self.key.clone() }
             }
+            rustls::Error::InvalidCertificate(problem) => invalid(certificate_problem(&problem)),
+            rustls::Error::General(text) if text.contains("private key") => {
+                invalid(format!("has an unsupported key, such as P-521 or RSA with fewer than 2,048 bits: {NEW_KEY}"))
+            }
             error => TlsError::Unusable(error),
         }
+    }
+
+    fn key_fits_a_later_certificate(&self) -> bool {
+        let fits = |certificate| {
+            let key = private_key(&self.key);
+            key.is_ok_and(|key| {
+                CertifiedKey::from_der(vec![certificate], key, &ring::default_provider()).is_ok()
+            })
+        };
+        certificates(&self.certificates, "certificates").unwrap_or_default().into_iter().any(fits)
     }
 }
 

@@ -59,6 +59,11 @@ pub(super) fn explain(error: io::Error, other: &str) -> io::Error {
             None => return error,
         },
         Some(rustls::Error::NoCertificatesPresented) => format!("{other} shows no certificate"),
+        Some(rustls::Error::PeerMisbehaved(
+            rustls::PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme,
+        )) => {
+            format!("the certificate of {other} has an unsupported key, such as P-521: {NEW_KEY}")
+        }
         Some(rustls::Error::InvalidMessage(_)) => {
             format!("{other} does not speak TLS: set up TLS there, or connect in plain text")
         }
@@ -87,15 +92,47 @@ pub(super) fn certificate_problem(problem: &CertificateError) -> String {
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<&str> = presented.iter().map(|name| plain_name(name)).collect();
+            if names.contains(&&*expected.to_str()) {
+                let ip = expected.to_str();
+                return format!("has the address {ip} as a DNS name: issue it again with `subjectAltName=IP:{ip}`");
+            }
             let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
             format!("is for {names}, but not for {}", expected.to_str())
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is for another purpose: a replica needs one for servers and clients, and a user one for clients".into()
         }
-        other => format!("cannot be used: {other}"),
+        other => {
+            // rustls has no variants for most of these, and only passes on the name of the error.
+            let name = format!("{other:?}");
+            let known = UNSUPPORTED.iter().find(|(part, _)| name.contains(part));
+            known.map_or_else(|| format!("cannot be used: {other}"), |(_, problem)| (*problem).to_owned())
+        }
     }
 }
+
+/// How to create a key that can be used.
+pub(super) const NEW_KEY: &str =
+    "create a key with `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256`, and have it signed";
+
+/// Certificates that other programs accept: a part of the name of the error, and the problem.
+const UNSUPPORTED: [(&str, &str); 3] = [
+    (
+        "UnsupportedCertVersion",
+        "has version 1, because it has no extensions: sign it again with `openssl x509 -req -extfile <(echo \
+         basicConstraints=CA:FALSE) …`",
+    ),
+    (
+        "CaUsedAsEndEntity",
+        "is that of an authority (CA:TRUE): issue one with `basicConstraints=CA:FALSE`, which `openssl req -x509` takes \
+         after `-addext`",
+    ),
+    (
+        "UnsupportedSignatureAlgorithm",
+        "is signed with an unsupported algorithm, such as SHA-1, P-521, or ECDSA with SHA-512: sign it again with `openssl \
+         x509 -req -sha256 …`, by an authority with an RSA, P-256, P-384 or Ed25519 key",
+    ),
+];
 
 /// `a` for `DnsName("a")`, as rustls writes it.
 fn plain_name(name: &str) -> &str {
@@ -118,6 +155,9 @@ fn alert_problem(alert: AlertDescription) -> Option<&'static str> {
         }
         AlertDescription::UnsupportedCertificate => {
             "refused our certificate, because it is for another purpose, such as for servers only"
+        }
+        AlertDescription::CertificateUnknown => {
+            "refused our certificate, perhaps because it is that of an authority (CA:TRUE); its log has the cause"
         }
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
             "demands our certificate, and we have shown none"

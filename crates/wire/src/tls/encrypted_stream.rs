@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection_error::{TlsRefusal, explain};
@@ -17,11 +18,17 @@ pub(super) struct EncryptedStream<S> {
     other: String,
     /// Where to note that the other side refused this one.
     log: Option<Arc<RefusalLog>>,
+    distrusted: Option<Fuse<BoxFuture<'static, ()>>>,
 }
 
 impl<S> EncryptedStream<S> {
     pub(super) fn new(stream: S, other: String, log: Option<Arc<RefusalLog>>) -> Self {
-        Self { stream, other, log }
+        Self { stream, other, log, distrusted: None }
+    }
+
+    /// Makes reads fail once `distrusted` completes.
+    pub(super) fn end_with(&mut self, distrusted: BoxFuture<'static, ()>) {
+        self.distrusted = Some(distrusted.fuse());
     }
 
     fn explain(&self, error: io::Error) -> io::Error {
@@ -41,6 +48,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for EncryptedStream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(distrusted) = &mut self.distrusted
+            && (distrusted.is_terminated() || distrusted.poll_unpin(context).is_ready())
+        {
+            return Poll::Ready(Err(io::Error::other("the certificate of the caller is no longer trusted")));
+        }
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         read.map_err(|error| self.explain(error))
     }

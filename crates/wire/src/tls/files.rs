@@ -23,8 +23,8 @@ const SYSTEM_ROOTS: &[&str] = &[
 ];
 const SYSTEM_ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
 
-/// Reads a file without the byte order mark that some editors add. With it, the parser would miss the first
-/// certificate, which is the one that matters in a chain.
+/// Reads a file as any editor saves it. After a byte order mark, the parser would miss the first certificate, which is the
+/// one that matters in a chain.
 fn read(path: &Path) -> Result<Vec<u8>, pem::Error> {
     let mut text = Vec::new();
     let file = File::open(path).map_err(pem::Error::Io)?;
@@ -32,10 +32,15 @@ fn read(path: &Path) -> Result<Vec<u8>, pem::Error> {
     if text.len() as u64 > MAX_FILE_BYTES {
         return Err(pem::Error::Io(io::Error::other("it is larger than 4 MiB")));
     }
-    if text.starts_with("\u{feff}".as_bytes()) {
-        text.drain(..'\u{feff}'.len_utf8());
+    if matches!(text[..], [0x30, 0x81..=0x83, ..]) {
+        let why = "it is in DER or PKCS #12; convert it with `openssl x509 -inform der`, `openssl pkey -inform der` or \
+                   `openssl pkcs12 -nodes`";
+        return Err(pem::Error::Io(io::Error::other(why)));
     }
-    Ok(text)
+    // PEM has only ASCII characters, so this also decodes UTF-16.
+    text.retain(|byte| (1..0x80).contains(byte));
+    let text = String::from_utf8_lossy(&text).replace("----------BEGIN", "-----\n-----BEGIN");
+    Ok(text.lines().map(str::trim).collect::<Vec<_>>().join("\n").into_bytes())
 }
 
 /// All certificates in a file. `what` is for errors.

@@ -38,7 +38,10 @@ impl Connection {
         if let Some(file) = given(&shared.token_file) {
             let token = read_secret(&file)?;
             let unusable = |_| Failure::usage(format!("{} does not contain a token", file.display()));
-            cell.client = cell.client.with_token(token.trim()).map_err(unusable)?;
+            cell.client = cell
+                .client
+                .with_token(input::bare(&token).trim_start_matches("Bearer ").trim())
+                .map_err(unusable)?;
         }
         Ok(cell)
     }

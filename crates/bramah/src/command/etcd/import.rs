@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::comparison::Comparison;
 use super::connection::{Connection, is_denied};
-use super::source;
+use super::{losses, source};
 use crate::cli::{ImportArgs, Shared};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
@@ -32,9 +32,11 @@ struct Import {
 }
 
 pub(super) async fn run(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
+    let mut lost = Vec::new();
     let (file, name) = match (&args.from, &args.file) {
         (Some(url), _) => {
             let etcd = source::connect(shared, args, url).await?;
+            lost = losses::of_limits(&etcd, &Connection::to_cell(shared).await?).await;
             // A cell that would refuse the import says so before etcd has sent gigabytes.
             let trial = Import::begin(shared).await?;
             trial.send(ImportStep::Abandon).await?;
@@ -54,7 +56,10 @@ pub(super) async fn run(shared: &Shared, args: &ImportArgs) -> Result<(), Failur
         comparison = compared => comparison,
         () = interrupted() => return Err(Failure::refused("the import is complete, but was not compared with etcd")),
     };
-    report(shared, &counts, totals, &comparison)
+    if let Some(url) = &args.from {
+        lost.extend(losses::of_protections(shared, args, url).await);
+    }
+    report(shared, &counts, totals, &comparison, &lost)
 }
 
 impl Import {
@@ -90,7 +95,7 @@ impl Import {
 
     async fn add(&self, reader: &mut Reader<File>, name: &str) -> Result<Counts, Failure> {
         let mut counts = Counts::default();
-        for batch in Batches::of(reader) {
+        for batch in Batches::up_to(losses::MAX_REQUEST_BYTES, reader) {
             let batch = batch.map_err(|error| unreadable(name, &error))?;
             for record in &batch {
                 match record {
@@ -135,6 +140,10 @@ impl Import {
                     "compact etcd first, or raise the quota with `bramah quota set / --bytes SIZE`; `bramah etcd status` shows it",
                 )
             }
+            () if is(&status, Error::TooLarge) || status.message.contains("larger than max") => {
+                Failure::refused("etcd has a value that is larger than a request to this cell may be")
+                    .with_next("set `etcd.max_request_bytes` at all replicas to the --max-request-bytes of etcd")
+            }
             () if is(&status, Error::UserEmpty) && step == ImportStep::Begin => {
                 self.cell.failure(&Error::NotEmpty.into())
             }
@@ -171,7 +180,13 @@ fn unreadable(name: &str, error: &snapshot::Error) -> Failure {
     }
 }
 
-fn report(shared: &Shared, counts: &Counts, totals: Totals, comparison: &Comparison) -> Result<(), Failure> {
+fn report(
+    shared: &Shared,
+    counts: &Counts,
+    totals: Totals,
+    comparison: &Comparison,
+    lost: &[String],
+) -> Result<(), Failure> {
     let revision = |revision: i64| with_separators(revision.unsigned_abs());
     let mut lines = vec![format!(
         "imported revision {}: {} of keys, {}, {}, {}; Auth is {}",
@@ -197,6 +212,7 @@ fn report(shared: &Shared, counts: &Counts, totals: Totals, comparison: &Compari
         ),
         Err(why) => format!("WARNING: it is unknown whether etcd was written to after the snapshot: {why}"),
     }));
+    lines.extend(lost.iter().map(|loss| format!("WARNING: {loss}")));
     let etcd_revision = comparison.etcd_revision.clone().and_then(Result::ok);
     let value = json!({
         "revision": totals.revision,
@@ -211,6 +227,7 @@ fn report(shared: &Shared, counts: &Counts, totals: Totals, comparison: &Compari
         "hashes_equal": comparison.is_equal(),
         "not_compared": comparison.hash.as_ref().err().or(comparison.etcd_hash.as_ref().err()),
         "etcd_revision": etcd_revision,
+        "losses": lost,
         "written_since": etcd_revision.map(|now| now != totals.revision),
     });
     Printer { json: shared.is_json() }.answer(lines.join("\n"), value)?;

@@ -4,6 +4,7 @@ mod connection;
 mod keys;
 mod source;
 mod comparison;
+mod losses;
 mod import;
 mod status;
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::cli::Shared;
-use crate::command::connect::{plain_builder, status_of_all};
+use crate::command::connect::{status_builder, status_of_all};
 use crate::command::status::{bytes, nobody};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Failure, Printer};
 
-/// Shows the keyspace of the replica with the newest state. Like `bramah status`, this needs no leader and no token.
+/// Shows the keyspace of the replica with the newest state. Like `bramah status`, this needs no leader.
 pub(super) async fn run(shared: &Shared) -> Result<(), Failure> {
     let timeout = shared.timeout.min(Duration::from_secs(5));
-    let replies = status_of_all(&plain_builder(&shared.tls), &shared.addresses, false, timeout).await;
+    let replies = status_of_all(&status_builder(shared), &shared.addresses, false, timeout).await;
     let answers = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     let newest = answers.max_by_key(|status| (status.keyspace.is_some(), status.applied_index));
     let keyspace = newest.ok_or_else(|| nobody(&shared.addresses, &replies))?.keyspace.ok_or_else(|| {

@@ -15,7 +15,7 @@ use self::lists::Lists;
 use self::picture::Picture;
 use self::sample::{ask, problems, total};
 use self::terminal::Terminal;
-use super::connect::plain_builder;
+use super::connect::status_builder;
 use super::server::Signals;
 use super::status::nobody;
 use super::status::survey::Survey;
@@ -48,7 +48,7 @@ pub async fn run(shared: &Shared, args: TopArgs) -> Result<(), Failure> {
 /// Prints one picture. Rates need two samples.
 async fn once(shared: &Shared, interval: Duration) -> Result<(), Failure> {
     let mut view = View::default();
-    let (connect, limit) = (plain_builder(&shared.tls), shared.timeout.min(STATUS_LIMIT));
+    let (connect, limit) = (status_builder(shared), shared.timeout.min(STATUS_LIMIT));
     let replies = ask(&connect, &shared.addresses, &mut view.members, limit).await;
     if replies.iter().all(|(_, reply)| reply.is_err()) {
         return Err(nobody(&shared.addresses, &replies));
@@ -70,7 +70,7 @@ async fn watch(shared: &Shared, interval: Duration, terminal: &Terminal) -> Resu
     let resized = signal(SignalKind::window_change());
     let mut resized =
         resized.map_err(|error| Failure::refused(format!("cannot listen for signals: {error}")))?;
-    let (connect, limit) = (plain_builder(&shared.tls), shared.timeout.min(STATUS_LIMIT));
+    let (connect, limit) = (status_builder(shared), shared.timeout.min(STATUS_LIMIT));
     let mut view = View::default();
     loop {
         let began = Instant::now();

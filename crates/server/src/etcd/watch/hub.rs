@@ -15,15 +15,12 @@ use tokio::sync::Notify;
 use super::index::{Index, WatchId};
 use super::message::{Content, Event, Message, NO_WATCH};
 use super::pacing::{self, CROWD};
-use super::stream::{Due, Stream, WatchOptions, bytes_of};
+use super::stream::{Due, Stream, WatchOptions};
 use crate::etcd::caller::Caller;
 
 /// Maximum number of watches of one stream, and of all.
 const MAX_OF_STREAM: usize = 100_000;
 const MAX_WATCHES: usize = 1_000_000;
-
-/// Maximum size of the ranges of all watches. One stream may have half of it.
-const MAX_RANGES_BYTES: usize = 256 << 20;
 
 /// The watches of a replica.
 pub(in crate::etcd) struct Hub {
@@ -42,7 +39,6 @@ struct Table {
     streams_opened: u64,
     index: Index,
     watches: usize,
-    ranges_bytes: usize,
     /// The streams that wait for a revision, in order to tell of progress.
     awaiting: BTreeSet<u64>,
     /// The streams with events that [`Hub::pace`] has yet to wake.
@@ -111,7 +107,7 @@ impl Hub {
         let mut table = self.table.lock();
         table.streams_opened += 1;
         let stream = table.streams_opened;
-        table.streams.insert(stream, Stream::default());
+        table.streams.insert(stream, Stream::new(&caller.memory));
         Watcher { hub: Arc::clone(self), stream, caller: caller.clone(), continuing: caller.continuing() }
     }
 }
@@ -141,15 +137,12 @@ impl Table {
         let stream = &self.streams[&stream];
         self.watches < MAX_WATCHES
             && stream.watches.len() < MAX_OF_STREAM
-            && self.ranges_bytes < MAX_RANGES_BYTES
-            && stream.ranges_bytes < MAX_RANGES_BYTES / 2
             && self.index.admits(range, stream.other_ranges)
     }
 
     fn forget(&mut self, stream: u64, id: i64, range: &KeyRange) {
         self.index.remove(range, (stream, id));
         self.watches -= 1;
-        self.ranges_bytes -= bytes_of(range);
     }
 
     /// Returns whether the watch existed.
@@ -196,7 +189,7 @@ impl Watcher {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
             }
             _ if is_full => Some(reason(Error::TooManyRequests)),
-            Ok(()) => None,
+            Ok(()) => stream.reserve(&options.range).err().map(|_| reason(Error::TooManyRequests)),
         };
         if let Some(reason) = refusal {
             return stream.notices.push_back(Message {
@@ -212,7 +205,6 @@ impl Watcher {
         stream.notices.push_back(Message { watch: id, revision, content: Content::Created });
         table.index.insert(&range, (self.stream, id));
         table.watches += 1;
-        table.ranges_bytes += bytes_of(&range);
     }
 
     pub(in crate::etcd) fn cancel(&self, id: i64) {

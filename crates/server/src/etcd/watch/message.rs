@@ -6,9 +6,17 @@ use bramah_etcd::framing::{self, put_prefix};
 use bramah_etcd::pb;
 use bramah_machine::keyspace::{KeyEvent, Version};
 use prost::Message as _;
+use prost::encoding::{int32, message};
+
+use crate::etcd::pieces::{COPIED_BYTES, Pieces};
 
 /// The number of the field `events` in a response.
 const EVENTS_FIELD: u32 = 11;
+
+/// The numbers of the fields of an event.
+const TYPE_FIELD: u32 = 1;
+const KV_FIELD: u32 = 2;
+const PREV_KV_FIELD: u32 = 3;
 
 /// A watch that allows fragments gets no longer ones, unless a single event is.
 const FRAGMENT_BYTES: usize = 1536 << 10;
@@ -37,17 +45,43 @@ impl Event {
         self.change.version.bytes() + self.change.previous.as_ref().map_or(0, |previous| previous.bytes())
     }
 
-    fn encoded(&self, with_previous: bool) -> &[u8] {
-        self.encoded[usize::from(with_previous)].get_or_init(|| {
-            let event = pb::Event {
-                r#type: i32::from(self.version().is_deletion()),
-                kv: Some(self.version().into()),
-                prev_kv: self.change.previous.as_deref().filter(|_| with_previous).map(Into::into),
-            };
-            let mut field = Vec::with_capacity(prost::encoding::message::encoded_len(EVENTS_FIELD, &event));
-            prost::encoding::message::encode(EVENTS_FIELD, &event, &mut field);
-            field
+    fn message(&self, with_previous: bool) -> pb::Event {
+        pb::Event {
+            r#type: i32::from(self.version().is_deletion()),
+            kv: Some(self.version().into()),
+            prev_kv: self.change.previous.as_deref().filter(|_| with_previous).map(Into::into),
+        }
+    }
+
+    /// `None` if it is too large to be copied.
+    fn encoded(&self, with_previous: bool) -> Option<&[u8]> {
+        (self.bytes() <= COPIED_BYTES as u64).then(|| {
+            &self.encoded[usize::from(with_previous)].get_or_init(|| {
+                let event = self.message(with_previous);
+                let mut field = Vec::with_capacity(message::encoded_len(EVENTS_FIELD, &event));
+                message::encode(EVENTS_FIELD, &event, &mut field);
+                field
+            })[..]
         })
+    }
+
+    fn encoded_len(&self, with_previous: bool) -> usize {
+        let of_large = || message::encoded_len(EVENTS_FIELD, &self.message(with_previous));
+        self.encoded(with_previous).map_or_else(of_large, <[u8]>::len)
+    }
+
+    fn put(&self, with_previous: bool, output: &mut Pieces) {
+        if let Some(encoded) = self.encoded(with_previous) {
+            return output.open.extend_from_slice(encoded);
+        }
+        let event = self.message(with_previous);
+        output.put_head(EVENTS_FIELD, event.encoded_len());
+        if event.r#type != 0 {
+            int32::encode(TYPE_FIELD, &event.r#type, &mut output.open);
+        }
+        for (field, key) in [(KV_FIELD, event.kv), (PREV_KV_FIELD, event.prev_kv)] {
+            key.into_iter().for_each(|key| output.put_key(field, key));
+        }
     }
 }
 
@@ -78,7 +112,7 @@ pub(in crate::etcd) enum Content {
 
 impl Message {
     /// Appends the response, with the framing of gRPC.
-    pub(in crate::etcd) fn encode(self, header: pb::Header, output: &mut Vec<u8>) {
+    pub(in crate::etcd) fn encode(self, header: pb::Header, output: &mut Pieces) {
         let header = Some(pb::Header { revision: self.revision, ..header });
         let plain = pb::WatchResponse { header, watch_id: self.watch, ..Default::default() };
         let response = match self.content {
@@ -96,7 +130,7 @@ impl Message {
                 return encode_events(plain, &events, with_previous, limit, output);
             }
         };
-        framing::put(&response, output);
+        framing::put(&response, &mut output.open);
     }
 }
 
@@ -105,11 +139,11 @@ fn encode_events(
     mut events: &[Arc<Event>],
     with_previous: bool,
     limit: usize,
-    output: &mut Vec<u8>,
+    output: &mut Pieces,
 ) {
     while !events.is_empty() {
         let (mut count, mut length) = (0, 0);
-        for more in events.iter().map(|event| event.encoded(with_previous).len()) {
+        for more in events.iter().map(|event| event.encoded_len(with_previous)) {
             if count > 0 && length + more > limit {
                 break;
             }
@@ -118,10 +152,10 @@ fn encode_events(
         let (part, rest) = events.split_at(count);
         response.fragment = !rest.is_empty();
         length += response.encoded_len();
-        output.reserve(framing::PREFIX_BYTES + length);
-        put_prefix(length, output);
-        response.encode_raw(output);
-        part.iter().for_each(|event| output.extend_from_slice(event.encoded(with_previous)));
+        output.open.reserve(framing::PREFIX_BYTES + length.min(COPIED_BYTES));
+        put_prefix(length, &mut output.open);
+        response.encode_raw(&mut output.open);
+        part.iter().for_each(|event| event.put(with_previous, output));
         events = rest;
     }
 }

@@ -9,9 +9,16 @@ use bramah_machine::planted::{self, Bug};
 
 use super::index::is_other;
 use super::message::{Content, Event, Message, NO_WATCH};
+use crate::admission::{Charge, NoMemory, Share};
 
 /// How much memory the events in the queues of a stream may keep. Beyond this its watches fall behind.
 const QUEUED_BYTES: u64 = 16 << 20;
+
+/// The charge for the queues of a stream changes in steps of this size. The first one is part of the cost of its call.
+const QUEUE_STEP_BYTES: u64 = 4 << 10;
+
+/// The memory of a watch without its range, also in the index.
+const WATCH_BYTES: usize = 384;
 
 /// A message takes further revisions until it has this size. Many clients accept no more than 4 MiB.
 const MESSAGE_BYTES: u64 = 512 << 10;
@@ -59,11 +66,12 @@ impl Watch {
     }
 }
 
-#[derive(Default)]
 pub(super) struct Stream {
     pub(super) watches: BTreeMap<i64, Watch>,
-    /// The size of their ranges, and how many of these are neither a key nor a prefix.
-    pub(super) ranges_bytes: usize,
+    /// The memory of the watches, and that of their queues.
+    watches_charge: Charge,
+    queues_charge: Charge,
+    /// How many of the ranges are neither a key nor a prefix.
     pub(super) other_ranges: usize,
     /// Messages without events. They are sent first, so that no event overtakes the creation of its watch.
     pub(super) notices: VecDeque<Message>,
@@ -80,8 +88,8 @@ pub(super) struct Stream {
     next_id: i64,
 }
 
-pub(super) fn bytes_of(range: &KeyRange) -> usize {
-    range.start.len() + range.end.len()
+fn bytes_of(range: &KeyRange) -> usize {
+    WATCH_BYTES + range.start.len() + range.end.len()
 }
 
 /// What a stream can do next.
@@ -92,6 +100,28 @@ pub(super) enum Due {
 }
 
 impl Stream {
+    pub(super) fn new(memory: &Share) -> Stream {
+        Stream {
+            watches: BTreeMap::new(),
+            watches_charge: memory.empty_charge(),
+            queues_charge: memory.empty_charge(),
+            other_ranges: 0,
+            notices: VecDeque::new(),
+            ready: VecDeque::new(),
+            behind: VecDeque::new(),
+            queued_bytes: 0,
+            newest: (0, 0),
+            progress_wanted: None,
+            waker: None,
+            next_id: 0,
+        }
+    }
+
+    /// Takes the memory for a watch that is added next.
+    pub(super) fn reserve(&mut self, range: &KeyRange) -> Result<(), NoMemory> {
+        self.watches_charge.grow(bytes_of(range))
+    }
+
     pub(super) fn free_id(&mut self) -> i64 {
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -102,7 +132,6 @@ impl Stream {
 
     /// Adds a watch whose first event has at least the revision `next`.
     pub(super) fn add(&mut self, id: i64, options: WatchOptions, next: i64, is_live: bool) {
-        self.ranges_bytes += bytes_of(&options.range);
         self.other_ranges += usize::from(is_other(&options.range));
         self.watches.insert(id, Watch { options, next, is_live, queue: VecDeque::new(), had_events: false });
         self.behind.extend((!is_live).then_some(id));
@@ -110,7 +139,7 @@ impl Stream {
 
     pub(super) fn remove(&mut self, id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&id)?;
-        self.ranges_bytes -= bytes_of(&watch.options.range);
+        self.watches_charge.shrink(bytes_of(&watch.options.range));
         self.other_ranges -= usize::from(is_other(&watch.options.range));
         Some(watch)
     }
@@ -136,7 +165,10 @@ impl Stream {
         let Some(watch) = self.watches.get_mut(&id).filter(is_wanted) else { return };
         let begins_revision =
             watch.queue.back().is_none_or(|last| last.version().revision != version.revision);
-        if begins_revision && self.queued_bytes > QUEUED_BYTES {
+        let charged = ((self.queued_bytes + event.bytes()) / QUEUE_STEP_BYTES * QUEUE_STEP_BYTES) as usize;
+        if begins_revision
+            && (self.queued_bytes > QUEUED_BYTES || self.queues_charge.resize_if_free(charged).is_err())
+        {
             if !planted::is(Bug::StarvedWatchLosesEvents) {
                 (watch.is_live, watch.next) = (false, version.revision);
                 self.behind.push_back(id);
@@ -182,6 +214,7 @@ impl Stream {
             return Some(Due::Queued(id));
         }
         self.queued_bytes = 0;
+        self.queues_charge.shrink(usize::MAX);
         if let Some(id) = self.behind.pop_front() {
             return Some(Due::History(id));
         }

@@ -42,6 +42,7 @@ pub(crate) fn refused(refusal: &Refusal) -> v1::Failure {
 /// The code of each refusal.
 fn code(refusal: &Refusal) -> Code {
     match refusal {
+        Refusal::InvalidArgument { why } if why == bramah_machine::TOKEN_REVOKED => Code::Unauthenticated,
         Refusal::InvalidArgument { .. } | Refusal::Invalid(_) | Refusal::RootImmutable => {
             Code::InvalidArgument
         }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 pub(crate) use events::{changed_handle, event, handle_states, interest};
 pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused};
 pub(crate) use operations::{Read, Work, work};
-pub(crate) use outcomes::{outcome, sequencer};
+pub(crate) use outcomes::{outcome, sequencer, stat};
 pub(crate) use reads::{Caller, read};
 
 /// Translates an operation for this cell, unless some of its members could not read the command.

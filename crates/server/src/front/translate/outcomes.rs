@@ -63,7 +63,7 @@ fn at(place: Place) -> v1::HandleState {
     v1::HandleState { place: place.into(), ..v1::HandleState::default() }
 }
 
-pub(super) fn stat(stat: &Stat) -> v1::Stat {
+pub(crate) fn stat(stat: &Stat) -> v1::Stat {
     v1::Stat {
         kind: kind(stat.kind).into(),
         instance: stat.instance,

@@ -72,7 +72,11 @@ struct QuotaUse {
 
 async fn read_acl(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<AclNames>>> {
     let stat = call.stat(&call.path).await?;
-    Ok(Tagged(stat.acl_generation, Json(stat.acl.unwrap_or_default().into())))
+    Ok(Tagged {
+        generation: stat.acl_generation,
+        revision: call.has_conditions().then_some(stat.modified_revision),
+        answer: Json(stat.acl.unwrap_or_default().into()),
+    })
 }
 
 async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Tagged<Json<AclSet>>> {
@@ -82,7 +86,11 @@ async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Ta
     else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Tagged(generation, Json(AclSet { generation, revision })))
+    Ok(Tagged {
+        generation,
+        revision: call.has_conditions().then_some(revision),
+        answer: Json(AclSet { generation, revision }),
+    })
 }
 
 async fn read_quota(call: Call, _: Empty, (): ()) -> Result<Json<QuotaUse>> {

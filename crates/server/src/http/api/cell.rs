@@ -113,12 +113,12 @@ async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChang
     };
     let request =
         v1::ChangeMembersRequest { deadline_ms: call.timeout.as_millis() as u32, change: Some(change) };
-    call.front().change_members(call.sender(), request).await?;
+    call.front().change_members(&call.identity, call.sender(), request).await?;
     list_members(call, query, ()).await
 }
 
 async fn backup(call: Call, _: Empty, (): ()) -> Result<Pieces> {
-    Ok(call.front().backup(call.sender(), call.deadline()).await?)
+    Ok(call.front().backup(&call.identity, call.sender(), call.deadline()).await?)
 }
 
 impl Output for Pieces {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::yes;
 use crate::http::call::Call;
-use crate::http::headers::EXACTLY_ONCE;
+use crate::http::headers::{EXACTLY_ONCE, SEQUENCER};
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Json, Route};
 
@@ -17,9 +17,11 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /v1/counters/{path}", read).named("read_counter", "Read a counter"),
         Route::new("POST /v1/counters/{path}", increment)
             .named("increment", "Add to a counter")
+            .with(&[SEQUENCER])
             .with(EXACTLY_ONCE),
         Route::new("PUT /v1/counters/{path}", reset)
             .named("reset_counter", "Set a counter")
+            .with(&[SEQUENCER])
             .with(EXACTLY_ONCE),
     ]
 }

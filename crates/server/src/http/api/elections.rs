@@ -124,7 +124,7 @@ async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Ele
     let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let (mut changes, _) =
         call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None })?;
-    let barrier = || call.counted(RequestKind::Read, call.front().read_barrier(call.deadline()));
+    let barrier = || call.counted(RequestKind::Read, call.barrier());
     barrier().await?;
     loop {
         let leader = leader(&call.cell().view(), call.principal(), &path)?;

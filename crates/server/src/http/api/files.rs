@@ -9,10 +9,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::ephemeral::{self, OfOthers};
 use super::yes;
 use crate::front::calls::Deduplication;
 use crate::http::call::Call;
-use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, IF_NONE_MATCH, required_generation};
+use crate::http::headers::{CALL, EXACTLY_ONCE, IF_MATCH, IF_NONE_MATCH, SEQUENCER, required_generation};
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Json, Route, Tagged};
 
@@ -21,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /v1/files/{path}", read).named("read_file", "Read a file"),
         Route::new("PUT /v1/files/{path}", write)
             .named("write_file", "Create or overwrite a file")
-            .with(&[IF_MATCH, IF_NONE_MATCH])
+            .with(&[IF_MATCH, IF_NONE_MATCH, SEQUENCER])
             .with(EXACTLY_ONCE),
     ]
 }
@@ -32,6 +33,17 @@ pub(super) struct CreateOptions {
     /// Create missing directories above the node.
     #[serde(default = "yes")]
     pub(super) parents: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct WriteOptions {
+    /// Create missing directories above the file.
+    #[serde(default = "yes")]
+    parents: bool,
+    /// The file belongs to the session in `Bramah-Session`, and is deleted when that ends.
+    #[serde(default)]
+    ephemeral: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -55,10 +67,15 @@ impl TryFrom<Outcome> for Written {
 
 async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Bytes>> {
     let file = read_file(&call, &call.path).await?;
-    Ok(Tagged(generation(&file), file.contents))
+    let revision = file.stat.as_ref().map_or(0, |stat| stat.modified_revision);
+    Ok(Tagged {
+        generation: generation(&file),
+        revision: call.has_conditions().then_some(revision),
+        answer: file.contents,
+    })
 }
 
-async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
+pub(super) async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
     match call.read(Operation::GetContents(v1::GetContents { path: path.to_owned() })).await? {
         Outcome::Contents(file) => Ok(file),
         _ => Err(Problem::answer_of_another_request()),
@@ -69,11 +86,30 @@ fn generation(file: &v1::FileContents) -> u64 {
     file.stat.as_ref().map_or(0, |stat| stat.content_generation)
 }
 
-async fn write(call: Call, options: CreateOptions, contents: Bytes) -> Result<Tagged<Json<Written>>> {
+async fn write(call: Call, options: WriteOptions, contents: Bytes) -> Result<Tagged<Json<Written>>> {
     let if_generation = required_generation(call.headers())?;
-    let set = v1::SetContents { path: call.path.clone(), contents, if_generation, parents: options.parents };
-    let written = Written::try_from(call.write(Operation::SetContents(set)).await?)?;
-    Ok(Tagged(written.generation, Json(written)))
+    let written = if options.ephemeral {
+        if if_generation.is_some()
+            || !options.parents
+            || [SEQUENCER, CALL].iter().any(|it| call.headers().contains_key(it.name))
+        {
+            return Err(Problem::invalid(
+                "an ephemeral file takes only `Bramah-Session`, and no condition or `parents=false`",
+            ));
+        }
+        let (stat, created) =
+            Box::pin(ephemeral::write(&call, call.node()?, contents, OfOthers::Refuse)).await?;
+        Written { generation: stat.content_generation, revision: stat.modified_revision, created }
+    } else {
+        let set =
+            v1::SetContents { path: call.path.clone(), contents, if_generation, parents: options.parents };
+        Written::try_from(call.write(Operation::SetContents(set)).await?)?
+    };
+    Ok(Tagged {
+        generation: written.generation,
+        revision: call.has_conditions().then_some(written.revision),
+        answer: Json(written),
+    })
 }
 
 /// Replaces the contents of a file, depending on what it is now. A missing one counts as empty.

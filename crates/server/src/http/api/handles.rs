@@ -3,16 +3,20 @@
 //! A request looks at the state, takes the next step, and looks again, until the state is as the client wants it. So a retry
 //! continues where the first try ended, at any replica.
 //!
-//! The replica numbers each step above the highest number of the session, and confirms all lower numbers with it. The
-//! state therefore refuses a step that another one has overtaken, and its request simply looks again.
+//! The replica numbers each step above the highest number of the session, and confirms all lower numbers with it.
+//!
+//! A request may be delayed until its client has given up and gone on. So the state records the last step of a session on
+//! each node, and refuses a step whose request has not seen that one. A request takes a step before it succeeds even if it
+//! has nothing to do, so that no earlier request can act after it.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bramah_machine::{Handle, HandleId, Path, Session, State};
+use bramah_machine::{Handle, HandleId, Path, Session, SessionStep, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
+use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::front::calls::Deduplication;
@@ -45,6 +49,10 @@ pub(super) struct Handles<'a> {
     pub(super) lease: Duration,
     /// A step may have been done.
     has_stepped: bool,
+    /// The node, and the last step on it that this request builds on.
+    last: SessionStep,
+    /// Whether the state has recorded a step of this request.
+    pub(super) is_claimed: bool,
 }
 
 impl<'a> Handles<'a> {
@@ -57,7 +65,21 @@ impl<'a> Handles<'a> {
             ));
         }
         let (deadline, state) = (call.deadline() + wait, call.cell().view());
-        Ok(Self { call, session, path, purpose, deadline, state, lease: Duration::ZERO, has_stepped: false })
+        let digest = Sha256::new().chain_update([purpose as u8]).chain_update(path.as_str()).finalize();
+        let subject = u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes"));
+        let last = SessionStep { subject, seen: call.arrival.highest };
+        Ok(Self {
+            call,
+            session,
+            path,
+            purpose,
+            deadline,
+            state,
+            lease: Duration::ZERO,
+            has_stepped: false,
+            last,
+            is_claimed: false,
+        })
     }
 
     /// Renews the lease and reads the newest state. Returns the handles, the oldest first. There is more than one only
@@ -71,11 +93,28 @@ impl<'a> Handles<'a> {
         }
         let lease_ms = self.call.renew(self.session).await.map_err(|problem| self.failed(problem))?;
         (self.state, self.lease) = (self.call.cell().view(), Duration::from_millis(lease_ms.into()));
+        if self.is_overtaken() && !self.call.arrival.is_long_ago() {
+            // This replica was a little behind, or the two requests are concurrent.
+            self.last.seen = self.highest(&self.state);
+        }
         let is_meant = |handle: &Handle| {
             handle.path == self.path && handle.mode.read == (self.purpose == Purpose::EphemeralFile)
         };
         let handles = self.state.handles_of(self.session.id).filter(|(_, handle)| is_meant(handle));
         Ok(handles.map(|(id, handle)| (id, handle.clone())).collect())
+    }
+
+    /// Whether another request of the session, which may be a later one, has taken a step on the node.
+    pub(super) fn is_overtaken(&self) -> bool {
+        self.state.last_step(self.session.id, self.last.subject) > self.last.seen
+    }
+
+    /// Whether no earlier request can take a step any more. If not, this takes an empty one, and the caller looks again.
+    pub(super) async fn claim(&mut self) -> Result<bool> {
+        if self.is_claimed || !self.call.has_conditions() {
+            return Ok(true);
+        }
+        self.step(closing(&[])).await.map(|()| false)
     }
 
     /// Whether the node on which the handle was opened was deleted.
@@ -117,8 +156,21 @@ impl<'a> Handles<'a> {
     }
 
     async fn send(&mut self, operation: Operation, number: u64) -> Result<()> {
+        if self.is_overtaken() {
+            let why = "this request was delayed, and a later one of the session may have overtaken it; send it again if it \
+                       is still wanted";
+            return Err(self.failed(Problem::new(Code::Unavailable, why)));
+        }
         let numbered = Deduplication::Number { session: self.session.id, number, confirmed: number - 1 };
-        if let Err(problem) = self.call.execute(operation, numbered).await
+        let mut conditions = self.call.front().conditions_of(&self.call.identity);
+        conditions.step = self.call.has_conditions().then_some(self.last);
+        let sent = self.call.execute_if(conditions, operation, numbered).await;
+        let refusal = sent.as_ref().err().map(Problem::code);
+        // A step counts even if its command is refused.
+        if refusal != Some(Code::StaleDuplicate) {
+            (self.last.seen, self.is_claimed) = (number, true);
+        }
+        if let Err(problem) = sent
             && !matches!(problem.code(), Code::StaleDuplicate | Code::UnknownHandle | Code::NodeDeleted)
         {
             return Err(self.failed(problem));

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::files::update;
-use crate::front::authenticator::bearer_token;
 use crate::http::call::Call;
 use crate::http::problem::{Problem, Result};
 use crate::http::response::{Response, with_header};
 use crate::http::route::{Empty, Json, Output, Route};
-use crate::revocation::{self, REVOKED_TOKENS, TokenInfo};
+use crate::identity::authenticator::http_token;
+use crate::identity::revocation::{self, REVOKED_TOKENS, TokenInfo};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -65,7 +65,7 @@ async fn identity(call: Call, _: Empty, (): ()) -> Result<Json<Identity>> {
 async fn sign_in(call: Call, query: Empty, (): ()) -> Result<WithCookie<Json<Identity>>> {
     let missing =
         || Problem::new(Code::Unauthenticated, "send the token in the header `Authorization: Bearer TOKEN`");
-    let token = bearer_token(call.headers())?.ok_or_else(missing)?;
+    let token = http_token(call.headers())?.ok_or_else(missing)?;
     let cookie = call.context.browsers.cookie(call.headers(), Some(token));
     Ok(WithCookie(cookie, identity(call, query, ()).await?))
 }

@@ -124,7 +124,7 @@ struct Key {
 }
 
 async fn figures(call: Call, _: Empty, (): ()) -> Result<Json<KeyspaceFigures>> {
-    call.front().read_barrier(call.deadline()).await?;
+    call.barrier().await?;
     let state = call.cell().view();
     state.keyspace_access(call.principal(), None).map_err(refused)?;
     let status = keyspace_status(&state);

@@ -23,6 +23,9 @@ use crate::http::route::{Empty, Json, Route};
 /// A long poll renews the lease and checks its place at least this often.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
+/// Reverse proxies give up after 60 s by default, so the answer has to come earlier.
+const LONGEST_WAIT: Duration = Duration::from_secs(58);
+
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/locks/{path}", lock)
@@ -128,7 +131,9 @@ pub(super) fn wait_time(call: &Call, wait_ms: u32) -> Result<Duration> {
     if wait_ms > 0 {
         call.permit_waiting()?;
     }
-    let wait = Some(Duration::from_millis(wait_ms.into())).filter(|wait| *wait <= MAX_DEADLINE);
+    let wait = Some(Duration::from_millis(wait_ms.into()))
+        .filter(|wait| *wait <= MAX_DEADLINE)
+        .map(|wait| wait.min(LONGEST_WAIT));
     wait.ok_or_else(|| Problem::invalid("`wait_ms` can be at most 60000; to wait longer, repeat the request"))
 }
 
@@ -147,6 +152,12 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
     let mut gave_up = false;
     loop {
         let handle = usable(&handles, id)?;
+        // The other request may hold the lock or wait for it. This one only looks on from here.
+        let is_onlooker = handles.is_overtaken();
+        if handle.place != Place::Apart && !is_onlooker && !handles.claim().await? {
+            handles.look().await?;
+            continue;
+        }
         match handle.place {
             Place::Holding { .. } => return held(&handles, &handle, options),
             Place::Apart if gave_up => {
@@ -175,7 +186,7 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
                 look.map_err(|problem| if problem.is_temporary() { problem.uncertain() } else { problem })?;
                 continue;
             }
-            Place::Waiting { .. } if options.keep_place => {
+            Place::Waiting { .. } if options.keep_place || is_onlooker => {
                 return Err(Problem::new(
                     Code::LockHeld,
                     format!("the session still waits for the lock of {}; repeat the request", handle.path),
@@ -247,6 +258,13 @@ pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Resu
     // Only these: a handle that is opened meanwhile belongs to a later request.
     let ids: Vec<HandleId> = found.into_iter().map(|(id, _)| id).collect();
     handles.close(&ids).await?;
+    while !handles.claim().await? {
+        let late: Vec<HandleId> = handles.look().await?.into_iter().map(|(id, _)| id).collect();
+        // An earlier request may have come first, and opened a handle.
+        if meant.is_none() && !handles.is_claimed {
+            handles.close(&late).await?;
+        }
+    }
     Ok(Json(Released { released }))
 }
 

@@ -1,16 +1,18 @@
 //! The routes of the API, with a module for each topic. The comments on the types of queries and bodies appear in the
 //! OpenAPI document.
 
+mod handles;
+mod ephemeral;
 mod files;
 mod counters;
 mod access;
 mod nodes;
 mod transactions;
 mod sessions;
-mod handles;
 mod locks;
 mod elections;
 mod services;
+mod prometheus;
 mod watch;
 mod keyspace;
 mod cell;
@@ -34,6 +36,7 @@ pub(super) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         locks::routes(),
         elections::routes(),
         services::routes(),
+        prometheus::routes(),
         watch::routes(),
         keyspace::routes(),
         cell::routes(),

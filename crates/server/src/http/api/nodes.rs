@@ -2,6 +2,8 @@
 
 use std::num::NonZeroU32;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bramah_machine::{Path, Permissions, Principal, Right, State};
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
@@ -12,13 +14,17 @@ use serde::{Deserialize, Serialize};
 use super::access::AclNames;
 use super::counters::CounterValue;
 use super::files::{CreateOptions, Written};
+use crate::front::translate;
 use crate::http::call::Call;
-use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, required_generation};
+use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, SEQUENCER, required_generation};
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Json, Route, Tagged};
 
 /// Maximum number of entries on a page. Encoding more would delay other clients.
 const MAX_PAGE: u32 = 1_000;
+
+/// A page with contents ends once they have this size.
+const PAGE_BYTES: usize = 1 << 20;
 
 /// Maximum number of nodes in a tree that is read at once.
 const MAX_TREE: usize = 1_000;
@@ -27,7 +33,7 @@ pub(super) fn routes() -> Vec<Route> {
     let deletion = |request, name| {
         Route::new(request, delete)
             .named(name, "Delete a node of any kind")
-            .with(&[IF_MATCH])
+            .with(&[IF_MATCH, SEQUENCER])
             .with(EXACTLY_ONCE)
     };
     vec![
@@ -37,6 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
             .named("read_tree", "List a directory and everything below it"),
         Route::new("PUT /v1/directories/{path}", create)
             .named("create_directory", "Create a directory")
+            .with(&[SEQUENCER])
             .with(EXACTLY_ONCE),
         deletion("DELETE /v1/nodes/{path}", "delete_node"),
         deletion("DELETE /v1/files/{path}", "delete_file"),
@@ -120,6 +127,9 @@ struct ListOptions {
     limit: Option<u32>,
     /// The revision of the previous page, so that all pages show the same state. Its replica keeps it for 30 s.
     revision: Option<u64>,
+    /// Include the contents of files. Each page then shows the newest state, and ends at 1 MiB of contents.
+    #[serde(default)]
+    contents: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -140,6 +150,12 @@ struct DirectoryEntry {
     locked: bool,
     #[serde(flatten)]
     counter: Option<CounterValue>,
+    /// With `contents=true`: those of a file, if they are UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contents: Option<String>,
+    /// With `contents=true`: those of a file that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contents_base64: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -196,15 +212,30 @@ async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<Node>>> {
     };
     let node =
         Node { stat: stat.into(), may_write: may(Right::Write), may_change_acl: may(Right::ChangeAcl) };
-    Ok(Tagged(node.stat.content_generation, Json(node)))
+    Ok(Tagged {
+        generation: node.stat.content_generation,
+        revision: call.has_conditions().then_some(node.stat.modified_revision),
+        answer: Json(node),
+    })
 }
 
 async fn list(
     call: Call,
-    ListOptions { after, limit, revision }: ListOptions,
+    ListOptions { after, limit, revision, contents }: ListOptions,
     (): (),
 ) -> Result<Json<DirectoryPage>> {
     let (limit, at_revision) = (limit.unwrap_or(MAX_PAGE).min(MAX_PAGE), revision.unwrap_or(0));
+    if contents && at_revision != 0 {
+        return Err(Problem::invalid("`revision` cannot be used with `contents`"));
+    } else if contents {
+        let (cell, principal, directory) = (call.cell().clone(), call.principal().clone(), call.node()?);
+        let limit = if limit == 0 { MAX_PAGE } else { limit };
+        return call
+            .read_many(move |_, _| {
+                with_contents(&cell.view(), &principal, &directory, &after, limit).map(Json)
+            })
+            .await;
+    }
     let read = v1::ReadDirectory { path: call.path.clone(), after, limit, at_revision };
     let Outcome::Directory(page) = call.read(Operation::ReadDirectory(read)).await? else {
         return Err(Problem::answer_of_another_request());
@@ -215,6 +246,46 @@ async fn list(
     Ok(Json(DirectoryPage { entries, more: page.more, revision: page.revision }))
 }
 
+fn with_contents(
+    state: &State,
+    principal: &Principal,
+    directory: &Path,
+    after: &str,
+    limit: u32,
+) -> Result<DirectoryPage> {
+    let permissions = state.permissions(principal);
+    let (found, more) = permissions
+        .read(directory)?
+        .directory(Some(after).filter(|name| !name.is_empty()), limit as usize)?;
+    let (mut page, mut bytes) = (DirectoryPage { entries: Vec::new(), more, revision: state.revision() }, 0);
+    for bramah_machine::DirectoryEntry { name, stat } in found {
+        if bytes >= PAGE_BYTES {
+            page.more = true;
+            break;
+        }
+        let file = child(directory, &name).and_then(|path| permissions.read(&path).ok()?.contents().ok());
+        let mut entry = entry(
+            state,
+            principal,
+            directory,
+            v1::DirectoryEntry { name, stat: Some(translate::stat(&stat)) },
+        );
+        if let Some(file) = file {
+            bytes += file.contents.len();
+            match str::from_utf8(&file.contents) {
+                Ok(text) => entry.contents = Some(text.to_owned()),
+                Err(_) => entry.contents_base64 = Some(STANDARD.encode(&file.contents)),
+            }
+        }
+        page.entries.push(entry);
+    }
+    Ok(page)
+}
+
+fn child(directory: &Path, name: &str) -> Option<Path> {
+    Path::parse(&format!("{}/{name}", directory.as_str().trim_end_matches('/'))).ok()
+}
+
 fn entry(
     state: &State,
     principal: &Principal,
@@ -222,8 +293,7 @@ fn entry(
     found: v1::DirectoryEntry,
 ) -> DirectoryEntry {
     let stat = found.stat.unwrap_or_default();
-    let path = Path::parse(&format!("{}/{}", directory.as_str().trim_end_matches('/'), found.name));
-    let node = path.ok().and_then(|path| state.permissions(principal).read(&path).ok());
+    let node = child(directory, &found.name).and_then(|path| state.permissions(principal).read(&path).ok());
     let lock = node.as_ref().and_then(|node| state.lock(node.path()));
     DirectoryEntry {
         name: found.name,
@@ -232,6 +302,8 @@ fn entry(
         stat: (stat.instance != 0).then(|| stat.into()),
         locked: lock.is_some_and(|lock| lock.holders().next().is_some()),
         counter: node.and_then(|node| node.counter().ok()).map(|(value, _)| value.into()),
+        contents: None,
+        contents_base64: None,
     }
 }
 

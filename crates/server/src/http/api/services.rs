@@ -1,20 +1,18 @@
 //! The registry of services.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bramah_machine::{NodeKind, Path, Permissions, Refusal};
 use bramah_wire::registry;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use bramah_wire::v1::on_handle::Verb;
 use bramah_wire::v1::operation::Operation;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::files::update;
-use super::handles::{Handles, Purpose, new_file};
+use super::ephemeral::{self, OfOthers};
+use super::files::{read_file, update};
 use crate::http::call::Call;
 use crate::http::headers::{IDEMPOTENCY_KEY, SESSION};
 use crate::http::problem::{Problem, Result};
@@ -29,7 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "register",
                 "Register an instance: for as long as the session lives, or permanently without one",
             )
-            .with(&[SESSION]),
+            .with(&[SESSION, IDEMPOTENCY_KEY]),
         Route::new("DELETE /v1/services/{service}/{instance}", deregister)
             .named("deregister", "Remove an instance")
             .with(&[SESSION, IDEMPOTENCY_KEY]),
@@ -121,21 +119,26 @@ struct Instances {
 }
 
 #[derive(Serialize, JsonSchema)]
-struct Registered {
-    id: String,
+pub(super) struct Registered {
+    pub(super) id: String,
     /// It ends with the session that registered it.
     ephemeral: bool,
+    /// The revision at which it was last changed.
+    revision: u64,
     #[serde(flatten)]
     #[schemars(with = "Instance")]
-    instance: registry::Instance,
+    pub(super) instance: registry::Instance,
 }
 
 async fn list(call: Call, _: Empty, (): ()) -> Result<Json<Services>> {
     let reading = call.read_many(|permissions, _| {
-        let names = children(permissions, registry::ROOT, NodeKind::Directory)?;
-        Ok(names.into_iter().filter_map(|name| service(permissions, name)).collect())
+        Ok(service_names(permissions)?.into_iter().filter_map(|name| service(permissions, name)).collect())
     });
     Ok(Json(Services { services: reading.await? }))
+}
+
+pub(super) fn service_names(permissions: &Permissions<'_>) -> Result<Vec<String>> {
+    children(permissions, registry::ROOT, NodeKind::Directory)
 }
 
 /// `None` if the caller may not read it.
@@ -165,7 +168,7 @@ async fn look_up(
 }
 
 /// Leaves out files that the caller may not read, or that describe no instance.
-fn instances(permissions: &Permissions<'_>, service: &str) -> Result<Vec<Registered>> {
+pub(super) fn instances(permissions: &Permissions<'_>, service: &str) -> Result<Vec<Registered>> {
     let directory = registry::service_path(service).map_err(Problem::invalid)?;
     let read = |id: String| {
         let file =
@@ -173,6 +176,7 @@ fn instances(permissions: &Permissions<'_>, service: &str) -> Result<Vec<Registe
         Some(Registered {
             id,
             ephemeral: file.stat.ephemeral,
+            revision: file.stat.modified_revision,
             instance: registry::Instance::decode(&file.contents).ok()?,
         })
     };
@@ -196,61 +200,51 @@ fn instance_path(call: &Call) -> Result<Path> {
 }
 
 async fn register(call: Call, _: Empty, Json(instance): Json<Instance>) -> Result<Json<Empty>> {
+    let has_session = call.headers().contains_key(SESSION.name);
+    if has_session && instance.check.is_some() {
+        return Err(Problem::invalid(
+            "nobody would run the `check` of an instance with a session: leave it out and send `health` yourself, or \
+             register the instance without a session",
+        ));
+    }
     let instance = serde_json::to_value(instance).and_then(serde_json::from_value::<registry::Instance>);
     let contents = instance.map_err(Problem::invalid)?.encode().map_err(Problem::invalid)?.into();
-    match call.headers().contains_key(SESSION.name) {
-        true => register_for_session(&call, instance_path(&call)?, contents).await?,
+    match has_session {
+        // A process that was started again replaces the registration of its predecessor.
+        true => drop(ephemeral::write(&call, instance_path(&call)?, contents, OfOthers::Replace).await?),
         false => register_permanently(&call, instance_path(&call)?, contents).await?,
     }
     Ok(Json(Empty {}))
 }
 
-async fn register_for_session(call: &Call, path: Path, contents: Bytes) -> Result<()> {
-    let mut handles = Handles::of(call, path, Purpose::EphemeralFile, Duration::ZERO).await?;
-    loop {
-        match handles.look().await?.first() {
-            // A process that was started again replaces the registration of its predecessor.
-            None if let Ok(stat) = handles.state.stat(&handles.path)
-                && stat.ephemeral =>
-            {
-                let delete = v1::Delete {
-                    path: handles.path.as_str().to_owned(),
-                    if_generation: Some(stat.content_generation),
-                };
-                match handles.step(Operation::Delete(delete)).await {
-                    Err(problem) if matches!(problem.code(), Code::NotFound | Code::GenerationMismatch) => {}
-                    deleted => deleted?,
-                }
-            }
-            None => {
-                handles
-                    .open(Some(v1::Creation { must: true, contents: contents.clone(), ..new_file(true) }), 0)
-                    .await?
-            }
-            Some((id, handle)) if handles.is_deleted(handle) => handles.close(&[*id]).await?,
-            Some(_) if handles.state.get_contents(&handles.path)?.contents == contents => return Ok(()),
-            Some((id, _)) => {
-                let set = v1::SetContents { contents: contents.clone(), ..v1::SetContents::default() };
-                handles
-                    .step(Operation::OnHandle(v1::OnHandle {
-                        handle: id.0,
-                        verb: Some(Verb::SetContents(set)),
-                    }))
-                    .await?;
-            }
-        }
-    }
-}
-
 async fn register_permanently(call: &Call, path: Path, contents: Bytes) -> Result<()> {
-    let replace = |file: &v1::FileContents| match file.stat.as_ref().is_some_and(|stat| stat.ephemeral) {
+    let refuse_ephemeral = |file: &v1::FileContents| match file
+        .stat
+        .as_ref()
+        .is_some_and(|stat| stat.ephemeral)
+    {
         true => Err(Problem::new(
             Code::AlreadyExists,
             format!(
                 "{path} belongs to a session, and is removed with it: deregister it first, or use another id"
             ),
         )),
-        false => Ok(contents.clone()),
+        false => Ok(()),
+    };
+    if call.headers().contains_key(IDEMPOTENCY_KEY.name) {
+        read_file(call, path.as_str()).await.map_or(Ok(()), |file| refuse_ephemeral(&file))?;
+        let set =
+            v1::SetContents { path: path.as_str().to_owned(), contents, if_generation: None, parents: true };
+        return call.write(Operation::SetContents(set)).await.map(drop);
+    }
+    let replace = |file: &v1::FileContents| {
+        refuse_ephemeral(file)?;
+        let is_newer = file.stat.as_ref().is_some_and(|stat| stat.modified_revision > call.arrival.revision);
+        if is_newer && call.arrival.is_long_ago() {
+            let why = "this request was delayed, and the instance has changed since; send it again if it is still wanted";
+            return Err(Problem::new(Code::Unavailable, why));
+        }
+        Ok(contents.clone())
     };
     update(call, path.as_str(), replace).await
 }
@@ -261,16 +255,11 @@ async fn deregister(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
         let delete = v1::Delete { path: path.as_str().to_owned(), if_generation: None };
         return call.write(Operation::Delete(delete)).await.map(|_| Json(Empty {}));
     }
-    let mut handles = Handles::of(&call, path, Purpose::EphemeralFile, Duration::ZERO).await?;
-    let Some(&(id, _)) = handles.look().await?.first() else {
-        let why = "the session has not registered this instance; leave out `Bramah-Session` to remove that of another";
-        return Err(Problem::new(Code::NotFound, why));
-    };
-    // Closing alone would leave the file while another session has it open.
-    while handles.state.handle(handles.session.id, id).is_some_and(|handle| !handles.is_deleted(handle)) {
-        let delete = v1::OnHandle { handle: id.0, verb: Some(Verb::Delete(v1::Delete::default())) };
-        handles.step(Operation::OnHandle(delete)).await?;
-        handles.look().await?;
+    let why =
+        "the session has not registered this instance; leave out `Bramah-Session` to remove that of another";
+    if ephemeral::delete(&call, path).await? {
+        Ok(Json(Empty {}))
+    } else {
+        Err(Problem::new(Code::NotFound, why))
     }
-    handles.close(&[id]).await.map(|()| Json(Empty {}))
 }

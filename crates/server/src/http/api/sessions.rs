@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use bramah_wire::v1;
+use bramah_machine::SessionId;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use bramah_wire::{sessions, v1};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/sessions", open).named("open_session", "Open a session"),
         Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, the oldest first"),
+        Route::new("GET /v1/sessions/{id}", show).named("show_session", "Show what any session holds"),
+        Route::new("DELETE /v1/sessions/{id}", expire)
+            .named("expire_session", "End any session as if its lease had run out"),
         Route::new("POST /v1/session/keep-alive", keep_alive)
             .urgent()
             .named("keep_alive", "Renew the lease of a session")
@@ -92,6 +96,74 @@ struct Session {
     /// How many locks it waits for.
     waiting: u64,
     open_for_ms: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SessionDetails {
+    id: u64,
+    client: String,
+    principal: String,
+    lease_ms: u32,
+    open_for_ms: u64,
+    /// Where its client last came to this replica from. Null if it never did, or if the caller may not end the session.
+    address: Option<String>,
+    /// The first 1000 on nodes that the caller may read, those with a lock first.
+    handles: Vec<OpenHandle>,
+    /// It has further handles.
+    more: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct OpenHandle {
+    path: String,
+    holding: bool,
+    waiting: bool,
+    ephemeral: bool,
+}
+
+async fn show(call: Call, _: Empty, (): ()) -> Result<Json<SessionDetails>> {
+    let shown = call.front().show_session(&call.identity, id_in_path(&call)?, call.deadline()).await?;
+    Ok(Json(details(&call, shown)))
+}
+
+async fn expire(call: Call, _: Empty, (): ()) -> Result<Json<SessionDetails>> {
+    let ended =
+        call.front().end_session(&call.identity, call.sender(), id_in_path(&call)?, call.deadline()).await?;
+    Ok(Json(details(&call, ended)))
+}
+
+fn id_in_path(call: &Call) -> Result<SessionId> {
+    number(&call.path[1..]).map(SessionId).ok_or_else(|| Problem::invalid("the id of a session is a number"))
+}
+
+fn details(call: &Call, details: sessions::SessionDetails) -> SessionDetails {
+    let sessions::SessionDetails {
+        session,
+        client,
+        principal,
+        lease_ms,
+        open_for_ms,
+        handles,
+        more,
+        address,
+        ..
+    } = details;
+    let handle = |sessions::OpenHandle { path, holding, waiting, ephemeral }| OpenHandle {
+        path,
+        holding,
+        waiting,
+        ephemeral,
+    };
+    SessionDetails {
+        id: session,
+        client,
+        principal,
+        lease_ms,
+        open_for_ms: open_for_ms + call.context.overview.idle_ms(),
+        address: Some(address).filter(|address| !address.is_empty()),
+        handles: handles.into_iter().map(handle).collect(),
+        more,
+    }
 }
 
 async fn open(

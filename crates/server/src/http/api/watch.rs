@@ -10,7 +10,6 @@ use bramah_cell::{Follower, Interest, Kinds, Told};
 use bramah_machine::{Path, State};
 use bramah_wire::v1;
 use futures_util::{StreamExt, stream};
-use http::HeaderName;
 use schemars::JsonSchema;
 use schemars::SchemaGenerator;
 use serde::{Deserialize, Serialize};
@@ -24,7 +23,7 @@ use crate::front::translate;
 use crate::http::call::Call;
 use crate::http::headers::{LAST_EVENT_ID, number};
 use crate::http::problem::Result;
-use crate::http::response::{Response, json_line, streamed, with_header};
+use crate::http::response::{Response, json_line, streamed};
 use crate::http::route::{Output, Route};
 
 const MEDIA_TYPE: &str = "text/event-stream";
@@ -125,7 +124,7 @@ async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
     let path = call.node()?;
     let parse = |id: &str| if id.is_empty() { Some(None) } else { Position::parse(id).map(Some) };
     let asked = LAST_EVENT_ID.read(call.headers(), parse)?.flatten().or(options.after.map(Position::after));
-    call.front().read_barrier(call.deadline()).await?;
+    call.barrier().await?;
     let newest = call.cell().read(State::revision);
     permit(&call, &path)?;
     // A revision of the future comes from another cell, or from before a restore.
@@ -164,7 +163,7 @@ impl Watch {
 
     async fn progress(&mut self) -> Result<String> {
         let call = &self.call;
-        call.unless_interrupted(async { Ok(call.front().read_barrier(call.deadline()).await?) }).await?;
+        call.unless_interrupted(async { Ok(call.barrier().await?) }).await?;
         permit(&self.call, &self.path)?;
         self.next_progress = Instant::now() + PROGRESS_EVERY;
         Ok(self.notice("progress", self.follower.seen()))
@@ -179,6 +178,10 @@ impl Watch {
 
     fn messages(&mut self, told: &Told) -> String {
         let state = self.call.cell().view();
+        if self.call.identity.is_revoked_in(&state) {
+            // The watch ends within a second, and must not tell what happened since.
+            return String::new();
+        }
         let permissions = state.permissions(self.call.principal());
         let mut text = String::new();
         for (index, (delivery, acl)) in
@@ -241,9 +244,7 @@ impl Output for Watch {
                 Err(problem) => (format!("event: failure\ndata: {}\n", json_line(&problem.details())), None),
             })
         });
-        let response = streamed(MEDIA_TYPE, stream::iter([first]).chain(rest).map(|text| Ok(text.into())));
-        // Otherwise nginx would hold events back.
-        with_header(response, HeaderName::from_static("x-accel-buffering"), "no")
+        streamed(MEDIA_TYPE, stream::iter([first]).chain(rest).map(|text| Ok(text.into())))
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Value {

@@ -3,6 +3,7 @@
 pub(crate) mod client;
 mod data;
 mod locks;
+mod one_request;
 mod watches;
 mod callers;
 mod bad_input;

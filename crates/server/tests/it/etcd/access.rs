@@ -11,7 +11,7 @@ use bramah_wire::v1;
 
 use super::*;
 use crate::principals::{guarded, token};
-use crate::raw::member;
+use crate::raw::{alone_with_key, member};
 use crate::tls::{DAY, Files};
 
 const DENIED: &str = "etcdserver: permission denied";
@@ -70,8 +70,11 @@ async fn a_token_works_at_all_replicas_and_after_a_restart_until_the_password_ch
     cell.kill(follower as u64 + 1).await;
     cell.restart(follower as u64 + 1).await.unwrap();
     let anybody = Etcd::at(&cell.addresses()[follower]).await;
-    // A replica waits only a second for the key that signed a token, so let it catch up first.
-    anybody.must(methods::MEMBER_LIST, pb::MemberListRequest { linearizable: true }).await;
+    let members = async |etcd: &Etcd| {
+        etcd.call(methods::MEMBER_LIST, pb::MemberListRequest { linearizable: true }).await
+    };
+    until(async || members(&anybody.showing(&ann)).await.is_ok()).await;
+    assert_eq!(members(&anybody).await.unwrap_err().message, "etcdserver: user name is empty");
     root.put("a", "").await;
     root.must(methods::ROLE_ADD, pb::Name { name: "unrelated".into() }).await;
     assert_eq!(anybody.showing(&ann).count("a").await, 1);
@@ -97,7 +100,9 @@ async fn a_stream_of_watches_outlives_its_token_but_a_watch_ends_with_its_permis
     etcd.enable_auth().await;
     let ann = etcd.showing(&etcd.token_of("ann").await);
     let mut watches = ann.watch(watch_of("a1", 0)).await;
-    until(async || ann.call(methods::RANGE, prefix("a")).await.is_err()).await;
+    // Each use would extend the token, so this cannot poll.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    assert_eq!(ann.refusal(methods::RANGE, prefix("a")).await, "etcdserver: invalid auth token");
     assert!(!watches.create(watch_of("a2", 0)).await.canceled);
     let reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
     assert_eq!(watches.create(watch_of("b", 0)).await.cancel_reason, reason);
@@ -116,13 +121,13 @@ async fn a_cell_with_acls_has_a_closed_keyspace_until_its_acl_lists_the_caller()
     let anybody = Etcd::at(&replica.server.client_address().to_string()).await;
     let (ann, ben) = (anybody.showing(&token("ann")), anybody.showing(&token("ben")));
     // The refusal has another reason until the cell has a keyspace.
-    until(async || ann.refusal(methods::PUT, put("a", "")).await == DENIED).await;
+    until(async || ann.refusal(methods::PUT, put("a", "")).await.contains("/acl/etcd does not list")).await;
     let acl = v1::SetContents { path: "/acl/etcd".into(), contents: bytes("ann"), ..Default::default() };
     replica.single("", v1::operation::Operation::SetContents(acl)).await;
     ann.put("a", "").await;
     for other in [anybody, ben] {
-        assert_eq!(other.refusal(methods::RANGE, prefix("a")).await, DENIED);
-        assert_eq!(other.refusal(methods::LOCK, pb::LockRequest::default()).await, DENIED);
+        assert!(other.refusal(methods::RANGE, prefix("a")).await.starts_with(DENIED));
+        assert!(other.refusal(methods::LOCK, pb::LockRequest::default()).await.starts_with(DENIED));
         assert!(other.watches().await.create(watch_of("a", 1)).await.canceled);
     }
 }
@@ -158,13 +163,13 @@ async fn both_ports_speak_tls_and_a_certificate_names_the_user() {
     root.await_keyspace().await;
     root.enable_auth().await;
     root.put("a", "").await;
-    for address in [second_port, replica.server.client_address().to_string()] {
+    for address in [second_port.clone(), replica.server.client_address().to_string()] {
         let ann = connect(&address, "ann").await;
         assert_eq!(ann.count("a").await, 1);
         assert_eq!(ann.refusal(methods::PUT, put("a", "")).await, DENIED);
     }
     let members = root.must(methods::MEMBER_LIST, pb::MemberListRequest::default()).await.members;
-    assert!(members[0].client_ur_ls[0].starts_with("https://"), "{members:?}");
+    assert_eq!(members[0].client_ur_ls, [format!("https://{second_port}")]);
 }
 
 #[tokio::test]
@@ -176,4 +181,61 @@ async fn a_password_may_be_given_as_its_hash_and_is_not_empty_then() {
     root.must(methods::USER_CHANGE_PASSWORD, pb::Password { hashed_password, ..password("ann", "") }).await;
     assert_eq!(etcd.call(methods::AUTHENTICATE, password("ann", "")).await, Err(Status::AUTH_FAILED));
     etcd.must(methods::AUTHENTICATE, password("ann", "other")).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_requires_an_identity_serves_only_probes_and_signing_in_to_strangers() {
+    let mut options = ServerOptions::default();
+    options.require_identity = true;
+    let replica = alone_with_key(options).await;
+    let address = replica.server.client_address();
+    let stranger = Etcd::at(&address.to_string()).await;
+    let ben = stranger.showing(&token("ben"));
+    ben.await_keyspace().await;
+    for shown in [stranger.clone(), stranger.showing("made.up.token")] {
+        assert!(shown.refusal(methods::RANGE, prefix("a")).await.contains("require_identity"));
+        assert!(shown.refusal(methods::MEMBER_LIST, Default::default()).await.contains("require_identity"));
+    }
+    for (path, status) in
+        [("/v1/nodes/", 401), ("/v1/status", 401), ("/metrics", 401), ("/livez", 200), ("/", 200)]
+    {
+        assert_eq!(crate::http::get(address, path).await.status, status, "{path}");
+    }
+    assert_eq!(crate::http::request(address, "POST", "/v3/kv/range", "").await.status, 401);
+    let read = replica.client().await.call(v1::CallRequest::default()).await.unwrap().into_inner();
+    assert!(format!("{read:?}").contains("require_identity"), "{read:?}");
+    assert!(replica.client().await.status(v1::StatusRequest::default()).await.is_err());
+
+    ben.enable_auth().await;
+    assert_eq!(stranger.showing(&stranger.token_of("ann").await).count("a").await, 0);
+    assert_eq!(stranger.refusal(methods::RANGE, prefix("a")).await, "etcdserver: user name is empty");
+}
+
+#[tokio::test]
+async fn a_strangers_import_makes_no_log_entry() {
+    let (replica, etcd) = alone().await;
+    etcd.enable_auth().await;
+    let request = bramah_etcd::snapshot::import_request(1, &bramah_etcd::keyspace::ImportStep::Begin);
+    let before = replica.server.status().last_log_index;
+    for _ in 0..50 {
+        etcd.refusal(methods::IMPORT, request.clone()).await;
+    }
+    assert!(replica.server.status().last_log_index < before + 25);
+}
+
+#[tokio::test]
+async fn a_principal_keeps_to_its_rate_and_others_are_not_affected() {
+    let mut options = ServerOptions::default();
+    options.principal_rates = vec![("batch".to_owned(), 1)];
+    let replica = alone_with_key(options).await;
+    let anybody = Etcd::at(&replica.server.client_address().to_string()).await;
+    anybody.await_keyspace().await;
+    let refusals = async |etcd: Etcd| {
+        let answers =
+            futures_util::future::join_all((0..200).map(|_| etcd.call(methods::RANGE, prefix("a")))).await;
+        answers.into_iter().filter_map(Result::err).collect::<Vec<_>>()
+    };
+    let refused = refusals(anybody.showing(&token("batch"))).await;
+    assert!(refused.len() > 100 && refused[0].message.contains("principal_rates"), "{refused:?}");
+    assert_eq!(refusals(anybody.showing(&token("ann"))).await, []);
 }

@@ -88,3 +88,51 @@ async fn without_a_leader_the_replica_says_so_to_those_who_ask_and_still_reads_l
         "1"
     );
 }
+
+#[tokio::test]
+async fn keep_alives_are_done_as_they_arrive_and_base64_may_have_line_breaks() {
+    let (replica, etcd) = alone().await;
+    let address = &replica.server.client_address().to_string();
+    assert_eq!(ask(address, "POST /v3/kv/put", r#"{"key":"YWJj\nZA==\n"}"#).await.0, 200);
+    assert_eq!(etcd.count("abcd").await, 1);
+
+    let request = json!({ "ID": etcd.grant(600).await.to_string() }).to_string();
+    let (mut lines, mut sent) = {
+        let (read, write) = TcpStream::connect(address).await.unwrap().into_split();
+        (BufReader::new(read).lines(), write)
+    };
+    sent.write_all(b"POST /v3/lease/keepalive HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n")
+        .await
+        .unwrap();
+    for _ in 0..2 {
+        for half in <[&str; 2]>::from(request.split_at(5)) {
+            sent.write_all(format!("{:x}\r\n{half}\r\n", half.len()).as_bytes()).await.unwrap();
+        }
+        while !in_time(lines.next_line()).await.unwrap().expect("a line").contains(r#""TTL":"600""#) {}
+    }
+    assert_eq!(ask(address, "POST /v3/watch", "{").await.0, 400);
+}
+
+#[tokio::test]
+async fn a_keep_alive_that_fails_has_the_status_of_its_error() {
+    let replica = crate::principals::guarded().await;
+    let address = &replica.server.client_address().to_string();
+    until(async || ask(address, "POST /v3/lease/keepalive", r#"{"ID":1}"#).await.0 == 403).await;
+}
+
+#[tokio::test]
+async fn probes_and_metrics_have_the_names_of_etcd() {
+    let (replica, etcd) = alone().await;
+    let get = async |path| crate::http::get(replica.server.client_address(), path).await;
+    until(async || get("/readyz/linearizable_read").await.status == 200).await;
+    assert_eq!(get("/readyz/other").await.status, 404);
+    assert!(
+        get("/readyz?verbose&exclude=linearizable_read").await.body.contains("linearizable-read excluded")
+    );
+    etcd.refusal(methods::PUT, put("", "")).await;
+    let counted = r#"grpc_server_handled_total{grpc_code="InvalidArgument",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1"#;
+    until(async || get("/metrics").await.body.contains(counted)).await;
+    assert!(get("/metrics").await.body.contains("\netcd_server_has_leader 1\n"));
+    etcd.must(methods::ALARM, pb::AlarmRequest { action: 1, member_id: 1, alarm: 2 }).await;
+    assert_eq!([get("/readyz").await.status, get("/livez/serializable_read").await.status], [503, 200]);
+}

@@ -229,3 +229,23 @@ async fn puts_below_the_batch_prefix_wait_for_each_other_and_others_do_not() {
     let entries = entries().await - before;
     assert!(entries < 64, "{entries}");
 }
+
+#[tokio::test]
+async fn the_limits_of_requests_and_transactions_can_be_raised() {
+    let (_replica, etcd) =
+        alone_with(|options| (options.max_request_bytes, options.max_txn_ops) = (10 << 20, 2_000)).await;
+    let mut watches = etcd.watch(pb::WatchCreateRequest { prev_kv: true, ..watch_of("large", 0) }).await;
+    let large = "v".repeat(9 << 20);
+    // A new cell takes large requests a moment after small ones.
+    until(async || etcd.call(methods::PUT, put("large", &large)).await.is_ok()).await;
+    assert_eq!(etcd.must(methods::RANGE, prefix("large")).await.kvs[0].value, large);
+    assert_eq!(watches.next().await.events[0].kv.as_ref().unwrap().value, large);
+    let txn = |count| {
+        let put = |number| pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(put(&format!("k{number}"), ""))),
+        };
+        pb::TxnRequest { success: (0..count).map(put).collect(), ..Default::default() }
+    };
+    etcd.must(methods::TXN, txn(2_000)).await;
+    assert!(etcd.refusal(methods::TXN, txn(2_001)).await.contains("too many operations"));
+}

@@ -76,3 +76,18 @@ async fn observers_see_each_leader_and_each_value_that_it_proclaims() {
     assert_eq!([next().await, next().await], ["two", "three"]);
     assert_eq!(etcd.refusal(methods::PROCLAIM, proclaim).await, "election: not leader");
 }
+
+/// The older call wins, and the newer one, which has written the key last, is cancelled then.
+#[tokio::test]
+async fn a_granted_call_protects_its_key_from_a_later_twin() {
+    let (_replica, etcd) = alone().await;
+    let (holder, lease) = (etcd.grant(600).await, etcd.grant(600).await);
+    queued(&etcd, holder, 1).await.await.unwrap().unwrap();
+    let first = queued(&etcd, lease, 2).await;
+    let key = format!("l/{lease:x}");
+    let twin =
+        etcd.must(methods::PUT, pb::PutRequest { lease, ..put(&key, "") }).await.header.unwrap().revision;
+    etcd.must(methods::LEASE_REVOKE, pb::LeaseId { id: holder }).await;
+    first.await.unwrap().unwrap();
+    assert!(etcd.must(methods::RANGE, prefix(&key)).await.kvs[0].mod_revision > twin);
+}

@@ -16,7 +16,13 @@ pub(super) fn check(records: &Records, model: &Model) -> Report {
             report.anomaly(|| format!("{} {finding}", describe(call)));
         }
     }
-    for (number, revision) in &records.revisions {
+    let is_of_recipes =
+        |revision: &Revision| revision.changes.iter().all(|change| change.key.starts_with(super::RECIPES));
+    for (number, revision) in records
+        .revisions
+        .iter()
+        .filter(|(_, revision)| revision.changes.is_empty() || !is_of_recipes(revision))
+    {
         if let Err(finding) = checker.find_cause(*number, revision) {
             report.anomaly(|| format!("revision {number} of the keyspace {finding}"));
         }

@@ -15,6 +15,9 @@ pub use records::{
 
 use super::Report;
 
+/// The name of the lock whose keys the replicas write on behalf of its clients, so that no recorded call explains them.
+pub const RECIPES: &[u8] = b"recipe";
+
 /// The reports about calls and about watches.
 pub fn check(records: &Records) -> [Report; 2] {
     let model = model::Model::of(&records.revisions);

@@ -1,0 +1,103 @@
+//! Finds the protections and limits of an etcd that the cell lacks. Neither tells its settings, so this tries them, with
+//! calls that only read.
+
+use bramah_etcd::keyspace::Error;
+use bramah_etcd::methods::{RANGE, STATUS, TXN};
+use bramah_etcd::pb;
+
+use super::connection::Connection;
+use crate::cli::{ClientTls, EtcdUrl, ImportArgs, Shared};
+use crate::command::connect::tls_settings;
+use crate::command::status::bytes;
+
+/// The highest limits that a cell can have.
+pub(super) const MAX_REQUEST_BYTES: usize = 10 << 20;
+const MAX_TXN_OPS: usize = 65_536;
+
+/// gRPC accepts this much more than the largest request.
+const OVERHEAD_BYTES: usize = 512 << 10;
+
+/// A sentence for each loss, with the setting that prevents it.
+pub(super) async fn of_limits(etcd: &Connection, cell: &Connection) -> Vec<String> {
+    let mut losses = Vec::new();
+    if let Some((theirs, ours)) = more(quota(etcd).await, quota(cell).await) {
+        let (shown, ours) = (bytes(theirs as u64), bytes(ours as u64));
+        losses.push(format!(
+            "etcd may hold {shown}, and the cell {ours}: run `bramah quota set / --bytes {theirs}`"
+        ));
+    }
+    if let Some((theirs, ours)) = more(request_limit(etcd).await, request_limit(cell).await) {
+        let setting = theirs.min(MAX_REQUEST_BYTES);
+        let theirs = if theirs > MAX_REQUEST_BYTES {
+            "more than 10 MiB, the most for a cell".to_owned()
+        } else {
+            bytes(theirs as u64)
+        };
+        let ours = bytes(ours as u64);
+        losses.push(format!("etcd accepts requests of {theirs}, and the cell of {ours}: set `etcd.max_request_bytes` to {setting}"));
+    }
+    if let Some((theirs, ours)) = more(txn_limit(etcd).await, txn_limit(cell).await) {
+        losses.push(format!("etcd accepts {theirs} operations in a transaction, and the cell {ours}: set `etcd.max_txn_ops` to {theirs}"));
+    }
+    losses
+}
+
+/// The same for protections, which the import itself may bring along.
+pub(super) async fn of_protections(shared: &Shared, args: &ImportArgs, url: &EtcdUrl) -> Vec<String> {
+    let (mut losses, has_tls) = (Vec::new(), tls_settings(&shared.tls).is_some());
+    if (url.https || args.from_ca_file.is_some() || args.from_cert_file.is_some()) && !has_tls {
+        losses.push("etcd speaks TLS, and the cell plain text: set `tls.cert` and `tls.ca`".to_owned());
+    }
+    let anonymous = ClientTls { cert_file: None, cert_key_file: None, https: has_tls, ..shared.tls.clone() };
+    if args.from_cert_file.is_some()
+        && let Ok(cell) = Connection::open("the cell", &shared.addresses, &anonymous, shared.timeout).await
+        && cell.call(RANGE, &read(1)).await.is_ok()
+    {
+        losses.push(
+            "a caller without a certificate can read and change all keys of the cell: set `require_identity`"
+                .to_owned(),
+        );
+    }
+    losses
+}
+
+fn more<T: PartialOrd>(theirs: Option<T>, ours: Option<T>) -> Option<(T, T)> {
+    theirs.zip(ours).filter(|(theirs, ours)| theirs > ours)
+}
+
+fn read(key_bytes: usize) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: vec![b'k'; key_bytes].into(),
+        count_only: true,
+        serializable: true,
+        ..Default::default()
+    }
+}
+
+/// etcd tells it from version 3.6 on.
+async fn quota(server: &Connection) -> Option<i64> {
+    Some(server.call(STATUS, &pb::Empty {}).await.ok()?.db_size_quota)
+}
+
+/// gRPC names its limit when it refuses a message: `larger than max (A vs. B)`.
+async fn request_limit(server: &Connection) -> Option<usize> {
+    let Err(refusal) = server.call(RANGE, &read(MAX_REQUEST_BYTES + OVERHEAD_BYTES)).await else {
+        return Some(MAX_REQUEST_BYTES + 1);
+    };
+    let limit: usize = refusal.message.split_once(" vs. ")?.1.trim_end_matches(')').parse().ok()?;
+    limit.checked_sub(OVERHEAD_BYTES)
+}
+
+async fn txn_limit(server: &Connection) -> Option<usize> {
+    let (mut accepted, mut refused) = (0, MAX_TXN_OPS + 1);
+    while refused - accepted > 1 {
+        let count = usize::midpoint(accepted, refused);
+        let compare = vec![pb::Compare { key: "k".into(), ..Default::default() }; count];
+        match server.call(TXN, &pb::TxnRequest { compare, ..Default::default() }).await {
+            Ok(_) => accepted = count,
+            Err(status) if status == Error::TooManyOperations.into() => refused = count,
+            Err(_) => return None,
+        }
+    }
+    Some(accepted)
+}

@@ -1,0 +1,73 @@
+//! The settings that say which callers a replica serves, and how much.
+
+use std::net::IpAddr;
+
+use bramah_server::ServerOptions;
+
+use super::source::{SettingError, Values, describe};
+use super::value;
+use crate::input;
+
+/// Parses and checks these settings.
+pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(), SettingError> {
+    options.http_client_rate =
+        Some(values.parse("http.client_rate", value::number)?.try_into().unwrap_or(u32::MAX));
+    options.require_identity = values.parse("require_identity", value::switch)?;
+    if values.get("principal_rates").is_some() {
+        options.principal_rates = values.parse("principal_rates", rates)?;
+    }
+    if values.get("http.trusted_proxies").is_some() {
+        options.trusted_proxies = values.parse("http.trusted_proxies", ip_addresses)?;
+    }
+    let verifies_certificates = options.clients_tls.as_ref().is_some_and(|tls| tls.authorities.is_some());
+    let verifies_tokens = options.token_keys.is_some() || values.get("token_key_file").is_some();
+    if options.require_identity && !verifies_certificates && !verifies_tokens {
+        let why = "nobody could prove an identity: also set `tls.ca`, `clients.tls_ca` or `token_key_file`";
+        return Err(describe(&values.require("require_identity")?, why));
+    }
+    Ok(())
+}
+
+/// Names may contain blanks, so only commas and line ends separate the items.
+fn rates(text: &str) -> Result<Vec<(String, u32)>, String> {
+    let mut rates: Vec<(String, u32)> = Vec::new();
+    for item in input::bare(text).split([',', ';', '\n']).map(input::bare).filter(|item| !item.is_empty()) {
+        let wrong =
+            || format!("{item:?} is not a name with a rate; write batch=100, with a rate of at least 1");
+        let (name, rate) = item.rsplit_once('=').ok_or_else(wrong)?;
+        let (name, rate) = (input::bare(name), value::number(rate.trim().trim_end_matches("/s")).ok());
+        let rate = rate.and_then(|rate| rate.try_into().ok()).filter(|rate| *rate > 0 && !name.is_empty());
+        if rates.iter().any(|(other, _)| other == name) {
+            return Err(format!("{name:?} has two rates"));
+        }
+        rates.push((name.to_owned(), rate.ok_or_else(wrong)?));
+    }
+    Ok(rates)
+}
+
+fn ip_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
+    let parse = |item: String| {
+        item.trim_matches(['[', ']'])
+            .parse()
+            .map_err(|_| format!("{item:?} is not one IP address, such as 10.0.0.7"))
+    };
+    input::items(text).into_iter().map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_and_proxies_are_read_as_people_write_them() {
+        let expected = Ok(vec![("Jo Doe".to_owned(), 100), ("*".to_owned(), 5)]);
+        for text in ["Jo Doe=100,*=5", " Jo Doe = 100/s ; *=5,", "\"Jo Doe=100\r\n*=5\""] {
+            assert_eq!(rates(text), expected, "{text}");
+        }
+        for text in ["batch", "batch=0", "=5", "a=1,a=2", "a=-1", "a=1 b"] {
+            assert!(rates(text).is_err(), "{text}");
+        }
+        assert_eq!(ip_addresses("10.0.0.7, ::1").map(|all| all.len()), Ok(2));
+        assert!(ip_addresses("10.0.0.0/8").is_err());
+    }
+}

@@ -1,0 +1,74 @@
+//! No mix of clients makes a replica hold much memory, or keeps it from serving others (guarantee A-8).
+
+use std::time::Duration;
+
+use bramah_etcd::pb::watch_request::RequestUnion;
+use bramah_etcd::{Client, methods, pb};
+use futures_util::future::join_all;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::support::{PATIENCE, TestCell};
+
+const VALUE_BYTES: usize = 1 << 20;
+
+/// Sends the bytes, as far as the replica takes them, and keeps the connection open.
+async fn send(address: &str, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.expect("the port is open");
+    let _ = timeout(Duration::from_secs(5), stream.write_all(bytes)).await;
+    stream
+}
+
+fn post(path: &str, body: &[u8], missing: usize) -> Vec<u8> {
+    [
+        format!("POST {path} HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", body.len() + missing)
+            .as_bytes(),
+        body,
+    ]
+    .concat()
+}
+
+/// Without a budget, each kind of client here would make the replica hold more than a gigabyte.
+#[tokio::test]
+async fn no_mix_of_clients_takes_much_memory() {
+    let cell = TestCell::start(1);
+    let address = cell.layout.addresses();
+    let connect = async || Client::connect_in_plain_text(&address).await.expect("the port is open");
+    let good = connect().await;
+    let put =
+        pb::PutRequest { key: "large".into(), value: vec![7; VALUE_BYTES].into(), ..Default::default() };
+    let serves = async || {
+        let trying = async {
+            while good.call(methods::PUT, &put).await.is_err() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        timeout(PATIENCE, trying).await.expect("a client that behaves is served");
+    };
+    serves().await;
+    let replica = &cell.replicas[0];
+    let before = replica.peak_bytes();
+
+    let read = pb::RangeRequest { key: "large".into(), ..Default::default() };
+    let create = pb::WatchCreateRequest { key: "large".into(), prev_kv: true, ..Default::default() };
+    let watch = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut unread = Vec::new();
+    for _ in 0..8 {
+        let client = connect().await;
+        let reads = join_all((0..200).map(|_| client.download(methods::RANGE, &read))).await;
+        let mut watches = join_all((0..100).map(|_| client.open(methods::WATCH))).await;
+        watches.iter_mut().flatten().for_each(|(requests, _)| drop(requests.send(&watch)));
+        unread.push((client, reads, watches));
+    }
+    let (incomplete, empty_objects) =
+        (post("/v3/kv/put", &vec![b' '; 3_000_000], 1), post("/v3/watch", &b"{}".repeat(1_500_000), 1));
+    let _incomplete = join_all((0..400).map(|_| send(&address, &incomplete))).await;
+    let _streams = join_all((0..20).map(|_| send(&address, &empty_objects))).await;
+    for _ in 0..3 {
+        serves().await;
+        good.call(methods::RANGE, &read).await.expect("it is served");
+    }
+    let grown = replica.peak_bytes() - before;
+    assert!(grown < 1 << 30, "{} MiB", grown >> 20);
+}

@@ -1,0 +1,371 @@
+//! One budget for the memory that clients make a replica hold (guarantee A-8).
+//!
+//! Each connection has a [`Share`], and each thing that it makes the replica hold has a [`Charge`]. A connection always
+//! gets a little memory, and never more than half of the budget. When the budget is used up, the connection that holds
+//! most is closed in favour of the one that asks. So a client that takes much memory is the first to lose it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// What a connection may hold outside the budget.
+const OWN_BYTES: usize = 32 << 10;
+
+/// A connection takes from the budget in steps of this size, so that most calls need no common lock.
+const STEP_BYTES: usize = 32 << 10;
+
+/// A connection that has held memory of the budget for this long is also closed in favour of one that asks for more.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The streams of a connection produce no more while its unsent responses take one part in this many of the budget.
+const UNSENT_PART: usize = 8;
+
+pub(crate) struct Budget {
+    limit: usize,
+    table: Mutex<Table>,
+    shares: AtomicU64,
+}
+
+#[derive(Default)]
+struct Table {
+    /// The sum over the holders.
+    granted: usize,
+    /// What closed connections have not returned yet.
+    leaving: usize,
+    holders: BTreeMap<u64, Holder>,
+    evictions: u64,
+}
+
+struct Holder {
+    bytes: usize,
+    since: Instant,
+    /// `None` once the connection was told to close.
+    evict: Option<Arc<Notify>>,
+}
+
+/// The memory of one connection.
+#[derive(Clone)]
+pub(crate) struct Share(Arc<Account>);
+
+struct Account {
+    budget: Arc<Budget>,
+    id: u64,
+    evict: Arc<Notify>,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Default)]
+struct Usage {
+    held: usize,
+    /// What the connection has of the budget.
+    granted: usize,
+    /// The part of `held` that is in responses.
+    unsent: usize,
+    /// The streams that wait for responses to be sent, and how many have waited so far.
+    paused: BTreeMap<u64, Waker>,
+    pauses: u64,
+}
+
+/// Lets a stream wait for the responses of its connection to be sent.
+pub(crate) struct Pause {
+    share: Share,
+    place: Option<u64>,
+}
+
+/// How far a charge may grow.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// The memory only saves work, so no connection is closed for it.
+    Optional,
+    Usual,
+    /// The memory is in use already, so it may exceed the share of the connection.
+    Taken,
+}
+
+/// Some memory of a connection. Dropping it returns the memory.
+pub(crate) struct Charge {
+    share: Share,
+    bytes: usize,
+}
+
+/// The connection may not hold more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this connection makes the replica hold too much memory; read the responses, or send fewer requests at once"
+)]
+pub(crate) struct NoMemory;
+
+impl From<NoMemory> for v1::Failure {
+    fn from(error: NoMemory) -> Self {
+        let (code, message) = (Code::Overloaded.into(), error.to_string());
+        v1::Failure { code, message, retry_after_ms: 100, ..v1::Failure::default() }
+    }
+}
+
+impl Budget {
+    pub(crate) fn new(limit: usize) -> Arc<Budget> {
+        Arc::new(Budget { limit, table: Mutex::default(), shares: AtomicU64::new(0) })
+    }
+
+    /// The share of a new connection.
+    pub(crate) fn share(self: &Arc<Self>) -> Share {
+        let (budget, id) = (Arc::clone(self), self.shares.fetch_add(1, Relaxed));
+        Share(Arc::new(Account { budget, id, evict: Arc::default(), usage: Mutex::default() }))
+    }
+
+    /// The limit, what is in use, and how many connections were closed to make room.
+    pub(crate) fn figures(&self) -> (usize, usize, u64) {
+        let table = self.table.lock();
+        (self.limit, table.granted, table.evictions)
+    }
+
+    /// Changes what an account has from `before` to `bytes`.
+    fn grant(&self, account: &Account, before: usize, bytes: usize, need: Need) -> Result<(), NoMemory> {
+        let table = &mut *self.table.lock();
+        let is_evicted = table.holders.get(&account.id).is_some_and(|holder| holder.evict.is_none());
+        if bytes > before {
+            if is_evicted || (bytes > self.limit / 2 && need != Need::Taken) {
+                return Err(NoMemory);
+            }
+            let may_evict = need != Need::Optional;
+            // Memory that only saves work must not make others close a connection.
+            let limit = if may_evict { self.limit } else { self.limit / 2 };
+            while table.granted - table.leaving + bytes - before > limit {
+                // Closed connections return their memory only when their tasks get a turn.
+                if !(may_evict && table.leaving <= self.limit / 2 && table.evict_for(account.id, bytes)) {
+                    return Err(NoMemory);
+                }
+            }
+        }
+        table.granted = table.granted + bytes - before;
+        if is_evicted {
+            table.leaving -= before - bytes;
+        }
+        if bytes == 0 {
+            table.holders.remove(&account.id);
+        } else {
+            let new = || Holder { bytes, since: Instant::now(), evict: Some(Arc::clone(&account.evict)) };
+            table.holders.entry(account.id).or_insert_with(new).bytes = bytes;
+        }
+        Ok(())
+    }
+}
+
+impl Table {
+    /// Closes a connection in favour of one that wants to have `wanted` bytes. Returns whether there was one.
+    fn evict_for(&mut self, id: u64, wanted: usize) -> bool {
+        let now = Instant::now();
+        let since = self.holders.get(&id).map_or(now, |holder| holder.since);
+        let may_lose = |holder: &Holder| {
+            let is_older_or_larger =
+                holder.since + GRACE < since || (holder.since + GRACE < now && holder.bytes > wanted);
+            holder.evict.is_some() && (holder.bytes > 2 * wanted || is_older_or_larger)
+        };
+        let Some(victim) = self.holders.values_mut().filter(|it| may_lose(it)).max_by_key(|it| it.bytes)
+        else {
+            return false;
+        };
+        victim.evict.take().inspect(|evict| evict.notify_one());
+        self.leaving += victim.bytes;
+        self.evictions += 1;
+        true
+    }
+}
+
+impl Share {
+    /// A charge of this size.
+    pub(crate) fn take(&self, bytes: usize) -> Result<Charge, NoMemory> {
+        let mut charge = self.empty_charge();
+        charge.resize(bytes).map(|()| charge)
+    }
+
+    pub(crate) fn empty_charge(&self) -> Charge {
+        Charge { share: self.clone(), bytes: 0 }
+    }
+
+    /// The same bytes, which count as an unsent response for as long as they exist.
+    pub(crate) fn until_sent(&self, data: Bytes) -> Result<Bytes, NoMemory> {
+        let charge = self.take(data.len() + size_of::<Unsent>())?;
+        self.0.usage.lock().unsent += charge.bytes;
+        Ok(Bytes::from_owner(Unsent { data, charge }))
+    }
+
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.0.usage.lock().unsent > 0
+    }
+
+    pub(crate) fn pause(&self) -> Pause {
+        Pause { share: self.clone(), place: None }
+    }
+
+    /// Completes when the connection has to close.
+    pub(crate) async fn evicted(&self) {
+        self.0.evict.notified().await;
+    }
+}
+
+impl Pause {
+    /// Ready when the stream may produce its next response.
+    pub(crate) fn poll_may_send(&mut self, context: &Context<'_>) -> Poll<()> {
+        let account = &self.share.0;
+        let usage = &mut *account.usage.lock();
+        if usage.unsent < account.budget.limit / UNSENT_PART {
+            return Poll::Ready(());
+        }
+        usage.pauses += 1;
+        usage.paused.insert(*self.place.get_or_insert(usage.pauses), context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        // The waker is dropped after the lock, because it may be the last owner of a task.
+        let waker = self.place.and_then(|place| self.share.0.usage.lock().paused.remove(&place));
+        drop(waker);
+    }
+}
+
+impl Charge {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.resize(self.bytes.saturating_add(bytes))
+    }
+
+    pub(crate) fn shrink(&mut self, bytes: usize) {
+        let _ = self.resize(self.bytes.saturating_sub(bytes));
+    }
+
+    /// Only growing can fail, and changes nothing then.
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.set(bytes, Need::Usual)
+    }
+
+    /// The same for memory that only saves work, so no connection is closed for it.
+    pub(crate) fn resize_if_free(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.set(bytes, Need::Optional)
+    }
+
+    /// The same for a little memory that is in use already. It may exceed the share of the connection.
+    pub(crate) fn resize_taken(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.set(bytes, Need::Taken)
+    }
+
+    fn set(&mut self, bytes: usize, need: Need) -> Result<(), NoMemory> {
+        if bytes == self.bytes {
+            return Ok(());
+        }
+        let account = &self.share.0;
+        let mut usage = account.usage.lock();
+        let held = (usage.held - self.bytes).checked_add(bytes).filter(|held| *held <= account.budget.limit);
+        let held = held.ok_or(NoMemory)?;
+        let needed = held.saturating_sub(OWN_BYTES).next_multiple_of(STEP_BYTES);
+        let has_spare = needed + STEP_BYTES < usage.granted || (needed == 0 && usage.granted > 0);
+        if needed > usage.granted || has_spare {
+            account.budget.grant(account, usage.granted, needed, need)?;
+            usage.granted = needed;
+        }
+        usage.held = held;
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.shrink(self.bytes);
+    }
+}
+
+struct Unsent {
+    data: Bytes,
+    charge: Charge,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        let account = &self.charge.share.0;
+        let mut usage = account.usage.lock();
+        usage.unsent -= self.charge.bytes;
+        if !usage.paused.is_empty() && usage.unsent < account.budget.limit / UNSENT_PART / 8 * 7 {
+            let paused = std::mem::take(&mut usage.paused);
+            drop(usage);
+            paused.into_values().for_each(Waker::wake);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn is_evicted(share: &Share) -> bool {
+        share.evicted().now_or_never().is_some()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_gets_half_at_most_and_the_largest_makes_room_for_a_small_one() {
+        let budget = Budget::new(64 * MIB);
+        let [large, middle, last, small] = [(); 4].map(|()| budget.share());
+        assert!(large.take(33 * MIB).is_err());
+        let mut held =
+            [large.take(32 * MIB), middle.take(31 * MIB)].map(|charge| charge.expect("there is room"));
+        assert!(last.take(20 * MIB).is_err() && last.empty_charge().resize_if_free(2 * MIB).is_err());
+        let served = small.take(2 * MIB).expect("another one makes room");
+        assert_eq!([&large, &middle].map(is_evicted), [true, false]);
+        held[0].shrink(MIB);
+        assert_eq!(held[0].grow(MIB), Err(NoMemory));
+        drop((held, served));
+        assert_eq!(budget.figures(), (64 * MIB, 0, 1));
+        assert_eq!(budget.table.lock().leaving, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_of_small_holders_keeps_nobody_out_for_long() {
+        let budget = Budget::new(64 * MIB);
+        let crowd: Vec<Charge> = std::iter::from_fn(|| budget.share().take(4 * OWN_BYTES).ok()).collect();
+        let newcomer = budget.share();
+        assert!(newcomer.take(OWN_BYTES).is_ok() && newcomer.take(MIB).is_err());
+        tokio::time::advance(GRACE * 2).await;
+        assert!(newcomer.take(MIB).is_ok());
+        assert_eq!(crowd.iter().filter(|charge| is_evicted(&charge.share)).count(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn streams_pause_until_responses_are_sent() {
+        let share = Budget::new(8 * MIB).share();
+        let response = share.until_sent(vec![0; MIB].into()).expect("there is room");
+        let mut pause = share.pause();
+        let stream = tokio::spawn(std::future::poll_fn(move |context| pause.poll_may_send(context)));
+        tokio::time::sleep(GRACE).await;
+        assert!(!stream.is_finished());
+        drop(response);
+        stream.await.expect("it is woken");
+
+        let _response = share.until_sent(vec![0; MIB].into()).expect("there is room");
+        assert!(share.pause().poll_may_send(&Context::from_waker(Waker::noop())).is_pending());
+        assert!(share.0.usage.lock().paused.is_empty(), "a cancelled stream leaves nothing behind");
+    }
+}

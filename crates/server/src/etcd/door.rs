@@ -1,0 +1,114 @@
+//! Identifies the caller of a call, and refuses one that may not make it before its request is read.
+
+use bramah_etcd::{Code, Method, Status};
+use bramah_machine::State;
+use bramah_machine::keyspace::{Error, Token};
+use http::HeaderMap;
+
+use super::caller::Caller;
+use super::service::Etcd;
+use crate::front::connection::Connection;
+use crate::identity::authenticator::{STRANGER, etcd_token};
+
+const DENIED_BY_ACL: Status = Status::of(
+    Code::PermissionDenied,
+    "etcdserver: permission denied: this cell uses ACLs, and /acl/etcd does not list the caller",
+);
+
+impl Etcd {
+    pub(super) async fn admit(
+        &self,
+        method: Method,
+        headers: &HeaderMap,
+        connection: &Connection,
+    ) -> Result<Caller, Status> {
+        let caller = self.identify(headers, connection).await?;
+        if self.front.authenticator.is_stranger(&caller.identity)
+            && !matches!(method, Method::Authenticate | Method::AuthStatus)
+        {
+            Box::pin(self.require_user(&caller)).await?;
+        }
+        // A lease must not end because its client is too busy.
+        if method != Method::LeaseKeepAlive {
+            let turn = self.front.admission.rates.wait(&caller.identity.principal, caller.user()).await;
+            let refused = |why| {
+                Status::new(Code::ResourceExhausted, format_args!("etcdserver: too many requests: {why}"))
+            };
+            turn.map_err(|failure| refused(failure.message))?;
+        }
+        self.require_leader(&caller).await?;
+        match method {
+            Method::Put | Method::Txn if self.hub.is_restricted() => {
+                Box::pin(self.permit(&caller, |_| Ok(()))).await?
+            }
+            Method::Import => Box::pin(self.permit_import(&caller)).await?,
+            _ => {}
+        }
+        Ok(caller)
+    }
+
+    /// A token of the cell counts first, then one of etcd's Auth, then the certificate.
+    async fn identify(&self, headers: &HeaderMap, connection: &Connection) -> Result<Caller, Status> {
+        let (authenticator, shown) = (&self.front.authenticator, etcd_token(headers));
+        let identify = |token| authenticator.identify_anybody(token, &connection.certified);
+        let of_cell =
+            shown.filter(|_| authenticator.accepts_tokens()).and_then(|text| identify(Some(text)).ok());
+        let token = match shown.filter(|_| of_cell.is_none()) {
+            Some(text) => Some(Box::pin(self.verify(text)).await?),
+            None => None,
+        };
+        let identity = of_cell.map_or_else(|| identify(None), Ok);
+        let asks = |name| headers.get(name).is_some_and(|value| value == "true");
+        Ok(Caller {
+            identity: identity.map_err(|failure| Status::new(Code::Unauthenticated, failure.message))?,
+            token,
+            address: Some(connection.remote),
+            memory: connection.memory.clone(),
+            is_at_etcd_port: connection.is_at_etcd_port,
+            needs_leader: asks("hasleader") || asks("grpc-metadata-hasleader"),
+        })
+    }
+
+    async fn verify(&self, text: &str) -> Result<Token, Status> {
+        let now = self.front.sources.clock.now_ms() / 1_000;
+        let key = || self.front.cell.read(|state| state.keyspace().auth().token_key().copied());
+        let check = || self.tokens.verify(&key()?, text, now);
+        if let Some(token) = check() {
+            return Ok(token);
+        }
+        // Another replica may have signed it with a key that has not arrived here yet.
+        self.barrier().await?;
+        Ok(check().unwrap_or(Token { user: String::new(), revision: 0 }))
+    }
+
+    /// Refuses a caller that has not signed in to etcd's Auth either.
+    async fn require_user(&self, caller: &Caller) -> Result<(), Status> {
+        let is_enabled = || self.front.cell.read(|state| state.keyspace().auth().is_enabled());
+        if caller.user().is_some() && !is_enabled() {
+            self.barrier().await?;
+        }
+        match (is_enabled(), caller.user(), &caller.token) {
+            (true, Some(_), _) => self.permit(caller, |_| Ok(())).await,
+            (true, None, Some(_)) => Err(Error::InvalidToken.into()),
+            (true, None, None) => Err(Error::UserEmpty.into()),
+            (false, ..) => Err(Status::of(Code::Unauthenticated, STRANGER)),
+        }
+    }
+
+    async fn permit_import(&self, caller: &Caller) -> Result<(), Status> {
+        let permit = |state: &State| state.permit_import(&caller.identity.principal, caller.token.as_ref());
+        if self.front.cell.read(permit).is_err() {
+            self.barrier().await?;
+        }
+        Ok(self.front.cell.read(permit)?)
+    }
+
+    /// Names the cause of a refusal that etcd does not have.
+    pub(super) fn explained(&self, status: Status) -> Status {
+        let is_of_acl = |state: &State| !state.keyspace().auth().is_enabled() && !state.keyspace_is_open();
+        match status.code == Code::PermissionDenied && self.front.cell.read(is_of_acl) {
+            true if status == Error::PermissionDenied.into() => DENIED_BY_ACL,
+            _ => status,
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Shows and ends the sessions of other clients, for operators.
+
+use std::sync::Arc;
+
+use bramah_machine::{Command, ExpireSession, Place, Principal, Refusal, Request, SessionId, State};
+use bramah_wire::sessions::{OpenHandle, SessionDetails};
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use tokio::time::Instant;
+
+use super::calls::Front;
+use super::translate;
+use crate::audit::{Change, Sender};
+use crate::identity::authenticator::Identity;
+
+/// How many handles are shown.
+const MAX_HANDLES: usize = 1_000;
+
+impl Front {
+    pub(crate) async fn show_session(
+        &self,
+        identity: &Identity,
+        id: SessionId,
+        deadline: Instant,
+    ) -> Result<SessionDetails, v1::Failure> {
+        self.read_barrier_for(identity, deadline).await?;
+        let principal = identity.principal.clone();
+        let reading = self.admission.long_reads.run(&self.cell, deadline, move |state| {
+            Some((details(state, &principal, id)?, permit_ending(state, &principal, id).is_ok()))
+        });
+        let missing =
+            || translate::failure(Code::NotFound, format!("there is no session {id}; it may have ended"));
+        let (mut details, may_end) = reading.await?.ok_or_else(missing)?;
+        let address = self.session_addresses.of(id).filter(|_| may_end);
+        details.address = address.map(|address| address.to_string()).unwrap_or_default();
+        details.connected = self.cell.is_followed(id);
+        Ok(details)
+    }
+
+    /// Ends a session as if its lease had run out, because its client may still believe that it holds its locks. Returns
+    /// what the session had.
+    pub(crate) async fn end_session(
+        &self,
+        identity: &Identity,
+        sender: Sender,
+        id: SessionId,
+        deadline: Instant,
+    ) -> Result<SessionDetails, v1::Failure> {
+        let details = self.show_session(identity, id, deadline).await?;
+        let permitted = self.cell.read(|state| permit_ending(state, &identity.principal, id));
+        permitted.map_err(|refusal| translate::refused(&refusal))?;
+        // Writes would no longer wait for its cache, from which its client would go on reading.
+        if self.cell.view().cached_subtrees().any(|(caching, _)| caching == id) {
+            let why = format!(
+                "session {id} has a cache, so only its lease can end it: stop its client, or revoke its token"
+            );
+            return Err(translate::failure(Code::PermissionDenied, why));
+        }
+        // No new leader may overrule this.
+        let command = Command::ExpireSession(ExpireSession { session: id, term: u64::MAX });
+        let request = Request { identity: bramah_machine::Identity::Anonymous, command };
+        loop {
+            match self
+                .cell
+                .propose(&request, deadline)
+                .await
+                .map_err(|error| translate::propose_failure(&error))?
+            {
+                Err(Refusal::EntryFull) => {}
+                Ok(_) | Err(Refusal::SessionExpired { .. }) => break,
+                Err(refusal) => return Err(translate::refused(&refusal)),
+            }
+        }
+        let change = Change { operation: "expire_session", ..Change::default() };
+        self.observer.done(&Arc::new(Sender { session: Some(id.0), ..sender }), change);
+        Ok(details)
+    }
+}
+
+fn permit_ending(state: &State, principal: &Principal, id: SessionId) -> Result<(), Refusal> {
+    let is_own = state.session(id).is_some_and(|session| session.principal == *principal);
+    // Anonymous callers have nothing in common.
+    if is_own && !principal.name().is_empty() {
+        Ok(())
+    } else {
+        state.permissions(principal).permit_administration()
+    }
+}
+
+fn details(state: &State, principal: &Principal, id: SessionId) -> Option<SessionDetails> {
+    let session = state.session(id)?;
+    let mut visible: Vec<_> = state.permissions(principal).handles_of(id).collect();
+    visible.sort_by_key(|handle| handle.place == Place::Apart);
+    let handles = visible.iter().take(MAX_HANDLES).map(|handle| OpenHandle {
+        path: handle.path.as_str().to_owned(),
+        holding: matches!(handle.place, Place::Holding { .. }),
+        waiting: matches!(handle.place, Place::Waiting { .. }),
+        ephemeral: state
+            .stat(&handle.path)
+            .is_ok_and(|stat| stat.ephemeral && stat.instance == handle.instance),
+    });
+    Some(SessionDetails {
+        session: id.0,
+        client: session.client.to_string(),
+        principal: session.principal.name().to_owned(),
+        lease_ms: session.lease_ms,
+        open_for_ms: state.time_ms().saturating_sub(session.opened_ms),
+        handles: handles.collect(),
+        more: visible.len() > MAX_HANDLES,
+        ..SessionDetails::default()
+    })
+}

@@ -1,0 +1,79 @@
+//! The gRPC health protocol, by which load balancers and gRPC clients avoid a replica during an outage.
+
+use std::sync::Arc;
+
+use bramah_wire::grpc_health::health_check_response::ServingStatus;
+use bramah_wire::grpc_health::health_server::{Health, HealthServer};
+use bramah_wire::grpc_health::{HealthCheckRequest, HealthCheckResponse};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use tonic::{Request, Response, Status};
+
+use crate::front::calls::Front;
+
+/// Reports on the whole replica, which has the empty service name.
+#[derive(Clone)]
+pub(super) struct HealthService(Arc<Front>);
+
+impl HealthService {
+    pub(super) fn server(front: Arc<Front>) -> HealthServer<Self> {
+        HealthServer::new(Self(front)).max_decoding_message_size(1 << 10)
+    }
+
+    fn status(&self, service: &str) -> ServingStatus {
+        if !service.is_empty() {
+            return ServingStatus::ServiceUnknown;
+        }
+        let cell = &self.0.cell;
+        let has_seen_leader = cell.leadership().borrow().elections > 0;
+        match has_seen_leader && self.0.outage().is_none() && !cell.is_stopping() {
+            true => ServingStatus::Serving,
+            false => ServingStatus::NotServing,
+        }
+    }
+
+    /// Waits until the status differs from `told`. `None`: the replica stops.
+    async fn change(&self, service: &str, told: Option<ServingStatus>) -> Option<ServingStatus> {
+        let mut leadership = self.0.cell.leadership();
+        let mut outage = self.0.cell.outage();
+        loop {
+            let status = self.status(service);
+            if Some(status) != told {
+                return Some(status);
+            }
+            tokio::select! {
+                biased;
+                () = self.0.stopped() => return None,
+                changed = leadership.changed() => changed.ok()?,
+                changed = outage.changed() => changed.ok()?,
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Health for HealthService {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        match self.status(&request.get_ref().service) {
+            ServingStatus::ServiceUnknown => Err(Status::not_found("ask with the empty service name")),
+            status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
+        }
+    }
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let start = (self.clone(), request.into_inner().service, None);
+        let statuses = stream::unfold(start, |(health, service, told)| async move {
+            let status = health.change(&service, told).await?;
+            Some((Ok(HealthCheckResponse { status: status.into() }), (health, service, Some(status))))
+        });
+        Ok(Response::new(statuses.boxed()))
+    }
+}

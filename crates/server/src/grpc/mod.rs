@@ -1,0 +1,13 @@
+//! Bramah's own protocol over gRPC. `session` serves the stream of one session, and `service` the single calls.
+
+mod callers;
+mod digests;
+mod leader_reports;
+mod health;
+mod renewals;
+mod session;
+mod backups;
+mod other_sessions;
+mod service;
+
+pub(crate) use service::routes;

@@ -1,0 +1,142 @@
+//! gRPC for clients: the stream of a session, and single calls without a session.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bramah_wire::limits::{MAX_MESSAGE_BYTES, MAX_REPLY_BYTES};
+use bramah_wire::v1;
+use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
+use futures_util::{Stream, StreamExt};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::backups::BackupService;
+use super::callers::{identify, refuse_strangers};
+use super::digests::Digests;
+use super::health::HealthService;
+use super::leader_reports::LeadershipService;
+use super::other_sessions::SessionService;
+use super::renewals::LeaseService;
+use super::session;
+use crate::audit::Sender;
+use crate::front::calls::{Deduplication, Front, SingleCall};
+use crate::front::connection::Connection;
+use crate::front::{members, translate};
+use crate::identity::authenticator::Identity;
+use crate::metrics::{RequestKind, RequestOutcome};
+
+/// The gRPC services of the port for clients. Their tasks run on the present runtime.
+pub(crate) fn routes(front: &Arc<Front>) -> Routes {
+    let completions = session::CompletionQueue::spawn();
+    let keep_alives = session::KeepAlives::new(front.cell.clone(), completions.clone());
+    let service = Service { front: Arc::clone(front), completions, keep_alives, digests: Digests::default() };
+    let service = BramahServer::new(service)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_REPLY_BYTES);
+    Routes::new(service)
+        .add_service(BackupService::server(Arc::clone(front)))
+        .add_service(LeaseService::server(Arc::clone(front)))
+        .add_service(LeadershipService::server(Arc::clone(front)))
+        .add_service(SessionService::server(Arc::clone(front)))
+        .add_service(HealthService::server(Arc::clone(front)))
+}
+
+struct Service {
+    front: Arc<Front>,
+    completions: session::CompletionQueue,
+    keep_alives: session::KeepAlives,
+    digests: Digests,
+}
+
+#[tonic::async_trait]
+impl Bramah for Service {
+    type SessionStream = Pin<Box<dyn Stream<Item = Result<v1::SessionReply, Status>> + Send>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::SessionRequest>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let identity = identify(&self.front, &request).map(|(identity, _)| identity);
+        let context = session::StreamContext {
+            front: Arc::clone(&self.front),
+            completions: self.completions.clone(),
+            keep_alives: self.keep_alives.clone(),
+            connection: Connection::of(request.extensions()).clone(),
+        };
+        let (replies, began) = session::serve(context, identity, request.into_inner()).await?;
+        let mut response = Response::new(replies.boxed());
+        began.and_then(|began| response.extensions_mut().insert(began));
+        Ok(response)
+    }
+
+    async fn call(&self, request: Request<v1::CallRequest>) -> Result<Response<v1::CallReply>, Status> {
+        self.front.observer.note_grpc_call(None);
+        let caller = self.caller(&request, RequestKind::of(request.get_ref().operation.as_ref())).await;
+        let (metadata, _, call) = request.into_parts();
+        let outcome = match caller {
+            Ok((identity, sender)) => {
+                let call = SingleCall {
+                    identity: &identity,
+                    operation: call.operation,
+                    conditions: self.front.conditions_of(&identity),
+                    deduplication: Deduplication::Key(call.idempotency_key),
+                    deadline: translate::deadline(call.deadline_ms),
+                    traceparent: metadata
+                        .get("traceparent")
+                        .and_then(|text| text.to_str().ok())
+                        .unwrap_or_default(),
+                };
+                self.front.execute(sender, call).await
+            }
+            Err(failure) => translate::failed(failure),
+        };
+        Ok(Response::new(v1::CallReply { outcome: Some(outcome) }))
+    }
+
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
+        refuse_strangers(&self.front, &request)?;
+        let mut reply = self.front.status().await;
+        if request.into_inner().digest {
+            let cell = self.front.cell.clone();
+            let digest = self.digests.compute(async move { cell.digest().await }).await?;
+            let digest = digest.map_err(|error| Status::unavailable(error.to_string()))?;
+            reply.digest = Some(digest.digest);
+            reply.digest_index = digest.index;
+        }
+        Ok(Response::new(reply))
+    }
+
+    async fn change_members(
+        &self,
+        request: Request<v1::ChangeMembersRequest>,
+    ) -> Result<Response<v1::ChangeMembersReply>, Status> {
+        refuse_strangers(&self.front, &request)?;
+        let failure = match self.caller(&request, RequestKind::Administration).await {
+            Ok((identity, sender)) => {
+                self.front.change_members(&identity, sender, request.into_inner()).await.err()
+            }
+            Err(failure) => Some(failure),
+        };
+        Ok(Response::new(v1::ChangeMembersReply { failure, members: members::members(&self.front.cell) }))
+    }
+}
+
+impl Service {
+    /// Who sent a request, once it is its turn. One that is refused here is counted as one of this kind.
+    async fn caller<T>(
+        &self,
+        request: &Request<T>,
+        kind: RequestKind,
+    ) -> Result<(Identity, Sender), v1::Failure> {
+        let admitting = async {
+            let (identity, sender) = identify(&self.front, request)?;
+            self.front.admission.rates.wait(&identity.principal, None).await?;
+            Ok((identity, sender))
+        };
+        let caller = admitting.await;
+        if caller.is_err() {
+            self.front.observer.arrival().count_now(kind, RequestOutcome::of_result(&caller));
+        }
+        caller
+    }
+}

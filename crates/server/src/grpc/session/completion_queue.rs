@@ -1,0 +1,144 @@
+//! Passes outcomes from the thread of consensus to the thread of the fronts.
+//!
+//! Waking another thread needs a system call, and a log entry completes the calls of many streams. So all
+//! their outcomes go to the other thread together, where a task passes them on to the streams.
+
+use bramah_cell::Done;
+use tokio::sync::mpsc;
+
+use super::Call;
+use super::replies::{Outbox, Outgoing};
+use crate::metrics::Arrival;
+
+/// How many outcomes the task passes on before other tasks get their turn.
+const AT_ONCE: usize = 256;
+
+/// The outcomes of the calls in one message of a stream, the result of a KeepAlive, or the end of a session.
+struct Completion {
+    stream: Outbox,
+    out: Outgoing,
+}
+
+/// Accepts outcomes. Clones share the queue. It needs no limit of its own, because each stream limits its
+/// calls in flight.
+#[derive(Clone)]
+pub(in crate::grpc) struct CompletionQueue(mpsc::UnboundedSender<Completion>);
+
+impl CompletionQueue {
+    /// Starts the task on this runtime. It runs until all clones are dropped.
+    pub(in crate::grpc) fn spawn() -> Self {
+        let (completions, queued) = mpsc::unbounded_channel();
+        tokio::spawn(forward(queued));
+        Self(completions)
+    }
+
+    /// Accepts the outcomes of these calls.
+    pub(super) fn callback(&self, stream: Outbox, calls: Vec<Call>, arrival: Arrival) -> Done {
+        let completions = self.clone();
+        Box::new(move |outcomes| {
+            // What the answers wait for the client is not counted.
+            let took = arrival.elapsed();
+            completions.after_all(stream, Outgoing::Outcomes(calls, arrival, took, outcomes));
+        })
+    }
+
+    /// Sends this to the stream after all outcomes that are already in the queue.
+    pub(super) fn after_all(&self, stream: Outbox, out: Outgoing) {
+        // If the task has ended, the fronts and their streams have, too.
+        let _ = self.0.send(Completion { stream, out });
+    }
+}
+
+async fn forward(mut queued: mpsc::UnboundedReceiver<Completion>) {
+    let mut gathered = Vec::new();
+    while queued.recv_many(&mut gathered, AT_ONCE).await > 0 {
+        for Completion { stream, out } in gathered.drain(..) {
+            stream.send(out);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bramah_machine::{Command, EndSession, Identity, Request};
+    use bramah_wire::v1;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::front::testing::{alone, connection, front};
+    use crate::grpc::session::{KeepAlives, Session, StreamContext, begin};
+
+    /// A session that has written a file, and the receiver of what its stream sends.
+    async fn after_a_call(
+        context: &StreamContext,
+        end: bool,
+    ) -> (Session, mpsc::UnboundedReceiver<Box<Outgoing>>) {
+        let open = v1::OpenSession { nonce: vec![7; 16].into(), ..v1::OpenSession::default() };
+        let open = v1::SessionRequest { open: Some(open), ..v1::SessionRequest::default() };
+        let (out, told) = Outbox::new();
+        let begun =
+            begin(context, connection(1).certified.map_err(|_| unreachable!()), &open, out, &Arc::default())
+                .await;
+        let (session, _) = begun.expect("a session opens");
+        let set = v1::SetContents { path: "/f".to_owned(), ..v1::SetContents::default() };
+        let operation = Some(v1::operation::Operation::SetContents(set));
+        let call =
+            v1::SessionCall { number: 1, operation: Some(v1::Operation { operation }), ..Default::default() };
+        let message = v1::SessionRequest { calls: vec![call], end, ..v1::SessionRequest::default() };
+        assert_eq!(session.process(message), end);
+        (session, told)
+    }
+
+    /// Guarantee S-3: the end of a session is sent after the outcomes of its calls, even if these are still in
+    /// the queue. This applies both if the client ends the session and if a KeepAlive finds that it has ended.
+    #[tokio::test]
+    async fn an_end_does_not_overtake_outcomes() {
+        for as_asked in [true, false] {
+            let folder = tempfile::tempdir().expect("a folder");
+            let (completions, queued) = mpsc::unbounded_channel();
+            let (cell, completions) = (alone(folder.path()).await, CompletionQueue(completions));
+            let context = StreamContext {
+                keep_alives: KeepAlives::new(cell.clone(), completions.clone()),
+                front: front(cell),
+                completions,
+                connection: connection(1),
+            };
+            let (session, mut told) = after_a_call(&context, as_asked).await;
+            if as_asked {
+                session.finish().await;
+            } else {
+                let end = Command::EndSession(EndSession { session: session.id });
+                let request = Request { identity: Identity::Anonymous, command: end };
+                let deadline = Instant::now() + Duration::from_secs(30);
+                let ended = context.front.cell.propose(&request, deadline).await.expect("it is proposed");
+                ended.expect("it is ended");
+                session.process(v1::SessionRequest { keep_alive: true, ..v1::SessionRequest::default() });
+            }
+            let both = async {
+                while queued.len() < 2 {
+                    // Like a client, ask again if the cell was too slow for the KeepAlive.
+                    if told.try_recv().is_ok_and(|out| matches!(*out, Outgoing::Lease(0))) {
+                        session.process(v1::SessionRequest { keep_alive: true, ..Default::default() });
+                    }
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(30), both).await.expect("the end goes their way");
+            // Only now does the task forward anything.
+            tokio::spawn(forward(queued));
+            let mut said = Vec::new();
+            while said.last() != Some(&"the end") {
+                match *told.recv().await.expect("it ends with the end") {
+                    Outgoing::Outcomes(..) => said.push("outcomes"),
+                    Outgoing::Ended(_) => said.push("the end"),
+                    _ => {}
+                }
+            }
+            assert_eq!(said, ["outcomes", "the end"]);
+            context.front.cell.stop().await;
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Answers the KeepAlives of streams.
+
+use bramah_cell::Cell;
+use bramah_machine::SessionId;
+
+use super::completion_queue::CompletionQueue;
+use super::replies::{Outbox, Outgoing};
+use crate::front::opening::expired;
+use crate::grpc::renewals;
+use crate::keep_alive_batcher::KeepAliveBatcher;
+use crate::metrics::{Arrival, RequestKind};
+
+/// The KeepAlives of all streams.
+#[derive(Clone)]
+pub(in crate::grpc) struct KeepAlives(KeepAliveBatcher<KeepAlive>);
+
+struct KeepAlive {
+    session: SessionId,
+    out: Outbox,
+    arrival: Arrival,
+}
+
+impl KeepAlives {
+    /// Starts their task on this runtime.
+    pub(in crate::grpc) fn new(cell: Cell, completions: CompletionQueue) -> Self {
+        KeepAlives(KeepAliveBatcher::spawn(move |batch| answer_all(cell.clone(), completions.clone(), batch)))
+    }
+
+    /// Has the leader extend the lease, and tells the client the result, or that the session has ended.
+    pub(super) fn answer(&self, session: SessionId, out: Outbox, arrival: Arrival) {
+        self.0.push(KeepAlive { session, out, arrival });
+    }
+}
+
+async fn answer_all(cell: Cell, completions: CompletionQueue, batch: Vec<KeepAlive>) {
+    let sessions: Vec<_> = batch.iter().map(|keep_alive| keep_alive.session).collect();
+    let mut leases = renewals::renew(&cell, &sessions).await.into_iter().flatten();
+    for KeepAlive { session, out, arrival } in batch {
+        let lease_ms = leases.next();
+        arrival.count_now(RequestKind::KeepAlive, renewals::outcome(lease_ms));
+        match lease_ms {
+            Some(Some(lease_ms)) => out.send(Outgoing::Lease(lease_ms)),
+            // The end of a session is the last message on its stream, so it must not overtake the outcomes of calls.
+            Some(None) => completions.after_all(out, Outgoing::Ended(expired(session))),
+            // Without a leader, the client continues to ask, here or at other replicas, until its own lease runs out.
+            None => out.send(Outgoing::Lease(0)),
+        }
+    }
+}

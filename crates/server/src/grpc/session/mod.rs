@@ -1,0 +1,554 @@
+//! The stream of a session (guarantee S-3): it carries lists of numbered calls and of their answers, the
+//! lease, and the events of watches.
+
+mod replies;
+mod completion_queue;
+mod keep_alives;
+mod notifications;
+mod cache;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bramah_cell::spans::OpenSpan;
+use bramah_cell::{Cell, Members, ProposeError};
+use bramah_machine::{Request, SessionId};
+use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use futures_util::Stream;
+use prost::Message;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Status, Streaming};
+
+use self::cache::CacheStream;
+pub(super) use self::completion_queue::CompletionQueue;
+pub(super) use self::keep_alives::KeepAlives;
+use self::notifications::{MAX_WATCH_STATES, Notifier};
+use self::replies::{Backlog, Outbox, Outgoing, Reader, replies};
+use super::leader_reports::NamedLeader;
+use crate::admission::{Charge, NoMemory, Submission};
+use crate::audit::{Change, Sender};
+use crate::front::calls::Front;
+use crate::front::connection::{Connection, SessionBegan};
+use crate::front::members::members;
+use crate::front::observer::Observed;
+use crate::front::opening;
+use crate::front::translate::{self, Caller, Read, Work};
+use crate::identity::authenticator::Identity;
+use crate::metrics::{Arrival, RequestKind};
+
+/// How long a client may take to send the first message.
+const OPEN_LIMIT: Duration = Duration::from_millis(2_500);
+
+/// How long the end of a session may take. It waits for the caches of its ephemeral nodes, even if the client does not.
+const END_LIMIT: Duration = Duration::from_secs(10);
+
+/// Maximum number of calls in flight on a stream. This is twice the client's own limit, because calls of its
+/// previous stream may still be under way after a reconnect.
+const MAX_IN_FLIGHT: usize = 2 * MAX_IN_FLIGHT_PER_SESSION;
+
+/// Maximum number of unanswered KeepAlives on a stream; further ones are ignored. A client has one or two.
+const MAX_KEEP_ALIVES: usize = 64;
+
+/// If a client adds watches too fast, it is told to return after this many milliseconds.
+const WATCHES_RETRY_AFTER_MS: u32 = 100;
+
+/// Maximum number of long reads on a stream that are under way or whose answers the client has not taken.
+/// Further ones wait, because their answers may be large.
+const MAX_STREAM_LONG_READS: usize = 2;
+
+/// What a call or a watch takes in memory besides its encoded size.
+const ITEM_BYTES: usize = 256;
+
+/// What the tasks of an idle stream take.
+const STREAM_BYTES: usize = 4 << 10;
+
+/// What serving a stream needs.
+pub(super) struct StreamContext {
+    pub(super) front: Arc<Front>,
+    pub(super) completions: CompletionQueue,
+    pub(super) keep_alives: KeepAlives,
+    pub(super) connection: Connection,
+}
+
+/// Opens or resumes the session of a stream, and serves it in a task until one side ends it. The returned
+/// stream carries what the task sends.
+pub(super) async fn serve(
+    context: StreamContext,
+    identity: Result<Identity, v1::Failure>,
+    mut requests: Streaming<v1::SessionRequest>,
+) -> Result<(impl Stream<Item = Result<v1::SessionReply, Status>> + Send, Option<SessionBegan>), Status> {
+    let first = tokio::time::timeout(OPEN_LIMIT, requests.message())
+        .await
+        .map_err(|_| Status::deadline_exceeded("the first message of a session's stream must be `open`"))??
+        .ok_or_else(|| Status::invalid_argument("the first message of a session's stream must be `open`"))?;
+    let (sender, receiver) = Outbox::new();
+    let backlog = Arc::new(Backlog::charging(context.connection.memory.empty_charge()));
+    let head = match begin(&context, identity, &first, sender, &backlog).await {
+        Ok((session, head)) => {
+            session.start(first, &head, requests);
+            head
+        }
+        Err(failure) => v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() },
+    };
+    let began = head.ended.is_none().then_some(SessionBegan);
+    Ok((replies(head, receiver, backlog), began))
+}
+
+async fn begin(
+    context: &StreamContext,
+    identity: Result<Identity, v1::Failure>,
+    first: &v1::SessionRequest,
+    out: Outbox,
+    backlog: &Arc<Backlog>,
+) -> Result<(Session, v1::SessionReply), v1::Failure> {
+    let (identity, front) = (identity?, Arc::clone(&context.front));
+    front.refuse_if_stalled()?;
+    let _decoded = context.connection.memory.take(decoded_bytes(first))?;
+    let (cell, principal) = (front.cell.clone(), identity.principal.clone());
+    let opening::Opened { id, mut head } =
+        opening::open(&cell, &principal, first, Instant::now() + OPEN_LIMIT).await?;
+    // The opening has passed a barrier.
+    front.authenticator.check(&identity)?;
+    let address = context.connection.remote;
+    front.session_addresses.note(&cell, id, address);
+    let sender = Arc::new(Sender {
+        principal: principal.clone(),
+        address: Some(address),
+        session: Some(id.0),
+        over_http: false,
+    });
+    if first.open.as_ref().is_some_and(|open| open.session == 0) {
+        front.observer.done(&sender, Change { operation: "open_session", ..Change::default() });
+    }
+    // The first stream of a session is part of the data, which has limits of its own.
+    let stream_bytes = if cell.is_followed(id) { 2 * STREAM_BYTES } else { 0 };
+    let notifier = Notifier::new(cell.clone(), id, principal, Arc::clone(backlog));
+    head.handles = notifier.handles_with_locks();
+    let session = Session {
+        cell,
+        id,
+        front,
+        identity: Arc::new(identity),
+        long_reads: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
+        completions: context.completions.clone(),
+        keep_alives: context.keep_alives.clone(),
+        sender,
+        out,
+        backlog: Arc::clone(backlog),
+        notifier,
+        cache: CacheStream::default(),
+        memory: context.connection.memory.take(stream_bytes)?,
+        watch_bytes: BTreeMap::new(),
+    };
+    Ok((session, head))
+}
+
+/// About how much memory a message takes. Its parts may be empty, and take much more than their encoding then.
+fn decoded_bytes(message: &v1::SessionRequest) -> usize {
+    let parts =
+        message.calls.iter().map(|call| match call.operation.as_ref().and_then(|it| it.operation.as_ref()) {
+            Some(v1::operation::Operation::Txn(txn)) => {
+                1 + txn.guards.len() + txn.then.len() + txn.otherwise.len()
+            }
+            _ => 1,
+        });
+    message.encoded_len() + ITEM_BYTES * (parts.sum::<usize>() + message.watches.len())
+}
+
+/// The task that serves one stream.
+struct Session {
+    cell: Cell,
+    id: SessionId,
+    front: Arc<Front>,
+    identity: Arc<Identity>,
+    /// Limits the long reads of this stream.
+    long_reads: Arc<Semaphore>,
+    completions: CompletionQueue,
+    keep_alives: KeepAlives,
+    /// The client, as the observer reports it.
+    sender: Arc<Sender>,
+    out: Outbox,
+    backlog: Arc<Backlog>,
+    notifier: Notifier,
+    cache: CacheStream,
+    /// For the stream and its watches.
+    memory: Charge,
+    watch_bytes: BTreeMap<u64, u32>,
+}
+
+/// A call that has to be answered.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    number: u64,
+    kind: RequestKind,
+}
+
+/// A read with its deadline.
+struct PendingRead {
+    call: Call,
+    deadline: Instant,
+    read: Read,
+    /// Ends when the state that the read needs is here, or with a long read.
+    _span: Option<OpenSpan>,
+}
+
+/// The writes in one message that have the same deadline.
+#[derive(Default)]
+struct Writes {
+    submission: Submission<Call>,
+    observed: Vec<Observed>,
+    deadline_ms: u32,
+}
+
+impl Session {
+    /// Processes the first message, and the others in a task. That task is much of what an idle session costs, so it keeps
+    /// no second copy of anything.
+    fn start(
+        mut self,
+        first: v1::SessionRequest,
+        first_reply: &v1::SessionReply,
+        mut requests: Streaming<v1::SessionRequest>,
+    ) {
+        let mut leader = NamedLeader::new(self.cell.clone());
+        let mut members_now = self.cell.follow_members();
+        members_now.mark_unchanged();
+        self.send_changes_since(first_reply, leader.current());
+        if let Err(why) = self.admit_message(&first) {
+            return self.refuse(why);
+        }
+        let ends_at_once = self.process(first);
+        let following = follow_cell(
+            Arc::clone(&self.front),
+            Arc::clone(&self.identity),
+            self.out.clone(),
+            leader,
+            members_now,
+        );
+        let following = AbortOnDropHandle::new(tokio::spawn(following));
+        tokio::spawn(async move {
+            if ends_at_once || self.run(&mut requests, following).await {
+                Box::pin(self.finish()).await;
+            }
+        });
+    }
+
+    /// Serves the stream until one side ends it. Returns whether the client wants to end the session.
+    async fn run(
+        &mut self,
+        requests: &mut Streaming<v1::SessionRequest>,
+        mut following: AbortOnDropHandle<()>,
+    ) -> bool {
+        loop {
+            tokio::select! {
+                message = requests.message() => match message {
+                    Ok(Some(message)) => {
+                        let again = message.open.is_some().then(|| translate::invalid("a stream can have only one `open`"));
+                        if let Some(why) = again.or_else(|| self.admit_message(&message).err()) {
+                            self.refuse(why);
+                            return false;
+                        }
+                        if self.process(message) {
+                            return true;
+                        }
+                    }
+                    // The client disconnected, perhaps to use another replica. Its session continues until
+                    // the lease runs out.
+                    Ok(None) | Err(_) => return false,
+                },
+                notifications = self.notifier.next() => self.send(Outgoing::Notifications(notifications)),
+                _ = &mut following => return false,
+            }
+        }
+    }
+
+    /// Tells the client what has changed since the first reply. Later changes are sent when they happen.
+    fn send_changes_since(
+        &self,
+        v1::SessionReply { leader: told, opened, .. }: &v1::SessionReply,
+        leader: v1::Leader,
+    ) {
+        if told.as_ref().is_some_and(|told| *told != leader) {
+            self.send(Outgoing::Leader(leader));
+        }
+        let members = members(&self.cell);
+        if opened.as_ref().is_some_and(|opened| opened.members != members) {
+            self.send(Outgoing::Members(members));
+        }
+    }
+
+    /// Ends the session at the client's request.
+    async fn finish(&self) {
+        // If this fails, the session ends with its lease.
+        if opening::end(&self.cell, self.id, Instant::now() + END_LIMIT).await.is_ok() {
+            self.front.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
+        }
+        // This comes after the outcomes of the calls, because it is the last message on the stream.
+        let ended = translate::failure(Code::SessionExpired, "the client ended the session".to_owned());
+        self.completions.after_all(self.out.clone(), Outgoing::Ended(ended));
+    }
+
+    fn refuse(&self, why: v1::Failure) {
+        self.send(Outgoing::Ended(why));
+    }
+
+    fn send(&self, out: Outgoing) {
+        // If the client is gone, `follow_cell` ends the task.
+        self.out.send(out);
+    }
+
+    /// Takes the memory for what a message leaves behind, or refuses it.
+    fn admit_message(&mut self, message: &v1::SessionRequest) -> Result<(), v1::Failure> {
+        self.reason_to_refuse(message).map_or(Ok(()), Err)?;
+        if !message.calls.is_empty() {
+            self.backlog.charge_calls(decoded_bytes(message))?;
+        }
+        Ok(self.charge_watches(message)?)
+    }
+
+    fn charge_watches(&mut self, message: &v1::SessionRequest) -> Result<(), NoMemory> {
+        for number in &message.unwatches {
+            self.memory.shrink(self.watch_bytes.remove(number).unwrap_or(0) as usize);
+        }
+        for watch in &message.watches {
+            let bytes = ITEM_BYTES + watch.encoded_len();
+            self.memory.grow(bytes)?;
+            self.memory.shrink(self.watch_bytes.insert(watch.number, bytes as u32).unwrap_or(0) as usize);
+        }
+        Ok(())
+    }
+
+    /// Why a message is refused as a whole. Separate refusals for its parts would take memory until the
+    /// client reads them.
+    fn reason_to_refuse(&self, message: &v1::SessionRequest) -> Option<v1::Failure> {
+        let waiting = |count: &AtomicUsize| count.load(Ordering::Relaxed);
+        if message.calls.len() > MAX_CALLS_PER_MESSAGE {
+            return Some(translate::invalid("a message can have at most 4,096 calls: send several messages"));
+        }
+        if let Some(why) = message.cache.as_ref().and_then(cache::reason_to_refuse) {
+            return Some(why);
+        }
+        if !message.calls.is_empty() && waiting(&self.backlog.in_flight) > 2 * MAX_IN_FLIGHT {
+            return Some(translate::invalid("the client sends calls faster than it reads the answers"));
+        }
+        if waiting(&self.backlog.watch_states) + message.watches.len() > MAX_WATCH_STATES {
+            // A client that often resumed its watches may get here. It loses its stream, but not its session.
+            let why = "the client adds watches faster than it reads the answers; a session can have at most 10,000 watches";
+            let failure = translate::failure(Code::Overloaded, why.to_owned());
+            return Some(v1::Failure { retry_after_ms: WATCHES_RETRY_AFTER_MS, ..failure });
+        }
+        None
+    }
+
+    /// Processes a message. Returns whether the client wants to end the session.
+    fn process(&self, message: v1::SessionRequest) -> bool {
+        if let Some(request) = message.cache {
+            self.cache.link(&self.cell, self.id, &self.out, &self.backlog).send(request);
+        }
+        if message.keep_alive {
+            self.cell.note_confirmed(self.id, message.confirmed);
+            self.process_keep_alive();
+        }
+        // Watches come first, so that they report the changes that these calls make.
+        if !message.watches.is_empty() || !message.unwatches.is_empty() {
+            self.send(Outgoing::Notifications(
+                self.notifier.change_watches(&message.unwatches, &message.watches),
+            ));
+        }
+        if !message.calls.is_empty() {
+            self.process_calls(message.calls, message.confirmed);
+        }
+        message.end
+    }
+
+    /// Each KeepAlive gets its own answer, because the client counts its lease from the time when it sent the
+    /// one that was answered. Only this task increments the count, so the check and the addition need not be
+    /// atomic.
+    fn process_keep_alive(&self) {
+        if self.backlog.keep_alives.load(Ordering::Relaxed) < MAX_KEEP_ALIVES {
+            self.backlog.keep_alives.fetch_add(1, Ordering::Relaxed);
+            if let Some(seen) = self.notifier.seen_if_new() {
+                self.send(Outgoing::Notifications(vec![seen]));
+            }
+            self.keep_alives.answer(self.id, self.out.clone(), self.front.observer.arrival());
+        }
+    }
+
+    fn process_calls(&self, calls: Vec<v1::SessionCall>, confirmed: u64) {
+        self.front.observer.note_grpc_call(None);
+        let mut writes = Writes::default();
+        let mut reads = Vec::new();
+        let mut refused = Vec::new();
+        let arrival = self.front.observer.arrival();
+        let conditions = self.front.conditions_of(&self.identity);
+        let mut refuse = |call: Call, failure: v1::Failure| {
+            refused.push(failed(&arrival, call, arrival.elapsed(), failure));
+        };
+        for v1::SessionCall { number, deadline_ms, operation, traceparent } in calls {
+            let call = Call { number, kind: RequestKind::of(operation.as_ref()) };
+            self.backlog.in_flight.fetch_add(1, Ordering::Relaxed);
+            let work = self.admit(number).and_then(|()| translate::work_for(&self.cell, operation));
+            match work {
+                Ok(Work::Read(read)) => {
+                    let deadline = translate::deadline(deadline_ms);
+                    let span = self.front.observer.begin_read(&self.sender, &traceparent);
+                    reads.push(PendingRead { call, deadline, read, _span: span });
+                }
+                Ok(Work::Write(command)) => {
+                    let identity = bramah_machine::Identity::Session { session: self.id, number, confirmed };
+                    let request = Request { identity, command };
+                    let encoded = match request.encode_with(&conditions) {
+                        Ok(encoded) => encoded,
+                        Err(error) => {
+                            refuse(call, translate::batch_failure(&error));
+                            continue;
+                        }
+                    };
+                    if writes.deadline_ms != deadline_ms || !writes.submission.has_room(&encoded) {
+                        self.submit(
+                            std::mem::replace(&mut writes, Writes { deadline_ms, ..Writes::default() }),
+                            &arrival,
+                        );
+                    }
+                    let place = writes.submission.push(&request, &encoded, call);
+                    let observer = &self.front.observer;
+                    if let Some(observed) = observer.observe(
+                        &self.cell,
+                        &self.sender,
+                        Some(number),
+                        &traceparent,
+                        &request.command,
+                    ) {
+                        observed.submit(place, &mut writes.submission.requests, &mut writes.observed);
+                    }
+                }
+                Err(failure) => refuse(call, failure),
+            }
+        }
+        self.submit(writes, &arrival);
+        self.read(reads, &arrival);
+        if !refused.is_empty() {
+            self.send(Outgoing::Answers(refused));
+        }
+    }
+
+    fn admit(&self, number: u64) -> Result<(), v1::Failure> {
+        if number == 0 {
+            return Err(translate::invalid("the numbers of calls begin at 1"));
+        }
+        let waiting = self.backlog.in_flight.load(Ordering::Relaxed);
+        if waiting > MAX_IN_FLIGHT {
+            return Err(translate::propose_failure(&ProposeError::Overloaded {
+                waiting,
+                retry_after_ms: 50,
+            }));
+        }
+        self.front.admission.rates.admit(&self.identity.principal)
+    }
+
+    fn submit(&self, writes: Writes, arrival: &Arrival) {
+        let Writes { submission, observed, deadline_ms } = writes;
+        if submission.is_empty() {
+            return;
+        }
+        let done = self.completions.callback(self.out.clone(), submission.calls, arrival.clone());
+        let done = self.front.observer.report(observed, done);
+        self.cell.submit(submission.requests, translate::deadline(deadline_ms), done);
+    }
+
+    /// All reads of a message share a barrier, and all waiting barriers share a read index.
+    fn read(&self, reads: Vec<PendingRead>, arrival: &Arrival) {
+        let Some(longest) = reads.iter().map(|pending| pending.deadline).max() else { return };
+        let (front, identity) = (Arc::clone(&self.front), Arc::clone(&self.identity));
+        let (turns, out) = (Arc::clone(&self.long_reads), self.out.clone());
+        let (caller, arrival) = (self.notifier.caller().clone(), arrival.clone());
+        let backlog = Arc::clone(&self.backlog);
+        tokio::spawn(async move {
+            let passed =
+                front.cell.read_barrier(longest).await.map_err(|error| translate::propose_failure(&error));
+            let took = arrival.elapsed();
+            if let Err(failure) = passed.and_then(|_| front.authenticator.check(&identity)) {
+                let answer = |pending: &PendingRead| failed(&arrival, pending.call, took, failure.clone());
+                out.send(Outgoing::Answers(reads.iter().map(answer).collect()));
+                return;
+            }
+            let (long, short): (Vec<_>, Vec<_>) =
+                reads.into_iter().partition(|pending| pending.read.is_long());
+            if !short.is_empty() {
+                let reader = Reader {
+                    cell: front.cell.clone(),
+                    caller: caller.clone(),
+                    pinned: front.pinned.clone(),
+                    arrival: arrival.clone(),
+                    took,
+                };
+                let short = short.into_iter().map(|pending| (pending.call, pending.read)).collect();
+                out.send(Outgoing::Reads(short, Arc::new(reader)));
+            }
+            for pending in long {
+                if out.is_closed() {
+                    return;
+                }
+                out.send(read_long(&front, &turns, caller.clone(), pending, &arrival, &backlog).await);
+            }
+        });
+    }
+}
+
+async fn read_long(
+    front: &Front,
+    turns: &Arc<Semaphore>,
+    caller: Caller,
+    pending: PendingRead,
+    arrival: &Arrival,
+    backlog: &Backlog,
+) -> Outgoing {
+    let call = pending.call;
+    // The semaphore is never closed.
+    let Ok(Ok(turn)) = tokio::time::timeout_at(pending.deadline, Arc::clone(turns).acquire_owned()).await
+    else {
+        let why = "the long reads before this one on the same stream took until its deadline; read their answers faster";
+        let failure = translate::failure(Code::DeadlineExceeded, why.to_owned());
+        return Outgoing::Answers(vec![failed(arrival, call, arrival.elapsed(), failure)]);
+    };
+    let mut outcome = front.read_long(caller, pending.read, pending.deadline).await;
+    if let Err(error) = backlog.charge_calls(2 * outcome.encoded_len()) {
+        outcome = translate::failed(error.into());
+    }
+    arrival.count(call.kind, &outcome, arrival.elapsed());
+    Outgoing::LongRead(v1::Answer { number: call.number, outcome: Some(outcome) }, turn)
+}
+
+/// Tells a client of new leaders and members, until the client is gone, its proof ends or the replica stops. This is a task
+/// of its own, because all streams wait in the same lists for these, and each KeepAlive would otherwise rearrange them.
+async fn follow_cell(
+    front: Arc<Front>,
+    identity: Arc<Identity>,
+    out: Outbox,
+    mut leader: NamedLeader,
+    mut members_now: watch::Receiver<Members>,
+) {
+    let mut ended = std::pin::pin!(front.authenticator.until_ended(&identity));
+    loop {
+        tokio::select! {
+            leader = leader.next() => out.send(Outgoing::Leader(leader)),
+            Ok(()) = members_now.changed() => out.send(Outgoing::Members(members(&front.cell))),
+            // The session goes on if the client comes back with a new proof.
+            _ = &mut ended => return,
+            () = front.stopped() => return,
+            () = out.closed() => return,
+        }
+    }
+}
+
+/// The answer to a call that failed after this time, which is counted.
+fn failed(arrival: &Arrival, call: Call, took: Duration, failure: v1::Failure) -> v1::Answer {
+    let outcome = translate::failed(failure);
+    arrival.count(call.kind, &outcome, took);
+    v1::Answer { number: call.number, outcome: Some(outcome) }
+}

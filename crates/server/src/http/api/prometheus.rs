@@ -1,0 +1,85 @@
+//! The registry in the format of Prometheus' HTTP service discovery.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::services::{Registered, instances, service_names};
+use crate::http::call::Call;
+use crate::http::problem::Result;
+use crate::http::route::{Json, Route};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET /v1/prometheus/targets", targets)
+            .named("prometheus_targets", "List instances for `http_sd_configs` of Prometheus"),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct TargetOptions {
+    /// Only instances of this service. Default: of all that the caller may read.
+    service: Option<String>,
+    /// Only instances with this tag.
+    tag: Option<String>,
+    /// Leave out instances whose health is critical.
+    #[serde(default)]
+    healthy: bool,
+}
+
+/// One instance.
+#[derive(Serialize, JsonSchema)]
+struct TargetGroup {
+    targets: Vec<String>,
+    /// `__meta_bramah_` with `service`, `instance`, `health`, `zone`, `tags` and `metadata_NAME`.
+    labels: BTreeMap<String, String>,
+}
+
+async fn targets(
+    call: Call,
+    TargetOptions { service, tag, healthy }: TargetOptions,
+    (): (),
+) -> Result<Json<Vec<TargetGroup>>> {
+    let reading = call.read_many(move |permissions, _| {
+        let services = match service {
+            Some(service) => vec![(instances(permissions, &service)?, service)],
+            None => {
+                let readable = |name: String| Some((instances(permissions, &name).ok()?, name));
+                service_names(permissions)?.into_iter().filter_map(readable).collect()
+            }
+        };
+        let is_wanted = |Registered { instance, .. }: &&Registered| {
+            (!healthy || instance.health.serves())
+                && tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
+        };
+        Ok(services
+            .iter()
+            .flat_map(|(all, service)| all.iter().filter(is_wanted).map(|one| group(service, one)))
+            .collect())
+    });
+    reading.await.map(Json)
+}
+
+fn group(service: &str, Registered { id, instance, .. }: &Registered) -> TargetGroup {
+    // The commas at both ends let a regular expression match any tag, as with Consul.
+    let tags = format!(",{},", instance.tags.join(","));
+    let zone = instance.zone.as_deref().unwrap_or_default();
+    let fixed = [
+        ("service", service),
+        ("instance", id),
+        ("health", instance.health.name()),
+        ("zone", zone),
+        ("tags", &tags),
+    ];
+    let metadata = instance.metadata.iter().map(|(name, value)| {
+        (
+            format!("metadata_{}", name.replace(|char: char| !char.is_ascii_alphanumeric(), "_")),
+            value.as_str(),
+        )
+    });
+    let labels = fixed.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(metadata);
+    let labels = labels.map(|(name, value)| (format!("__meta_bramah_{name}"), value.to_owned())).collect();
+    TargetGroup { targets: vec![instance.authority()], labels }
+}

@@ -1,0 +1,9 @@
+//! Who a caller is, and for how long. gRPC, HTTP and etcd's protocol all ask [`authenticator`].
+
+pub(crate) mod certificates;
+pub(crate) mod authority;
+pub(crate) mod principals;
+pub(crate) mod revocation;
+pub(crate) mod token_keys;
+pub(crate) mod etcd_tokens;
+pub(crate) mod authenticator;

@@ -1,0 +1,144 @@
+//! Revoked tokens. A file of the cell lists them, so a revocation reaches every replica and survives everything that
+//! the data survives.
+//!
+//! Each line is the id of a token and, if it expires, the time of that in seconds since 1970. Comments, line ends and
+//! encodings are as in the files of ACLs.
+
+use std::fmt;
+use std::fmt::Write;
+use std::str::FromStr;
+
+use bramah_machine::text_lines;
+use sha2::{Digest, Sha256};
+
+use super::principals::{TokenError, contents};
+
+/// The file that lists revoked tokens. Whoever may write files in `/acl` decides who has which rights, and may also
+/// revoke tokens.
+pub const REVOKED_TOKENS: &str = "/acl/revoked-tokens";
+
+/// Identifies a token without containing it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TokenId(pub(crate) [u8; 16]);
+
+impl fmt::Display for TokenId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))
+    }
+}
+
+impl FromStr for TokenId {
+    type Err = TokenError;
+
+    fn from_str(text: &str) -> Result<Self, TokenError> {
+        let wrong = || TokenError::Malformed("the id of a token has 32 hexadecimal digits");
+        if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(wrong());
+        }
+        let number = u128::from_str_radix(text, 16).map_err(|_| wrong())?;
+        Ok(Self(number.to_be_bytes()))
+    }
+}
+
+/// What a token says of itself. Only a replica can tell whether it is genuine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TokenInfo {
+    /// Its id, for revoking it.
+    pub id: TokenId,
+    /// Its principal.
+    pub principal: String,
+    /// When it expires, in seconds since 1970. `None`: never.
+    pub expires: Option<u64>,
+}
+
+impl TokenInfo {
+    /// Decodes a token.
+    ///
+    /// # Errors
+    /// If it is damaged.
+    pub fn of(token: &str) -> Result<Self, TokenError> {
+        let (bytes, expires, name) = contents(token.trim())?;
+        let hash = Sha256::digest(&bytes);
+        let mut id = [0; 16];
+        id.copy_from_slice(&hash[..16]);
+        Ok(Self { id: TokenId(id), principal: name, expires: Some(expires).filter(|expires| *expires != 0) })
+    }
+}
+
+/// The contents of [`REVOKED_TOKENS`] with one more token, and without those that have expired by `now`, in seconds
+/// since 1970. `expires` is when the token does so by itself, and `comment` is for people.
+pub fn revoke(
+    file: impl AsRef<[u8]>,
+    token: TokenId,
+    expires: Option<u64>,
+    comment: &str,
+    now: u64,
+) -> String {
+    let is_needed = |line: &String| match parse(line) {
+        Some((id, expires)) => id != token && expires.is_none_or(|expires| expires > now),
+        None => true,
+    };
+    let mut text = String::new();
+    for line in text_lines(file.as_ref()).into_iter().filter(is_needed) {
+        let _ = writeln!(text, "{line}");
+    }
+    let _ = write!(text, "{token}");
+    if let Some(expires) = expires {
+        let _ = write!(text, " {expires}");
+    }
+    let comment = comment.replace(char::is_control, " ");
+    let _ = writeln!(text, " # {comment}");
+    text
+}
+
+fn parse(line: &str) -> Option<(TokenId, Option<u64>)> {
+    let mut words = line.split_whitespace();
+    let id = words.next()?.parse().ok()?;
+    Some((id, words.next().and_then(|expires| expires.parse().ok())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::principals::TokenKey;
+
+    fn info(name: &str, expires: Option<u64>) -> TokenInfo {
+        let token = TokenKey::new(&[1; 32]).and_then(|key| key.create(name, expires)).expect("a token");
+        TokenInfo::of(&token).expect("a token")
+    }
+
+    #[test]
+    fn a_token_tells_its_id_and_its_end() {
+        let (ann, ben) = (info("ann", Some(5_000)), info("ben", None));
+        assert_eq!((ann.principal.as_str(), ann.expires, ben.expires), ("ann", Some(5_000), None));
+        assert_ne!(ann.id, ben.id);
+        assert_eq!(ann.id.to_string().parse(), Ok(ann.id));
+        assert!("+0000000000000000000000000000000".parse::<TokenId>().is_err());
+        assert!(TokenInfo::of("ann").is_err());
+    }
+
+    /// Guarantee A-7: the list grows with each token, and shrinks when tokens expire.
+    #[test]
+    fn expired_tokens_leave_the_list() {
+        let (ann, ben) = (info("ann", Some(5_000)), info("ben", None));
+        let file = revoke("# kept\n", ann.id, ann.expires, "ann\nlost it", 1_000);
+        assert_eq!(file, format!("# kept\n{} 5000 # ann lost it\n", ann.id));
+        let file = revoke(&file, ben.id, ben.expires, "ben", 4_999);
+        assert_eq!(file.lines().count(), 3);
+        let file = revoke(&file, ben.id, ben.expires, "ben", 5_000);
+        assert_eq!(file, format!("# kept\n{} # ben\n", ben.id), "ann's has expired, and ben's is there once");
+    }
+
+    /// Guarantee A-7: whichever editor wrote the list, no token in it is lost when another one is added.
+    #[test]
+    fn a_list_is_read_however_it_was_written() {
+        let (ann, ben) = (info("ann", None), info("ben", None));
+        let text = format!("\u{feff}{} # ann\r\n", ann.id);
+        let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for list in [text.into_bytes(), utf_16] {
+            let longer = revoke(&list, ben.id, None, "ben", 0);
+            assert_eq!(longer, format!("{} # ann\n{} # ben\n", ann.id, ben.id));
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Which ports of a replica speak TLS, and with which certificates.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bramah_cell::StartError;
+use bramah_wire::tls::{AcceptSettings, ConnectSettings, TlsTransport, member_name};
+use bramah_wire::transport::{Tcp, Transport};
+
+use super::server::{PortTls, ServerOptions};
+
+impl ServerOptions {
+    /// The connections between the replicas of `cell`. This reads files.
+    pub(crate) fn peer_transport(&self, cell: &str) -> Result<Arc<dyn Transport>, StartError> {
+        let Some(tls) = &self.peers_tls else { return Ok(Arc::new(Tcp)) };
+        if tls.authorities.is_none() {
+            return Err(StartError::Config(
+                "replicas need the authority that signs their certificates to recognise each other: set `tls.ca`"
+                    .into(),
+            ));
+        }
+        let name = self.member_name.clone().unwrap_or_else(|| member_name(cell));
+        let accept = AcceptSettings { callers: Some(name.clone()), ..self.accept(tls) };
+        let connect = ConnectSettings {
+            authorities: tls.authorities.clone(),
+            certificate: Some(tls.certificate.clone()),
+            name: Some(name),
+            plain_text: self.accept_plain_text,
+        };
+        secured(Some(&connect), &accept)
+    }
+
+    /// Listens for clients, which speak HTTP/2 or HTTP/1.1. This reads files. Every port for clients should use it.
+    pub(crate) fn client_transport(&self) -> Result<Arc<dyn Transport>, StartError> {
+        match &self.clients_tls {
+            Some(tls) => secured(None, &AcceptSettings { http1: true, ..self.accept(tls) }),
+            None => Ok(Arc::new(Tcp)),
+        }
+    }
+
+    fn accept(&self, tls: &PortTls) -> AcceptSettings {
+        AcceptSettings {
+            certificate: tls.certificate.clone(),
+            authorities: tls.authorities.clone(),
+            callers: None,
+            http1: false,
+            plain_text: self.accept_plain_text,
+        }
+    }
+
+    /// Whether the certificates of clients identify them.
+    pub(crate) fn identifies_by_certificate(&self) -> bool {
+        self.clients_tls.as_ref().is_some_and(|tls| tls.authorities.is_some())
+    }
+
+    /// Warns of ports that others can reach and that accept plain text, if the replica listens on these addresses.
+    ///
+    /// # Errors
+    /// If there is one although TLS is required.
+    pub fn check_plain_text(&self, clients: &str, peers: &str) -> Result<Vec<String>, StartError> {
+        let mut ports =
+            vec![("clients", clients, &self.clients_tls), ("other replicas", peers, &self.peers_tls)];
+        ports.extend(
+            self.etcd.listen.as_deref().map(|address| ("etcd's clients", address, &self.clients_tls)),
+        );
+        let is_open = |tls: &Option<PortTls>| tls.is_none() || self.accept_plain_text;
+        let open = ports.iter().filter(|(_, address, tls)| !is_loopback(address) && is_open(tls));
+        let found: Vec<String> = open
+            .map(|(who, address, _)| {
+                format!(
+                    "the port for {who}, {address}, accepts plain text, which others can read and change on the network"
+                )
+            })
+            .collect();
+        if self.require_tls && !found.is_empty() {
+            return Err(StartError::Config(format!(
+                "TLS is required, but {}: set `tls.cert`, `tls.key` and `tls.ca`, and not `tls.accept_plain_text`",
+                found.join(", and ")
+            )));
+        }
+        Ok(found)
+    }
+
+    /// The files of all ports that speak TLS.
+    pub(crate) fn tls_files(&self) -> Vec<PortTls> {
+        [&self.clients_tls, &self.peers_tls].into_iter().flatten().cloned().collect()
+    }
+}
+
+fn secured(
+    connect: Option<&ConnectSettings>,
+    accept: &AcceptSettings,
+) -> Result<Arc<dyn Transport>, StartError> {
+    let transport = TlsTransport::new(Arc::new(Tcp), connect, Some(accept));
+    Ok(Arc::new(transport.map_err(|error| StartError::Config(error.to_string()))?))
+}
+
+/// Whether only programs on this machine reach a `host:port`.
+fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let ip = host.trim_matches(['[', ']']).parse();
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use bramah_wire::tls::CertificateFiles;
+
+    use super::*;
+
+    fn port() -> Option<PortTls> {
+        let file = Path::new("a.pem").to_owned();
+        let certificate = CertificateFiles { certificates: file.clone(), key: file.clone() };
+        Some(PortTls { certificate, authorities: Some(file) })
+    }
+
+    /// Guarantee A-6: plain text that others can reach is named, and refused if TLS is required.
+    #[test]
+    fn plain_text_beyond_this_machine_is_named() {
+        let local = ("localhost:1", "[::1]:2");
+        let open = ("0.0.0.0:1", "10.0.0.1:2");
+        let plain = ServerOptions { require_tls: true, ..ServerOptions::default() };
+        let secure = ServerOptions { clients_tls: port(), peers_tls: port(), ..plain.clone() };
+        let moving = ServerOptions { accept_plain_text: true, ..secure.clone() };
+        for options in [&plain, &secure, &moving] {
+            assert!(options.check_plain_text(local.0, local.1).is_ok(), "nobody else reaches the ports");
+        }
+        assert!(secure.check_plain_text(open.0, open.1).is_ok());
+        for options in [&plain, &moving] {
+            let error = options.check_plain_text(open.0, open.1).expect_err("plain text").to_string();
+            assert!(error.contains("port for clients, 0.0.0.0:1") && error.contains("10.0.0.1:2"), "{error}");
+        }
+        let tolerant = ServerOptions { require_tls: false, ..plain };
+        let warnings = tolerant.check_plain_text(open.0, open.1).expect("it only warns");
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+    }
+
+    #[test]
+    fn replicas_need_an_authority() {
+        let tls = port().map(|port| PortTls { authorities: None, ..port });
+        let options = ServerOptions { peers_tls: tls, ..ServerOptions::default() };
+        let error = options.peer_transport("west").err().expect("no authority").to_string();
+        assert!(error.contains("`tls.ca`"), "{error}");
+    }
+}
