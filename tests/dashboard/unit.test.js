@@ -20,7 +20,7 @@ test("the vendored library is the published one", () => {
 });
 
 test("waiting reads leave connections for the status", async (t) => {
-  Object.assign(globalThis, { location: { origin: "" } });
+  Object.assign(globalThis, { location: { origin: "", pathname: "/" } });
   const fetch = t.mock.method(globalThis, "fetch", async () => new Response("{}"));
   const { read, readStatus } = await import("../../crates/server/dashboard/lib/api.js");
   await Promise.all([...Array.from({ length: 10 }, () => read("nodes", "/")), readStatus()]);

@@ -10,7 +10,7 @@ import { Account } from "./parts/account.js";
 import { GoTo } from "./parts/go-to.js";
 import { prose } from "./parts/text.js";
 import { Overview } from "./overview/view.js";
-import { STATES } from "./overview/verdict.js";
+import { SILENCE, STATES } from "./overview/verdict.js";
 import { Files } from "./files/view.js";
 import { Keyspace } from "./keyspace/view.js";
 import { Locks } from "./lists/locks.js";
@@ -43,7 +43,7 @@ function useRoute() {
 
 /** @param {Polled<Status>} cell @param {boolean} onOverview The overview reports problems itself. */
 function notices({ data: status, problem }, onOverview) {
-  if (problem) return !onOverview && html`<p class="dot bad">No replica answers. This page keeps trying.</p>`;
+  if (problem) return !onOverview && html`<p class="dot bad">${SILENCE.title} This page keeps trying.</p>`;
   if (!status) return null;
   const [worst] = status.problems;
   return html`
@@ -63,7 +63,7 @@ function App() {
   useEffect(() => void (document.title = title), [title]);
   return html`
     <header>
-      <a class="mark" href=${link("")}><img src="/dashboard/icon.svg" alt="" />${cell.data?.cell ?? "Bramah"}</a>
+      <a class="mark" href=${link("")}><img src="dashboard/icon.svg" alt="" />${cell.data?.cell ?? "Bramah"}</a>
       <nav aria-label="Views">
         ${VIEWS.map((view) => html`
           <a href=${link(view.name)} aria-current=${view === current && "page"}>${view.title}</a>`)}

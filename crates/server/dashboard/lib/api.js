@@ -1,6 +1,6 @@
 // Requests to the cell. While the replica that served the page is down, reads go to another one. Writes never do.
 
-/** @import { Answers, Status } from "../types.js" */
+/** @import { Answers, Replica, Status } from "../types.js" */
 /** @typedef {Record<string, string | number | undefined>} Query */
 import { components, encode } from "./paths.js";
 
@@ -10,7 +10,10 @@ const WRITE_DEADLINE_MS = 30_000;
 /** A browser opens six connections to a host. Reads that wait for a leader must leave some for the status. */
 const MOST_READS = 4;
 
-const home = location.origin;
+/** The path below which a reverse proxy serves the page, such as `/bramah`; empty at a replica. */
+export const proxyPath = location.pathname.replace(/\/[^/]*$/, "");
+
+const home = location.origin + proxyPath;
 let source = home;
 let runningReads = 0;
 /** @type {((value?: never) => void)[]} */
@@ -101,6 +104,9 @@ export async function write(method, route, path = "", { query = {}, ...options }
 /** The origin of the replica that answers in place of the page's own, if any. */
 export const fallback = () => (source === home ? null : source);
 
+/** @param {Replica} replica */
+export const originOf = ({ client_address }) => `${location.protocol}//${client_address}`;
+
 /** Reads the status, and chooses the replica for all other reads. @param {Status} [known] The previous status. */
 export async function readStatus(known) {
   /** @param {string} origin */
@@ -117,7 +123,9 @@ export async function readStatus(known) {
   try {
     return (await ask(source)).status;
   } catch (error) {
-    const members = (known?.replicas ?? []).map((replica) => `${location.protocol}//${replica.client_address}`);
+    // Members let only each other's pages read their answers, so a proxy has to fail over by itself.
+    if (proxyPath) throw error;
+    const members = (known?.replicas ?? []).map(originOf);
     const first = await Promise.any(members.map(ask)).catch(() => Promise.reject(error));
     source = first.origin;
     return first.status;

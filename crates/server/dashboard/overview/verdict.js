@@ -4,10 +4,16 @@
 /** @import { Polled } from "../lib/poll.js" */
 /** @import { Timeline } from "./timeline.js" */
 import { html } from "../vendor/preact.js";
+import { proxyPath } from "../lib/api.js";
 import { count, duration } from "../lib/format.js";
 import { headline, prose } from "../parts/text.js";
 
 export const STATES = { ok: "well", degraded: "warn", unavailable: "bad" };
+
+/** What to say if the status cannot be read. */
+export const SILENCE = proxyPath
+  ? { title: "No replica answers through the proxy.", cause: "the cell is down, or the proxy cannot reach it" }
+  : { title: "No replica answers.", cause: "the cell is down, or this browser cannot reach it" };
 
 /** @type {Record<number, string>} */
 const ALL = { 2: "both", 3: "all three", 4: "all four", 5: "all five" };
@@ -39,8 +45,8 @@ function list(problems) {
 /** @param {Polled<Status>} cell @param {Timeline} timeline */
 export function verdict({ data: status, problem, stale }, timeline) {
   if (problem) {
-    const advice = "the cell is down, or this browser cannot reach it. Run `bramah status` on one of its machines";
-    return headline("No replica answers.", prose(`${advice}. This page keeps trying`), "bad");
+    const advice = "Run `bramah status` on one of its machines. This page keeps trying";
+    return headline(SILENCE.title, prose(`${SILENCE.cause}. ${advice}`), "bad");
   }
   if (!status || stale) return headline("Waiting for the cell…", "Its status has been requested.", "unknown");
   const [worst, ...others] = status.problems;
