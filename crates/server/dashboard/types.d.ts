@@ -58,6 +58,7 @@ export interface Stat {
   kind: "directory" | "file" | "counter";
   instance: number;
   content_generation: number;
+  modified_revision: number;
   length: number;
   children: number;
   ephemeral: boolean;

@@ -3,7 +3,7 @@
 /** @import { Stat } from "../types.js" */
 /** @import { Action } from "../parts/dialog.js" */
 import { html } from "../vendor/preact.js";
-import { Problem, read, write } from "../lib/api.js";
+import { Problem, ifUnchanged, read, write } from "../lib/api.js";
 import { count, number } from "../lib/format.js";
 import { child, link, parent } from "../lib/paths.js";
 import { Form, openDialog } from "../parts/dialog.js";
@@ -29,15 +29,16 @@ export function create(directory, kind) {
 }
 
 /** @param {string} path @param {Stat} stat */
-export function remove(path, { kind, instance, children, content_generation }) {
+export function remove(path, stat) {
+  const { kind, instance, children } = stat;
   /** @type {Action} */
   async function action() {
-    // A generation shows neither new entries nor a node that was created again.
+    // Only files have a tag.
     const now = await read("nodes", path);
     if (now.instance !== instance || now.children > children) {
       throw new Problem({ detail: "nothing was deleted, because it has changed meanwhile" });
     }
-    const headers = kind === "file" ? { "If-Match": `"${content_generation}"` } : undefined;
+    const headers = kind === "file" ? ifUnchanged(stat) : undefined;
     await write("DELETE", "nodes", path, children > 0 ? { query: { recursive: "true" } } : { headers });
     location.hash = link("files", parent(path));
   }

@@ -2,7 +2,7 @@
 
 /** @import { Action } from "../parts/dialog.js" */
 import { html, useState } from "../vendor/preact.js";
-import { Problem, read, readFile, write } from "../lib/api.js";
+import { Problem, ifUnchanged, read, readFile, write } from "../lib/api.js";
 import { Form } from "../parts/dialog.js";
 import { applyEdit, decode, editable } from "./contents.js";
 
@@ -41,9 +41,8 @@ export function Editor({ path, text }) {
 
   /** @type {Action} */
   async function save() {
-    // The contents are compared, because a file that was deleted and created again can have the same generation.
-    // If-Match covers the time from this read to the write.
-    const headers = { "If-Match": `"${(await read("nodes", path)).content_generation}"` };
+    // Comparing the contents covers the time until this read, and If-Match the time from there to the write.
+    const headers = ifUnchanged(await read("nodes", path));
     const current = decode(await readFile(path));
     if (current === base.text) return write("PUT", "files", path, { body: edit.text, headers });
     if (current === edit.text) return;

@@ -1,6 +1,6 @@
 // Requests to the cell. While the replica that served the page is down, reads go to another one. Writes never do.
 
-/** @import { Answers, Replica, Status } from "../types.js" */
+/** @import { Answers, Replica, Stat, Status } from "../types.js" */
 /** @typedef {Record<string, string | number | undefined>} Query */
 import { components, encode } from "./paths.js";
 
@@ -100,6 +100,9 @@ export const readFile = (path) => get(target("files", path, {}));
 export async function write(method, route, path = "", { query = {}, ...options } = {}) {
   await send(home + target(route, path, query), AbortSignal.timeout(WRITE_DEADLINE_MS), { ...options, method });
 }
+
+/** The header that lets a write succeed only while the file is as in `stat`. @param {Stat} stat */
+export const ifUnchanged = (stat) => ({ "If-Match": `"${stat.content_generation}-${stat.modified_revision}"` });
 
 /** The origin of the replica that answers in place of the page's own, if any. */
 export const fallback = () => (source === home ? null : source);
