@@ -102,6 +102,19 @@ export interface Session {
   open_for_ms: number;
 }
 
+export interface SessionDetails extends Omit<Session, "handles" | "holding" | "waiting"> {
+  address: string | null;
+  handles: Handle[];
+  more: boolean;
+}
+
+export interface Handle {
+  path: string;
+  holding: boolean;
+  waiting: boolean;
+  ephemeral: boolean;
+}
+
 export interface Service {
   name: string;
   passing: number;
@@ -136,6 +149,7 @@ export interface Answers {
   counters: { value_text: string };
   locks: { locks: Lock[]; more: boolean };
   sessions: { sessions: Session[]; more: boolean };
+  "sessions/": SessionDetails;
   services: { services: Service[] };
   "services/": { instances: Instance[] };
   keyspace: {

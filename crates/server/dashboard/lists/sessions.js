@@ -1,4 +1,4 @@
-// All sessions, or one of them.
+// All sessions.
 
 /** @import { Session, Status } from "../types.js" */
 /** @import { Polled } from "../lib/poll.js" */
@@ -10,6 +10,7 @@ import { usePoll } from "../lib/poll.js";
 import { live } from "../parts/live.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
 import { headline } from "../parts/text.js";
+import { OneSession } from "./session.js";
 
 /** @param {Session} session */
 function locks({ holding, waiting }) {
@@ -19,7 +20,7 @@ function locks({ holding, waiting }) {
 
 /** @param {Session[]} sessions */
 const sessionTable = (sessions) => table(sessions, ({ id }) => id, [
-  ["Client", ({ client }) => html`<b>${client || "unnamed"}</b>`],
+  ["Client", ({ id, client }) => html`<a href=${link("sessions", id)}><b>${client || "unnamed"}</b></a>`],
   ["Session", ({ id }) => id, "soft"],
   ["Signed in as", ({ principal }) => principal || html`<span class="soft">anonymous</span>`],
   ["Locks", locks],
@@ -27,18 +28,6 @@ const sessionTable = (sessions) => table(sessions, ({ id }) => id, [
   ["Lease", ({ lease_ms }) => duration(lease_ms), "right"],
   ["Open for", ({ open_for_ms }) => duration(open_for_ms), "right"],
 ]);
-
-/** @param {{ id: number }} props */
-function One({ id }) {
-  const polled = usePoll(String(id), () => read("sessions", "", { after: Math.max(id - 1, 0), limit: 1 }));
-  return live(polled, ({ sessions }) => {
-    const isOpen = sessions[0]?.id === id;
-    const back = html`<a href=${link("sessions")}>All sessions</a>`;
-    return html`
-      ${headline(`Session ${id} is ${isOpen ? "open" : "not open"}.`, back)}
-      ${isOpen && sessionTable(sessions)}`;
-  });
-}
 
 /** @param {{ total?: number }} props */
 function All({ total }) {
@@ -56,5 +45,6 @@ function All({ total }) {
 
 /** @param {{ cell: Polled<Status>, subject: string }} props */
 export function Sessions({ cell, subject }) {
-  return /^\d+$/.test(subject) ? html`<${One} id=${Number(subject)} />` : html`<${All} total=${cell.data?.sessions} />`;
+  if (/^\d+$/.test(subject)) return html`<${OneSession} key=${subject} id=${subject} />`;
+  return html`<${All} total=${cell.data?.sessions} />`;
 }

@@ -26,6 +26,7 @@ pub(super) static ASSETS: &[(&str, &str)] = assets![
     "lib/poll.js",
     "lists/locks.js",
     "lists/services.js",
+    "lists/session.js",
     "lists/sessions.js",
     "main.js",
     "overview/charts.js",
