@@ -9,6 +9,8 @@ import { usePoll } from "./lib/poll.js";
 import { Account } from "./parts/account.js";
 import { GoTo } from "./parts/go-to.js";
 import { prose } from "./parts/text.js";
+import { findings } from "./overview/findings.js";
+import { OneReplica } from "./overview/replica.js";
 import { Overview } from "./overview/view.js";
 import { SILENCE, STATES } from "./overview/verdict.js";
 import { Files } from "./files/view.js";
@@ -26,6 +28,8 @@ const VIEWS = [
   { name: "services", title: "Services", View: Services },
   { name: "keys", title: "Keys", View: Keyspace },
 ];
+/** Has no tab of its own. */
+const REPLICA = { name: "replicas", title: "Replica", View: OneReplica };
 
 function useRoute() {
   const [hash, setHash] = useState(location.hash);
@@ -38,17 +42,17 @@ function useRoute() {
     });
   }, []);
   const { view, subject } = parseLink(hash);
-  return { current: VIEWS.find(({ name }) => name === view) ?? OVERVIEW, subject };
+  return { current: [...VIEWS, REPLICA].find(({ name }) => name === view) ?? OVERVIEW, subject };
 }
 
 /** @param {Polled<Status>} cell @param {boolean} onOverview The overview reports problems itself. */
 function notices({ data: status, problem }, onOverview) {
   if (problem) return !onOverview && html`<p class="dot bad">${SILENCE.title} This page keeps trying.</p>`;
   if (!status) return null;
-  const [worst] = status.problems;
+  const [worst] = findings(status.problems, status.replicas);
   return html`
     ${!onOverview && worst && status.health !== "ok" && html`<p class="dot ${STATES[status.health]}">
-      ${prose(worst.what)} <a href=${link("")}>See the overview</a>
+      ${prose(worst.title)} <a href=${link("")}>See the overview</a>
     </p>`}
     ${fallback() && html`<p class="dot warn">
       The replica that served this page does not answer, so updates come from replica ${status.served_by}.
@@ -59,7 +63,8 @@ function notices({ data: status, problem }, onOverview) {
 function App() {
   const { current, subject } = useRoute();
   const cell = usePoll("status", readStatus);
-  const title = [subject || current.title, cell.data?.cell, "Bramah"].filter(Boolean).join(" · ");
+  const name = current === REPLICA ? `${current.title} ${subject}` : subject || current.title;
+  const title = [name, cell.data?.cell, "Bramah"].filter(Boolean).join(" · ");
   useEffect(() => void (document.title = title), [title]);
   return html`
     <header>

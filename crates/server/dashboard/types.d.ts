@@ -12,10 +12,12 @@ export interface Status {
   problems: Problem[];
   replicas: Replica[];
   backups?: { age_ms: number | null; archive_lag_ms: number | null } | null;
+  keyspace?: { keys: number; bytes: number; quota_bytes: number } | null;
 }
 
 export interface Problem {
   severity: "notice" | "degraded" | "unavailable";
+  replica: number | null;
   what: string;
   detail: string;
   advice: string;
@@ -24,6 +26,7 @@ export interface Problem {
 export interface Replica {
   replica: number;
   client_address: string;
+  peer_address: string;
   role: "leader" | "follower" | "candidate" | "learner" | "down" | "unknown";
   figures: null | {
     version: string;
@@ -32,6 +35,14 @@ export interface Replica {
     disk_free_bytes: number | null;
     memory_bytes: number | null;
     uptime_ms: number;
+    applied_index: number;
+    log_bytes: number;
+    snapshot_bytes: number;
+    // The status of an older program lacks these.
+    cell_version?: number;
+    newest_version?: number;
+    certificate_expires?: number | null;
+    warnings?: { about: string; text: string }[];
   };
 }
 

@@ -5,6 +5,8 @@
 const UNKNOWN = "–";
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const CLOCK = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h23" });
+const DATE = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "short", hourCycle: "h23" });
+const LIST = new Intl.ListFormat("en-GB");
 
 /** @param {number} value */
 const rounded = (value) => (value < 9.95 ? value.toFixed(1) : WHOLE.format(value));
@@ -43,6 +45,12 @@ export function duration(millis) {
 
 /** @param {number} millis */
 export const clock = (millis) => CLOCK.format(millis);
+
+/** @param {number} millis */
+export const date = (millis) => (Number.isNaN(new Date(millis).getTime()) ? UNKNOWN : DATE.format(millis));
+
+/** Such as "1, 2 and 3", with each item once. @param {(string | number)[]} items */
+export const series = (items) => LIST.format(new Set(items.map(String)));
 
 /** Gives a message of the server a capital letter and a full stop. @param {string} text */
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[^.?!]$/.test(text) ? "." : "");

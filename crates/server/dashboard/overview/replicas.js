@@ -1,9 +1,10 @@
 // A row for each replica. Its band is thick where it led, thin where it followed, and broken where it was down.
 
-/** @import { Status } from "../types.js" */
+/** @import { Replica, Status } from "../types.js" */
 /** @import { Timeline } from "./timeline.js" */
 import { html } from "../vendor/preact.js";
 import { bytes, duration, latency, number } from "../lib/format.js";
+import { link } from "../lib/paths.js";
 import { figure } from "../parts/text.js";
 import { periods } from "./timeline.js";
 
@@ -15,6 +16,9 @@ const ROLES = {
   down: "does not answer",
   unknown: "runs an older version",
 };
+
+/** @param {Pick<Replica, "role">} replica @param {Status} status */
+export const roleOf = ({ role }, { leader }) => (role === "follower" && leader === null ? "has no leader" : ROLES[role]);
 
 /** @param {number} replica @param {Timeline} timeline */
 function band(replica, { samples, span, x }) {
@@ -28,12 +32,12 @@ function band(replica, { samples, span, x }) {
 }
 
 /** @param {Status} status @param {Timeline} timeline */
-export function replicaList({ replicas, leader }, timeline) {
-  const roles = leader === null ? { ...ROLES, follower: "has no leader" } : ROLES;
+export function replicaList(status, timeline) {
   return html`<ul class="replicas" aria-label="Replicas">
-    ${replicas.map(({ replica, client_address, role, figures }) => html`<li key=${replica}>
+    ${status.replicas.map(({ replica, client_address, role, figures }) => html`<li key=${replica}>
       <div title=${figures ? `Version ${figures.version}` : ""}>
-        <b>Replica ${replica}</b> <span class="role ${role}">${roles[role]}</span>
+        <a href=${link("replicas", replica)}><b>Replica ${replica}</b></a>
+        ${" "}<span class="role ${role}">${roleOf({ role }, status)}</span>
         <code>${client_address}</code>
       </div>
       ${band(replica, timeline)}

@@ -1,12 +1,15 @@
 // The sentence that says how the cell is, and what to do if something is wrong.
 
-/** @import { Problem, Status } from "../types.js" */
+/** @import { Status } from "../types.js" */
 /** @import { Polled } from "../lib/poll.js" */
+/** @import { Finding } from "./findings.js" */
 /** @import { Timeline } from "./timeline.js" */
 import { html } from "../vendor/preact.js";
 import { proxyPath } from "../lib/api.js";
 import { count, duration } from "../lib/format.js";
+import { link } from "../lib/paths.js";
 import { headline, prose } from "../parts/text.js";
+import { exposures, findings } from "./findings.js";
 
 export const STATES = { ok: "well", degraded: "warn", unavailable: "bad" };
 
@@ -19,9 +22,9 @@ export const SILENCE = proxyPath
 const ALL = { 2: "both", 3: "all three", 4: "all four", 5: "all five" };
 
 /** @param {Status} status */
-function allWell({ leader, replicas: { length } }) {
-  if (length === 1) return `All well. Replica ${leader} runs on its own.`;
-  return `All well. Replica ${leader} leads, and ${ALL[length] ?? `all ${length}`} are up.`;
+function allUp({ leader, replicas: { length } }) {
+  if (length === 1) return `Replica ${leader} runs on its own.`;
+  return `Replica ${leader} leads, and ${ALL[length] ?? `all ${length}`} are up.`;
 }
 
 /** @param {Status} status @param {Timeline} timeline */
@@ -32,13 +35,16 @@ function takeOver({ leader, time_ms }, { changes }) {
   return `Replica ${leader} took over ${ago} ago. `;
 }
 
-/** A replica of an older version sends no detail. @param {Problem} problem */
-const explanation = ({ detail, advice }) => [detail, advice].filter(Boolean).map((text) => [prose(text), " "]);
+/** @param {Finding} finding */
+function explanation({ texts, replicas }) {
+  const links = replicas.map((replica) => [html`<a href=${link("replicas", replica)}>Replica ${replica}</a>`, " "]);
+  return [texts.map((text) => [prose(text), " "]), links];
+}
 
-/** @param {Problem[]} problems */
-function list(problems) {
+/** @param {Finding[]} found */
+export function findingList(found) {
   return html`<ul class="problems">
-    ${problems.map((problem) => html`<li><b>${prose(problem.what)}</b> ${explanation(problem)}</li>`)}
+    ${found.map((finding) => html`<li><p><b>${prose(finding.title)}</b> ${explanation(finding)}</p></li>`)}
   </ul>`;
 }
 
@@ -49,12 +55,18 @@ export function verdict({ data: status, problem, stale }, timeline) {
     return headline(SILENCE.title, prose(`${SILENCE.cause}. ${advice}`), "bad");
   }
   if (!status || stale) return headline("Waiting for the cell…", "Its status has been requested.", "unknown");
-  const [worst, ...others] = status.problems;
+  const problems = findings(status.problems, status.replicas);
+  const exposed = exposures(status.replicas);
+  const all = [...problems, ...exposed.map((finding) => ({ ...finding, title: `the cell ${finding.title}` }))];
+  const [worst] = problems;
   if (!worst || status.health === "ok") {
     const size = `The cell holds ${count(status.nodes, "node")} and has ${count(status.sessions, "session")}.`;
-    const well = headline(allWell(status), takeOver(status, timeline) + size, STATES[status.health]);
-    return [well, worst && list(status.problems)];
+    const detail = takeOver(status, timeline) + size;
+    const head = exposed[0]
+      ? headline(`The cell works, but ${exposed[0].title}.`, `${allUp(status)} ${detail}`, STATES[status.health])
+      : headline(`All well. ${allUp(status)}`, detail, STATES[status.health]);
+    return [head, findingList(all)];
   }
   const works = status.health === "unavailable" ? "" : `The cell still works. ${takeOver(status, timeline)}`;
-  return [headline(prose(worst.what), [explanation(worst), works], STATES[status.health]), list(others)];
+  return [headline(prose(worst.title), [works, explanation(worst)], STATES[status.health]), findingList(all.slice(1))];
 }

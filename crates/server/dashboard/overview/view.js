@@ -10,6 +10,7 @@ import { usePoll } from "../lib/poll.js";
 import { live } from "../parts/live.js";
 import { Charts } from "./charts.js";
 import { Counters } from "./counters.js";
+import { cellFacts } from "./facts.js";
 import { replicaList } from "./replicas.js";
 import { LONGEST_SPAN_MS, timeline } from "./timeline.js";
 import { verdict } from "./verdict.js";
@@ -46,15 +47,6 @@ function feed({ changes, samples: [first] }) {
   </ol>`;
 }
 
-/** @param {Status} status */
-function backups({ backups }) {
-  if (!backups) return "";
-  const { age_ms, archive_lag_ms } = backups;
-  const newest = age_ms === null ? "There is no backup yet." : `The newest backup is ${duration(age_ms)} old.`;
-  const archive = archive_lag_ms === null ? "" : ` The archive of the log is ${duration(archive_lag_ms)} behind.`;
-  return html`<section><h2>Backups</h2><p class="soft">${newest}${archive}</p></section>`;
-}
-
 /** @param {{ cell: Polled<Status> }} props */
 export function Overview({ cell }) {
   const cellId = cell.data ? `${cell.data.cell} ${cell.data.cell_id}` : "";
@@ -63,13 +55,12 @@ export function Overview({ cell }) {
   return html`
     <div>${verdict(cell, past)}</div>
     ${cell.data && html`
-      ${live(cell, (status) => replicaList(status, past))}
+      ${live(cell, (status) => [replicaList(status, past), cellFacts(status)])}
       <div class="activity">
         ${live(history, () => html`<${Charts} timeline=${past} />`)}
         <div>
           <section><h2>Counters</h2><${Counters} /></section>
           <section><h2>What just happened</h2>${feed(past)}</section>
-          ${live(cell, backups)}
         </div>
       </div>`}`;
 }
