@@ -4,8 +4,9 @@
 /** @import { Timeline } from "./timeline.js" */
 /** @typedef {ReturnType<typeof stretches>} Line */
 /**
- * @typedef {{ value: string, label: string, note: string }} Caption
- * @typedef {Caption & { main: Line, second: Line, top: number, unit: typeof latency }} Chart
+ * @typedef {{ lead?: string, value: string, label: string, note: string }} Caption
+ * @typedef {{ label: string, share: (value: number) => number }} Scale
+ * @typedef {Caption & { main: Line, second: Line, scale: Scale }} Chart
  */
 import { html, useState } from "../vendor/preact.js";
 import { clock, duration, latency, number } from "../lib/format.js";
@@ -20,11 +21,21 @@ function ceiling(highest) {
   return power * ([1, 1.5, 2, 3, 4, 6, 8].find((factor) => factor * power >= highest) ?? 10);
 }
 
-/** Cuts off rare peaks: one fail-over would otherwise flatten the rest of the line. @param {Line} line */
-function usualHighest(line) {
-  const values = line.flat().map(({ value }) => value).sort((one, other) => other - one);
-  return Math.min(values[0] ?? 0, 2 * (values[Math.floor(values.length / 5)] ?? 0));
+/**
+ * A logarithmic scale that holds all values. On a linear one, a fail-over would flatten the rest of the line.
+ * @param {Line} line @returns {Scale}
+ */
+function latencyScale(line) {
+  const values = line.flat().map(({ value }) => Math.max(value, 1));
+  if (values.length === 0) return { label: "", share: () => 0 };
+  const bottom = 10 ** Math.floor(Math.log10(Math.min(...values)));
+  const top = ceiling(Math.max(10 * bottom, ...values));
+  const share = (/** @type {number} */ value) => Math.log(Math.max(value / bottom, 1)) / Math.log(top / bottom);
+  return { label: `${latency(bottom)} to ${latency(top)}, log`, share };
 }
+
+/** @param {number} top @returns {Scale} */
+const rateScale = (top) => ({ label: number(top), share: (value) => value / top });
 
 /** @param {"write" | "read"} kind @param {Timeline} timeline @param {Sample} [shown] @returns {Chart[]} */
 function chartsOf(kind, timeline, shown) {
@@ -33,33 +44,32 @@ function chartsOf(kind, timeline, shown) {
   const tail = /** @type {const} */ (`${kind}_p99_us`);
   const idle = shown?.[median] == null;
   const peak = Math.max(0, ...timeline.samples.map((sample) => sample[rate]));
+  const usual = stretches(timeline, (sample) => sample[median], mean);
   const slowest = stretches(timeline, (sample) => sample[tail], Math.max);
   return [
     {
       value: number(shown?.[rate]),
       label: `${kind}${shown?.[rate] === 1 ? "" : "s"} a second`,
       note: peak ? `${number(peak)} at the peak` : "",
-      unit: number,
       main: stretches(timeline, (sample) => sample[rate], mean),
       second: [],
-      top: ceiling(peak),
+      scale: rateScale(ceiling(peak)),
     },
     {
+      lead: idle ? "" : "median ",
       value: latency(shown?.[median]),
-      label: idle ? `${kind} latency` : `half of the ${kind}s are faster`,
-      note: idle ? `no ${kind}s in this second` : `99% are within ${latency(shown?.[tail])} (dotted)`,
-      unit: latency,
-      main: stretches(timeline, (sample) => sample[median], mean),
+      label: idle ? `${kind} latency` : `for ${kind}s`,
+      note: idle ? `no ${kind}s in this second` : `99% within ${latency(shown?.[tail])} (dotted)`,
+      main: usual,
       second: slowest,
-      top: ceiling(usualHighest(slowest)),
+      scale: latencyScale([...usual, ...slowest]),
     },
   ];
 }
 
 /** @param {Chart} chart @param {Timeline} timeline @param {Sample | undefined} pointed */
-function plot({ note, unit, main, second, top }, { x, span, changes }, pointed) {
-  const isCut = second.flat().some(({ value }) => value > top);
-  const y = (/** @type {number} */ value) => Math.max(0, 100 - (100 * value) / top).toFixed(1);
+function plot({ note, main, second, scale }, { x, span, changes }, pointed) {
+  const y = (/** @type {number} */ value) => (100 - 100 * scale.share(value)).toFixed(1);
   const points = (/** @type {Line[number]} */ stretch) => stretch.map(({ x, value }) => `${x.toFixed(2)} ${y(value)}`);
   // "h0" makes a dot of a single point.
   const stroke = (/** @type {Line} */ line) => line.map((stretch) => `M${points(stretch)}h0`).join("");
@@ -69,7 +79,7 @@ function plot({ note, unit, main, second, top }, { x, span, changes }, pointed) 
     ? { at: x(pointed.time_ms), text: clock(pointed.time_ms), style: "" }
     : last && { at: x(last.time), text: `${last.replica} took over`, style: "brass" };
   return html`
-    <p class="axis"><span>${note}</span><span>${isCut && "≥ "}${main.length > 0 && unit(top)}</span></p>
+    <p class="axis"><span>${note}</span><span>${main.length > 0 && scale.label}</span></p>
     <svg viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true">
       <path class="grid" d="M0 0H100M0 50H100M0 100H100" />
       <path class="area" d=${main.map((stretch) => `M${points(stretch)}V100H${stretch[0]?.x}Z`).join("")} />
@@ -101,7 +111,7 @@ export function Charts({ timeline }) {
   return html`<div class="charts">
     ${[...chartsOf("write", timeline, shown), ...chartsOf("read", timeline, shown)].map((chart) => html`
       <figure onPointerMove=${point} onPointerLeave=${() => setAt(Infinity)}>
-        <figcaption><b>${chart.value}</b> ${chart.label}</figcaption>
+        <figcaption>${chart.lead}<b>${chart.value}</b> ${chart.label}</figcaption>
         ${plot(chart, timeline, pointed)}
       </figure>`)}
     </div>
