@@ -140,6 +140,7 @@ export interface Instance {
   weight: number;
   zone?: string;
   tags?: string[];
+  metadata?: Record<string, string>;
   health: "passing" | "warning" | "critical";
 }
 

@@ -52,5 +52,8 @@ export const date = (millis) => (Number.isNaN(new Date(millis).getTime()) ? UNKN
 /** Such as "1, 2 and 3", with each item once. @param {(string | number)[]} items */
 export const series = (items) => LIST.format(new Set(items.map(String)));
 
+/** The number of an error adds nothing to its text. @param {string} text */
+export const readable = (text) => text.replaceAll(/ \(os error \d+\)/g, "");
+
 /** Gives a message of the server a capital letter and a full stop. @param {string} text */
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[^.?!]$/.test(text) ? "." : "");

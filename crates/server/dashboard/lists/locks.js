@@ -1,11 +1,13 @@
 // All locks that are in use.
 
 /** @import { Lock } from "../types.js" */
+/** @import { List } from "../parts/filter.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
 import { count, duration, number } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { usePoll } from "../lib/poll.js";
+import { Matches, useFilter } from "../parts/filter.js";
 import { live } from "../parts/live.js";
 import { who } from "../parts/lock.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
@@ -31,17 +33,27 @@ function queue({ waiters: [first], waiter_count }) {
   return html`${who(first)} is next${waiter_count > 1 && `, then ${number(waiter_count - 1)} more`}`;
 }
 
+/** @type {List<Lock>} */
+const LOCKS = {
+  load: (after, limit) => read("locks", "/", { after, limit }).then(({ locks, more }) => ({ rows: locks, more })),
+  name: ({ path }) => path,
+  texts: ({ path, holders, waiters }) => [path, ...[...holders, ...waiters].flatMap((it) => [it.client, it.principal])],
+  show: (locks) => table(locks, ({ path }) => path, [
+    ["Lock", ({ path }) => html`<a class="name" href=${link("files", path)}>${path}</a>`],
+    ["Held by", holder],
+    ["Waiting", queue],
+    ["Held for", ({ holders }) => duration(holders[0]?.for_ms), "right"],
+  ]),
+};
+
 export function Locks() {
   const { after, buttons } = usePages();
-  const polled = usePoll(after, () => read("locks", "/", { after, limit: PAGE_ROWS }));
-  return live(polled, ({ locks, more }) => html`
-    ${headline(more || after ? "Locks in use" : summary(locks), "Only locks on nodes that you may read are listed.")}
-    ${table(locks, ({ path }) => path, [
-      ["Lock", ({ path }) => html`<a class="name" href=${link("files", path)}>${path}</a>`],
-      ["Held by", holder],
-      ["Waiting", queue],
-      ["Held for", ({ holders }) => duration(holders[0]?.for_ms), "right"],
-    ])}
-    ${locks.length === 0 && html`<p class="empty">${prose("to see one, run `bramah lock /job -- sleep 60`")}</p>`}
-    ${buttons(more, locks.at(-1)?.path)}`);
+  const { filter, field } = useFilter("Path, client or principal");
+  return live(usePoll(after, () => LOCKS.load(after, PAGE_ROWS)), ({ rows, more }) => html`
+    ${headline(more || after ? "Locks in use" : summary(rows), "Only locks on nodes that you may read are listed.")}
+    ${field}
+    ${filter ? html`<${Matches} key=${filter} list=${LOCKS} filter=${filter} />` : html`
+      ${LOCKS.show(rows)}
+      ${rows.length === 0 && html`<p class="empty">${prose("to see one, run `bramah lock /job -- sleep 60`")}</p>`}
+      ${buttons(more, rows.at(-1)?.path)}`}`);
 }

@@ -1,11 +1,13 @@
 // All services, or the instances of one. Those in trouble come first.
 
-/** @import { Service } from "../types.js" */
+/** @import { Instance, Service } from "../types.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
-import { count, number } from "../lib/format.js";
+import { count, date, number, readable } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { usePoll } from "../lib/poll.js";
+import { matches } from "../lib/scan.js";
+import { noMatch, useFilter } from "../parts/filter.js";
 import { live } from "../parts/live.js";
 import { pageOf, table, usePages } from "../parts/table.js";
 import { headline, prose } from "../parts/text.js";
@@ -41,12 +43,14 @@ function verdict(services) {
 
 function All() {
   const pages = usePages();
+  const { filter, field } = useFilter("Name", () => pages.skipTo(""));
   return live(usePoll("services", () => read("services")), ({ services }) => {
     const sorted = WORST_FIRST.flatMap((wanted) => services.filter((service) => state(service) === wanted));
-    const { rows, buttons } = pageOf(sorted, pages);
+    const { rows, buttons } = pageOf(sorted.filter(({ name }) => matches(filter, [name])), pages);
     const present = (/** @type {Service} */ service) => HEALTHS.filter((health) => service[health] > 0);
     return html`
       ${verdict(sorted)}
+      ${field}
       ${table(rows, ({ name }) => name, [
         ["Service", ({ name }) => html`<a href=${link("services", name)}><b>${name}</b></a>`],
         ["Health", (service) => html`<div class="meter">
@@ -57,29 +61,44 @@ function All() {
           present(service).map((health) => `${number(service[health])} ${health}`).join(", ") || "none"
         ), "right"],
       ])}
+      ${filter && rows.length === 0 && noMatch()}
       ${buttons}`;
   });
 }
 
+/** With what a failing check has noted in the metadata. @param {Instance} instance */
+function healthOf({ health, metadata = {} }) {
+  const { "check-failure": reason, "check-failing-since": since } = health === "passing" ? {} : metadata;
+  return html`<span class="dot ${STATES[health]}">${health}</span>
+    ${since && html`<span class="soft"> since ${date(1000 * Number(since))}</span>`}
+    ${reason && html`<p class="reason">${readable(reason)}</p>`}`;
+}
+
+/** @param {Instance} instance */
+const texts = ({ id, health, address, port, zone, tags = [] }) => [id, health, `${address}:${port}`, zone, ...tags];
+
 /** @param {{ name: string }} props */
 function One({ name }) {
   const pages = usePages();
+  const { filter, field } = useFilter("Name, health, address, zone or tag", () => pages.skipTo(""));
   return live(usePoll(name, () => read("services/", name)), ({ instances }) => {
     const service = { name, passing: 0, warning: 0, critical: 0 };
     for (const { health } of instances) service[health] += 1;
     const sorted = instances.toSorted((one, other) => HEALTHS.indexOf(other.health) - HEALTHS.indexOf(one.health));
-    const { rows, buttons } = pageOf(sorted, pages);
+    const { rows, buttons } = pageOf(sorted.filter((instance) => matches(filter, texts(instance))), pages);
     return html`
       ${headline(summary(service), html`<a href=${link("services")}>All services</a>`, state(service))}
+      ${field}
       ${table(rows, ({ id }) => id, [
         ["Instance", ({ id }) => html`<a href=${link("files", `/services/${name}/${id}`)}><b>${id}</b></a>`],
-        ["Health", ({ health }) => html`<span class="dot ${STATES[health]}">${health}</span>`],
+        ["Health", healthOf, "health"],
         ["Address", ({ address, port }) => html`
           <code>${address.includes(":") ? `[${address}]` : address}:${port}</code>`],
         ["Zone", ({ zone }) => zone || "–", "soft"],
         ["Tags", ({ tags }) => tags?.join(", ") || "–", "soft"],
         ["Weight", ({ weight }) => (weight === 0 ? "0, draining" : number(weight)), "right"],
       ])}
+      ${filter && rows.length === 0 && noMatch()}
       ${buttons}`;
   });
 }

@@ -2,11 +2,13 @@
 
 /** @import { Session, Status } from "../types.js" */
 /** @import { Polled } from "../lib/poll.js" */
+/** @import { List } from "../parts/filter.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
 import { count, duration, number } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { usePoll } from "../lib/poll.js";
+import { Matches, useFilter } from "../parts/filter.js";
 import { live } from "../parts/live.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
 import { headline } from "../parts/text.js";
@@ -29,17 +31,27 @@ const sessionTable = (sessions) => table(sessions, ({ id }) => id, [
   ["Open for", ({ open_for_ms }) => duration(open_for_ms), "right"],
 ]);
 
+/** @type {List<Session>} */
+const SESSIONS = {
+  load: (after, limit) => read("sessions", "", { after, limit }).then(({ sessions: rows, more }) => ({ rows, more })),
+  name: ({ id }) => String(id),
+  texts: ({ id, client, principal }) => [id, client, principal || "anonymous"],
+  show: sessionTable,
+};
+
 /** @param {{ total?: number }} props */
 function All({ total }) {
   const { after, buttons } = usePages();
-  const polled = usePoll(after, () => read("sessions", "", { after, limit: PAGE_ROWS }));
-  return live(polled, ({ sessions, more }) => {
+  const { filter, field } = useFilter("Client, session or principal");
+  return live(usePoll(after, () => SESSIONS.load(after, PAGE_ROWS)), ({ rows: sessions, more }) => {
     const open = ((more || after) && total) || sessions.length;
     const title = `${open ? count(open, "session is", "sessions are") : "No session is"} open.`;
     return html`
       ${headline(title, "A client that stays silent for longer than its lease loses its session and its locks.")}
-      ${sessionTable(sessions)}
-      ${buttons(more, sessions.at(-1)?.id)}`;
+      ${field}
+      ${filter
+        ? html`<${Matches} key=${filter} list=${SESSIONS} filter=${filter} />`
+        : [sessionTable(sessions), buttons(more, sessions.at(-1)?.id)]}`;
   });
 }
 

@@ -2,7 +2,7 @@
 
 /** @import { Problem, Replica } from "../types.js" */
 /** @typedef {{ title: string, texts: string[], replicas: number[] }} Finding */
-import { series } from "../lib/format.js";
+import { readable, series } from "../lib/format.js";
 
 const LONGEST_TITLE = 70;
 
@@ -28,9 +28,6 @@ const EXPOSURES = [
     text: "others on the network can read and change the traffic. Set up TLS, without `tls.accept_plain_text`",
   },
 ];
-
-/** The number of an error adds nothing to its text. @param {string} text */
-export const readable = (text) => text.replaceAll(/ \(os error \d+\)/g, "");
 
 /** @param {Replica} replica */
 export const warningsOf = (replica) => replica.figures?.warnings ?? [];

@@ -4,12 +4,12 @@
 /** @import { Polled } from "../lib/poll.js" */
 import { html } from "../vendor/preact.js";
 import { originOf, proxyPath } from "../lib/api.js";
-import { bytes, duration, latency, number } from "../lib/format.js";
+import { bytes, duration, latency, number, readable } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { live } from "../parts/live.js";
 import { figure, headline, prose } from "../parts/text.js";
 import { certificate } from "./facts.js";
-import { findings, readable, warningsOf } from "./findings.js";
+import { findings, warningsOf } from "./findings.js";
 import { roleOf } from "./replicas.js";
 import { findingList } from "./verdict.js";
 
