@@ -1,6 +1,7 @@
 // The keyspace that clients of etcd use: its figures, and the keys that begin with a prefix.
 
 /** @import { Answers } from "../types.js" */
+/** @import { Row } from "./levels.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
 import { bytes, count, number } from "../lib/format.js";
@@ -10,9 +11,12 @@ import { live } from "../parts/live.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
 import { figure, headline, prose } from "../parts/text.js";
 import { Key } from "./key.js";
+import { level } from "./levels.js";
 
 /** From this share of the quota on, the view warns, as the alert does. */
 const NEARLY_FULL = 0.8;
+/** The keys of one request. A branch is counted this far at most. */
+const READ_KEYS = 100;
 
 /** @param {Answers["keyspace"]} keyspace */
 function summary(keyspace) {
@@ -42,6 +46,7 @@ function search(prefix) {
       Keys that begin with <input name="prefix" defaultValue=${prefix} autocapitalize="none" spellcheck=${false} />
     </label>
     <button>Show</button>
+    ${prefix && html`<a class="button" href=${keyLink("")}>All</a>`}
   </form>`;
 }
 
@@ -54,21 +59,36 @@ function parts(key) {
   </span>`;
 }
 
+/** A branch with one key is shown as that key. @param {Row} row */
+const branchIn = ({ branch, size, partial }) => (size > 1 || partial ? branch : undefined);
+
+/** @param {Row} row */
+function name(row) {
+  const branch = branchIn(row);
+  if (!branch) return parts(row.first.key);
+  const size = row.partial ? `${number(row.size)}+ keys` : count(row.size, "key");
+  return html`<b>${parts(branch)}</b> <span class="soft branch-size">${size}</span>`;
+}
+
+/** @param {(key: Row["first"]) => unknown} show @returns {(row: Row) => unknown} */
+const ofKey = (show) => (row) => !branchIn(row) && show(row.first);
+
 /** @param {{ prefix: string }} props */
 function Keys({ prefix }) {
   const { after, buttons } = usePages();
-  const polled = usePoll(after, () => read("keyspace/keys", "", { prefix, after, limit: PAGE_ROWS }));
+  const load = (/** @type {string} */ after) => read("keyspace/keys", "", { prefix, after, limit: READ_KEYS });
+  const polled = usePoll(after, () => level(load, prefix, after, PAGE_ROWS));
   const none = prefix || after ? "there are no such keys" : "to see a key, run `etcdctl put greeting hello`";
-  return html`<section>${live(polled, ({ keys, more }) => html`
-    ${table(keys, ({ key }) => key, [
-      ["Key", ({ key }) => parts(key), "wide"],
-      ["Lease", ({ lease }) => lease ? html`<code>${lease}</code>` : "none", "soft"],
-      ["Version", ({ version }) => number(version), "right"],
-      ["Revision", ({ mod_revision }) => number(mod_revision), "right"],
-      ["Size", ({ length }) => bytes(length), "right"],
+  return html`<section>${live(polled, ({ rows, more, last }) => html`
+    ${table(rows, ({ first }) => first.key, [
+      ["Key", name, "wide"],
+      ["Lease", ofKey(({ lease }) => (lease ? html`<code>${lease}</code>` : "none")), "soft"],
+      ["Version", ofKey(({ version }) => number(version)), "right"],
+      ["Revision", ofKey(({ mod_revision }) => number(mod_revision)), "right"],
+      ["Size", ofKey(({ length }) => bytes(length)), "right"],
     ])}
-    ${keys.length === 0 && html`<p class="empty">${prose(none)}</p>`}
-    ${buttons(more, keys.at(-1)?.key)}`)}</section>`;
+    ${rows.length === 0 && html`<p class="empty">${prose(none)}</p>`}
+    ${buttons(more, last)}`)}</section>`;
 }
 
 /** @param {{ subject: string }} props The prefix, which may be a whole key. */

@@ -18,6 +18,7 @@ pub(super) static ASSETS: &[(&str, &str)] = assets![
     "icon.svg",
     "index.html",
     "keyspace/key.js",
+    "keyspace/levels.js",
     "keyspace/style.css",
     "keyspace/view.js",
     "lib/api.js",
