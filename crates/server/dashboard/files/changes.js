@@ -2,31 +2,42 @@
 
 /** @import { Stat } from "../types.js" */
 /** @import { Action } from "../parts/dialog.js" */
-import { html } from "../vendor/preact.js";
+import { html, useState } from "../vendor/preact.js";
 import { Problem, ifUnchanged, read, write } from "../lib/api.js";
 import { count, number } from "../lib/format.js";
+import { expectsJson, jsonError } from "../lib/json.js";
 import { child, link, parent } from "../lib/paths.js";
 import { Form, openDialog } from "../parts/dialog.js";
+import { draftField } from "./draft.js";
 
 /** @param {string} label @param {string} initial */
 const integerField = (label, initial) => html`<label>
   ${label} <input name="number" required pattern="-?[0-9]+" title="A whole number" defaultValue=${initial} />
 </label>`;
 
-/** @param {string} directory @param {"file" | "directory"} kind */
-export function create(directory, kind) {
+/** @param {{ directory: string, kind: "file" | "directory" }} props */
+function Creation({ directory, kind }) {
+  const [name, setName] = useState("");
+  const [draft, setDraft] = useState("");
+  const path = child(directory, name.trim());
+  const error = draft && expectsJson(path, "", draft) ? jsonError(draft) : null;
+
   /** @type {Action} */
-  async function action(field) {
-    const path = child(directory, field("name").trim());
+  async function action() {
     if (kind === "directory") await write("PUT", "directories", path);
-    else await write("PUT", "files", path, { body: field("contents"), headers: { "If-None-Match": "*" } });
+    else await write("PUT", "files", path, { body: draft, headers: { "If-None-Match": "*" } });
     location.hash = link("files", path);
   }
-  openDialog(html`<${Form} title="New ${kind} in ${directory}" verb="Create" action=${action}>
-    <label>Name <input name="name" required pattern=".*\\S.*" autocapitalize="none" spellcheck=${false} /></label>
-    ${kind === "file" && html`<label>Contents <textarea name="contents" rows="8" spellcheck=${false} /></label>`}
-  <//>`);
+  const type = (/** @type {{ target: HTMLInputElement }} */ { target }) => setName(target.value);
+  const verb = error ? "Create anyway" : "Create";
+  return html`<${Form} title="New ${kind} in ${directory}" verb=${verb} danger=${error !== null} action=${action}>
+    <label>Name <input required pattern=".*\\S.*" onInput=${type} autocapitalize="none" spellcheck=${false} /></label>
+    ${kind === "file" && html`<p class="field-name" aria-hidden="true">Contents</p>${draftField(draft, setDraft, error)}`}
+  <//>`;
 }
+
+/** @param {string} directory @param {"file" | "directory"} kind */
+export const create = (directory, kind) => openDialog(html`<${Creation} directory=${directory} kind=${kind} />`);
 
 /** @param {string} path @param {Stat} stat */
 export function remove(path, stat) {

@@ -3,8 +3,10 @@
 /** @import { Action } from "../parts/dialog.js" */
 import { html, useState } from "../vendor/preact.js";
 import { Problem, ifUnchanged, read, readFile, write } from "../lib/api.js";
+import { expectsJson, jsonError } from "../lib/json.js";
 import { Form } from "../parts/dialog.js";
 import { applyEdit, decode, editable } from "./contents.js";
+import { draftField, invalidJson } from "./draft.js";
 
 const CONTEXT_LINES = 3;
 
@@ -24,6 +26,7 @@ export function Editor({ path, text }) {
   const [base, setBase] = useState({ text, conflict: false });
   const [draft, setDraft] = useState(editable(text));
   const [reviewing, setReviewing] = useState(false);
+  const error = expectsJson(path, editable(text), draft) ? jsonError(draft) : null;
 
   if (!reviewing) {
     /** @type {Action} */
@@ -31,9 +34,8 @@ export function Editor({ path, text }) {
       setReviewing(true);
       return "stay";
     };
-    const type = (/** @type {{ target: HTMLTextAreaElement }} */ { target }) => setDraft(target.value);
     return html`<${Form} title="Edit ${path}" verb="Review…" action=${review}>
-      <textarea aria-label="Contents" rows="14" spellcheck=${false} value=${draft} onInput=${type} />
+      ${draftField(draft, setDraft, error)}
     <//>`;
   }
 
@@ -51,11 +53,13 @@ export function Editor({ path, text }) {
     return "stay";
   }
 
-  const verb = base.conflict ? "Overwrite" : "Save";
-  return html`<${Form} title="Save this change to ${path}?" verb=${verb} danger=${base.conflict} action=${save}>
+  const verb = base.conflict ? "Overwrite" : error ? "Save anyway" : "Save";
+  const danger = base.conflict || error !== null;
+  return html`<${Form} title="Save this change to ${path}?" verb=${verb} danger=${danger} action=${save}>
     ${base.conflict && html`<p class="state-text warn" role="alert">
       Not saved: the file changed while you were editing. This is how your text differs from the new contents.
     </p>`}
+    ${error && invalidJson(error)}
     ${difference(edit)}
     <div><button type="button" onClick=${() => setReviewing(false)}>Continue editing</button></div>
   <//>`;

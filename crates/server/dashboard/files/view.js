@@ -8,6 +8,7 @@ import { fallback, fileUrl, read, readFile } from "../lib/api.js";
 import { bytes, number } from "../lib/format.js";
 import { components, link } from "../lib/paths.js";
 import { usePoll } from "../lib/poll.js";
+import { Text } from "../parts/contents.js";
 import { openDialog } from "../parts/dialog.js";
 import { live } from "../parts/live.js";
 import { lockQueue } from "../parts/lock.js";
@@ -61,7 +62,7 @@ function contents({ raw, text }) {
     <h2>${text === null ? `Binary contents${cut}` : "Contents"}</h2>
     ${text === ""
       ? html`<p class="empty">This file is empty.</p>`
-      : html`<pre tabindex="0">${text ?? hex(shown)}</pre>`}
+      : html`<${Text} text=${text ?? hex(shown)} />`}
   </section>`;
 }
 

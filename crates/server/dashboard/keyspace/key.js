@@ -5,6 +5,7 @@ import { html, useState } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
 import { bytes, duration, number } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
+import { Text } from "../parts/contents.js";
 import { live } from "../parts/live.js";
 import { figure } from "../parts/text.js";
 
@@ -23,7 +24,7 @@ function facts({ length, version, create_revision, mod_revision, lease, lease_tt
 function contents({ value, truncated }, title) {
   return html`<section>
     <h2>${title}${truncated && " (the first 64 KiB)"}</h2>
-    ${value ? html`<pre tabindex="0">${value}</pre>` : html`<p class="empty">This value is empty.</p>`}
+    ${value ? html`<${Text} text=${value} />` : html`<p class="empty">This value is empty.</p>`}
   </section>`;
 }
 
