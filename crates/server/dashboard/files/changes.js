@@ -32,7 +32,9 @@ function Creation({ directory, kind }) {
   const verb = error ? "Create anyway" : "Create";
   return html`<${Form} title="New ${kind} in ${directory}" verb=${verb} danger=${error !== null} action=${action}>
     <label>Name <input required pattern=".*\\S.*" onInput=${type} autocapitalize="none" spellcheck=${false} /></label>
-    ${kind === "file" && html`<p class="field-name" aria-hidden="true">Contents</p>${draftField(draft, setDraft, error)}`}
+    ${kind === "file" && html`
+      <p class="field-name" aria-hidden="true">Contents</p>
+      ${draftField(draft, setDraft, error)}`}
   <//>`;
 }
 

@@ -68,7 +68,7 @@ export function OneSession({ id }) {
           ["Ephemeral", ({ ephemeral }) => (ephemeral ? "yes" : "no"), "right soft"],
         ])}
         ${session.handles.length === 0 && html`<p class="empty">It has no node open that you may read.</p>`}
-        ${session.more && html`<p class="note">Only its first ${count(session.handles.length, "handle")} are listed.</p>`}
+        ${session.more && html`<p class="note">It has more handles than are listed here.</p>`}
         ${buttons}
       </section>`;
   });

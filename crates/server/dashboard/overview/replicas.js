@@ -18,7 +18,9 @@ const ROLES = {
 };
 
 /** @param {Pick<Replica, "role">} replica @param {Status} status */
-export const roleOf = ({ role }, { leader }) => (role === "follower" && leader === null ? "has no leader" : ROLES[role]);
+export function roleOf({ role }, { leader }) {
+  return role === "follower" && leader === null ? "has no leader" : ROLES[role];
+}
 
 /** @param {number} replica @param {Timeline} timeline */
 function band(replica, { samples, span, x }) {

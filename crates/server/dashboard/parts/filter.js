@@ -46,7 +46,8 @@ export function useFilter(hint, onChange) {
  */
 export function Matches({ list, filter }) {
   const { after, buttons } = usePages();
-  const polled = usePoll(after, () => scan(list, (row) => matches(filter, list.texts(row)), after, PAGE_ROWS), PAUSE_MS);
+  const search = () => scan(list, (row) => matches(filter, list.texts(row)), after, PAGE_ROWS);
+  const polled = usePoll(after, search, PAUSE_MS);
   return live(polled, ({ rows, more, last }) => html`
     ${list.show(rows)}
     ${rows.length === 0 && !more && noMatch()}
