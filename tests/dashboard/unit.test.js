@@ -4,7 +4,11 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { applyEdit, editable } from "../../crates/server/dashboard/files/contents.js";
+import { level } from "../../crates/server/dashboard/keyspace/levels.js";
+import { indent } from "../../crates/server/dashboard/lib/json.js";
 import { link, parseLink } from "../../crates/server/dashboard/lib/paths.js";
+import { scan } from "../../crates/server/dashboard/lib/scan.js";
+import { findings } from "../../crates/server/dashboard/overview/findings.js";
 import { periods, stretches, timeline } from "../../crates/server/dashboard/overview/timeline.js";
 
 /** @param {number} second @param {number | null} leader @param {number[]} up */
@@ -56,4 +60,40 @@ test("a long line has few points, and keeps its peaks and gaps", () => {
   const line = stretches(timeline(samples.toSpliced(400, 60)), (sample) => sample.write_p99_us, Math.max);
   assert.equal(line.length, 2);
   assert(line.flat().length <= 150 && line.flat().some(({ value }) => value === 99));
+});
+
+test("indenting JSON changes only the space between its tokens", () => {
+  const value = { "a b": [1, { c: '\\" ,:{[ ]' }, [], {}], d: null };
+  assert.equal(indent(JSON.stringify(value)), JSON.stringify(value, null, 2));
+  assert.equal(indent('{"2":1.0, "1":[ ],"1":"\\u0041"}\n'), '{\n  "2": 1.0,\n  "1": [],\n  "1": "\\u0041"\n}\n');
+});
+
+test("a search reads a bounded part of a long list, and goes on where it stopped", async () => {
+  /** @param {string} after @param {number} limit */
+  const load = async (after, limit) => ({ rows: Array.from({ length: limit }, (_, n) => +after + n + 1), more: true });
+  const search = (/** @type {string} */ after) => scan({ load, name: String }, (row) => row % 3000 === 0, after, 1);
+  assert.deepEqual(await search(""), { rows: [3000], more: true, last: "5000" });
+  assert.deepEqual(await search("5000"), { rows: [6000], more: true, last: "8999" });
+});
+
+test("a level of keys jumps over large branches, and loses nothing between its pages", async () => {
+  const all = ["/a", ...Array.from({ length: 1000 }, (_, n) => `/b/${1000 + n}`), "/b0", "/c/1", "/c/2", "/d"];
+  const facts = { create_revision: 1, mod_revision: 1, version: 1, length: 0, lease: null };
+  /** @param {string} after */
+  async function load(after) {
+    const keys = all.filter((key) => key > after.replaceAll("\\xff", "\xff")).map((key) => ({ key, ...facts }));
+    return { keys: keys.slice(0, 10), more: keys.length > 10 };
+  }
+  const { rows, last } = await level(load, "", "", 4);
+  const shown = rows.map(({ branch, first, size, partial }) => `${branch ?? first.key} ${size}${partial ? "+" : ""}`);
+  assert.deepEqual(shown, ["/a 1", "/b/ 9+", "/b0 1", "/c/ 2"]);
+  assert.deepEqual((await level(load, "", last, 4)).rows.map(({ first }) => first.key), ["/d"]);
+});
+
+test("replicas that report the same make one finding", () => {
+  const problems = [1, 3].map((replica) => ({
+    severity: /** @type {const} */ ("degraded"), replica, what: `replica ${replica}: no space`, detail: "", advice: "",
+  }));
+  const title = "replicas 1 and 3 have a problem";
+  assert.deepEqual(findings(problems, []), [{ title, texts: ["no space"], replicas: [1, 3] }]);
 });

@@ -51,6 +51,20 @@ test("an edit of a file that was replaced or changed meanwhile needs another rev
   assert.equal(await cell.call("GET", "files/edits/shared"), "mine");
 });
 
+test("JSON is checked and formatted before it is saved", async (t) => {
+  await cell.call("PUT", "files/edits/json", { body: '{"id":1}' });
+  const page = await open(t, "#/files/edits/json");
+  await sees(page, "pre", '{ "id": 1 }');
+  await draft(page, '{"id":9007199254740993,}');
+  await sees(page, "dialog", /not valid JSON.*Save anyway/);
+  await button(page, "Continue editing").click();
+  await page.getByLabel("Contents").fill('{"id":9007199254740993}');
+  await button(page, "Format JSON").click();
+  await button(page, "Review…").click();
+  await answer(page, "Save");
+  assert.equal(await cell.call("GET", "files/edits/json"), '{\n  "id": 9007199254740993\n}');
+});
+
 test("a directory and a file are created and deleted", async (t) => {
   const page = await open(t, "#/files");
   await button(page, "New directory…").click();

@@ -16,7 +16,7 @@ async function etcd(call, request, token) {
 /** Each character stands for one byte. @param {string} key @param {string} value */
 const put = (key, value, lease = 0) => ({ key: btoa(key), value: btoa(value), lease });
 
-test("keys are found by prefix, page by page", async (t) => {
+test("keys are found level by level and by prefix, page by page", async (t) => {
   const page = await open(t, "#/keys");
   await sees(page, "main", /The keyspace has no keys.*never compacted.*etcdctl put/);
   const success = Array.from({ length: 60 }, (_, n) => ({ request_put: put(`/registry/pods/web-${100 + n}`, "x") }));
@@ -24,8 +24,9 @@ test("keys are found by prefix, page by page", async (t) => {
   await etcd("kv/put", put("/other", ""));
   await sees(page, "h1", "The keyspace has 61 keys.");
   // The list is polled on its own. Without this key, it would look the same before and after the click.
-  await sees(page, "tbody", /^\/other/);
-  await page.getByRole("link", { name: "pods/" }).first().click();
+  await sees(page, "tbody", /^\/other .* \/registry\/ 60 keys ?$/);
+  await page.getByRole("link", { name: "/registry/" }).click();
+  await page.getByRole("link", { name: "pods/" }).click();
   await sees(page, "tbody", /^\/registry\/pods\/web-100/);
   await button(page, "Next").click();
   await sees(page, "tbody", /^\/registry\/pods\/web-150/);

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { button, cell, open, sees } from "../support/browser.js";
+import { answer, button, cell, open, sees } from "../support/browser.js";
 import { eventually } from "../support/wait.js";
 
 test("the overview shows the replicas, charts, and a counter that climbs", async (t) => {
@@ -48,9 +48,25 @@ test("a lock shows its holder and its queue, and leads to their sessions", async
   await holder.release();
   await sees(page, "article", "worker-5 holds the lock");
   await page.getByRole("link", { name: "worker-5" }).click();
-  await sees(page, "main", /Session \d+ is open.*worker-5 \d+ anonymous holds 1/);
+  await sees(page, "main", /Session \d+ is open.*worker-5 client.*127\.0\.0\.1.*\/jobs\/nightly holds it/);
   await page.getByRole("link", { name: "All sessions" }).click();
   await sees(page, "table", /worker-2.*worker-5/);
+});
+
+test("a lock and a session are found by filter, and the session is ended", async (t) => {
+  await cell.lock("/jobs/stuck", "stuck-worker");
+  const page = await open(t, "#/locks");
+  await page.getByLabel("Filter").fill("JOBS stuck-w");
+  await sees(page, "tbody", /^\/jobs\/stuck stuck-worker nobody \d+ s$/);
+  await page.getByRole("link", { name: "Sessions" }).click();
+  await sees(page, "h1", "open.");
+  await page.getByLabel("Filter").fill("stuck");
+  await sees(page, "tbody", /^stuck-worker/);
+  await page.getByRole("link", { name: "stuck-worker" }).click();
+  await button(page, "End session…").click();
+  await sees(page, "dialog", "stuck-worker loses 1 lock");
+  await answer(page, "End session");
+  await sees(page, "h1", "is not open");
 });
 
 test("services show their health, the worst first", async (t) => {
@@ -58,10 +74,13 @@ test("services show their health, the worst first", async (t) => {
   for (const id of ["api/api-1", "web/web-1", "web/web-2"]) await cell.call("PUT", `services/${id}`, { json });
   const page = await open(t, "#/services");
   await sees(page, "h1", "All instances are passing.");
-  await cell.call("PUT", "services/web/web-2", { json: { ...json, health: "critical" } });
+  const metadata = { "check-failure": "Connection refused (os error 111)", "check-failing-since": "1790000000" };
+  await cell.call("PUT", "services/web/web-2", { json: { ...json, health: "critical", metadata } });
   await sees(page, "tbody", /^ ?web 1 passing, 1 critical api/);
   await page.getByRole("link", { name: "web" }).click();
-  await sees(page, "tbody", /web-2 critical 127.0.0.1:8080.*web-1 passing/);
+  await sees(page, "tbody", /web-2 critical since Sep 2\d, 2026.* Connection refused 127.0.0.1:8080.*web-1 passing/);
+  await page.getByLabel("Filter").fill("passing");
+  await sees(page, "tbody", /^web-1/);
 });
 
 test("a large directory keeps the document small", async (t) => {
