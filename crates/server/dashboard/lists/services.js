@@ -80,7 +80,7 @@ const texts = ({ id, health, address, port, zone, tags = [] }) => [id, health, `
 /** @param {{ name: string }} props */
 function One({ name }) {
   const pages = usePages();
-  const { filter, field } = useFilter("Name, health, address, zone or tag", () => pages.skipTo(""));
+  const { filter, field } = useFilter("Name, health, zone, tag…", () => pages.skipTo(""));
   return live(usePoll(name, () => read("services/", name)), ({ instances }) => {
     const service = { name, passing: 0, warning: 0, critical: 0 };
     for (const { health } of instances) service[health] += 1;

@@ -37,7 +37,8 @@ function takeOver({ leader, time_ms }, { changes }) {
 
 /** @param {Finding} finding */
 function explanation({ texts, replicas }) {
-  const links = replicas.map((replica) => [html`<a href=${link("replicas", replica)}>Replica ${replica}</a>`, " "]);
+  const links = replicas.map((replica, place) => html`
+    ${place > 0 && " · "}<a class="whole" href=${link("replicas", replica)}>Replica ${replica}</a>`);
   return [texts.map((text) => [prose(text), " "]), links];
 }
 
