@@ -39,13 +39,17 @@ struct View<'a> {
 }
 
 pub(super) fn nobody<T>(addresses: &[String], replies: &[(String, Result<T, Error>)]) -> Failure {
-    let reason =
-        replies.iter().find_map(|(_, reply)| reply.as_ref().err()).map(|error| format!(" ({error})"));
+    let error = replies.iter().find_map(|(_, reply)| reply.as_ref().err());
+    let reason = error.map(|error| format!(" ({error})"));
+    let next = match error {
+        Some(Error::Unauthenticated { .. }) => "give valid credentials with --cert-file or --token-file",
+        _ => "start one with `bramah dev`, or give the addresses of the cell with --addresses",
+    };
     Failure {
         exit: Exit::Unavailable,
         code: "unavailable".into(),
         message: format!("no replica answers at {}{}", addresses.join(", "), reason.unwrap_or_default()),
-        next: Some("start one with `bramah dev`, or give the addresses of the cell with --addresses".into()),
+        next: Some(next.into()),
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Each connection has a [`Share`], and each thing that it makes the replica hold has a [`Charge`]. A connection always
 //! gets a little memory, and never more than half of the budget. When the budget is used up, the connection that holds
-//! most is closed in favour of the one that asks. So a client that takes much memory is the first to lose it.
+//! most is closed in favour of the one that asks. So a client that takes much memory is the first to lose it. Watches
+//! weigh less in that choice, because well-behaved clients hold many of them for long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +30,9 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The streams of a connection produce no more while its unsent responses take one part in this many of the budget.
 const UNSENT_PART: usize = 8;
 
+/// Lasting memory counts as one part in this many when a connection has to close.
+const LASTING_PART: usize = 16;
+
 pub(crate) struct Budget {
     limit: usize,
     table: Mutex<Table>,
@@ -47,6 +51,7 @@ struct Table {
 
 struct Holder {
     bytes: usize,
+    lasting: usize,
     since: Instant,
     /// `None` once the connection was told to close.
     evict: Option<Arc<Notify>>,
@@ -68,6 +73,8 @@ struct Usage {
     held: usize,
     /// What the connection has of the budget.
     granted: usize,
+    /// The part of `held` that is in watches and open streams.
+    lasting: usize,
     /// The part of `held` that is in responses.
     unsent: usize,
     /// The streams that wait for responses to be sent, and how many have waited so far.
@@ -95,6 +102,7 @@ enum Need {
 pub(crate) struct Charge {
     share: Share,
     bytes: usize,
+    is_lasting: bool,
 }
 
 /// The connection may not hold more.
@@ -128,8 +136,15 @@ impl Budget {
         (self.limit, table.granted, table.evictions)
     }
 
-    /// Changes what an account has from `before` to `bytes`.
-    fn grant(&self, account: &Account, before: usize, bytes: usize, need: Need) -> Result<(), NoMemory> {
+    /// Changes what an account has from `before` to `bytes`, of which some are `lasting`.
+    fn grant(
+        &self,
+        account: &Account,
+        before: usize,
+        bytes: usize,
+        lasting: usize,
+        need: Need,
+    ) -> Result<(), NoMemory> {
         let table = &mut *self.table.lock();
         let is_evicted = table.holders.get(&account.id).is_some_and(|holder| holder.evict.is_none());
         if bytes > before {
@@ -153,10 +168,18 @@ impl Budget {
         if bytes == 0 {
             table.holders.remove(&account.id);
         } else {
-            let new = || Holder { bytes, since: Instant::now(), evict: Some(Arc::clone(&account.evict)) };
-            table.holders.entry(account.id).or_insert_with(new).bytes = bytes;
+            let new =
+                || Holder { bytes, lasting, since: Instant::now(), evict: Some(Arc::clone(&account.evict)) };
+            let holder = table.holders.entry(account.id).or_insert_with(new);
+            (holder.bytes, holder.lasting) = (bytes, lasting.min(bytes));
         }
         Ok(())
+    }
+}
+
+impl Holder {
+    fn weight(&self) -> usize {
+        self.bytes - self.lasting + self.lasting / LASTING_PART
     }
 }
 
@@ -166,11 +189,11 @@ impl Table {
         let now = Instant::now();
         let since = self.holders.get(&id).map_or(now, |holder| holder.since);
         let may_lose = |holder: &Holder| {
-            let is_older_or_larger =
-                holder.since + GRACE < since || (holder.since + GRACE < now && holder.bytes > wanted);
-            holder.evict.is_some() && (holder.bytes > 2 * wanted || is_older_or_larger)
+            let is_stale = holder.since + GRACE < since && holder.lasting <= holder.bytes / 2;
+            let is_larger = holder.since + GRACE < now && holder.weight() > wanted;
+            holder.evict.is_some() && (holder.weight() > 2 * wanted || is_stale || is_larger)
         };
-        let Some(victim) = self.holders.values_mut().filter(|it| may_lose(it)).max_by_key(|it| it.bytes)
+        let Some(victim) = self.holders.values_mut().filter(|it| may_lose(it)).max_by_key(|it| it.weight())
         else {
             return false;
         };
@@ -189,7 +212,12 @@ impl Share {
     }
 
     pub(crate) fn empty_charge(&self) -> Charge {
-        Charge { share: self.clone(), bytes: 0 }
+        Charge { share: self.clone(), bytes: 0, is_lasting: false }
+    }
+
+    /// An empty charge for memory that a well-behaved client holds for long.
+    pub(crate) fn lasting_charge(&self) -> Charge {
+        Charge { share: self.clone(), bytes: 0, is_lasting: true }
     }
 
     /// The same bytes, which count as an unsent response for as long as they exist.
@@ -271,13 +299,14 @@ impl Charge {
         let mut usage = account.usage.lock();
         let held = (usage.held - self.bytes).checked_add(bytes).filter(|held| *held <= account.budget.limit);
         let held = held.ok_or(NoMemory)?;
+        let lasting = if self.is_lasting { usage.lasting - self.bytes + bytes } else { usage.lasting };
         let needed = held.saturating_sub(OWN_BYTES).next_multiple_of(STEP_BYTES);
         let has_spare = needed + STEP_BYTES < usage.granted || (needed == 0 && usage.granted > 0);
         if needed > usage.granted || has_spare {
-            account.budget.grant(account, usage.granted, needed, need)?;
+            account.budget.grant(account, usage.granted, needed, lasting, need)?;
             usage.granted = needed;
         }
-        usage.held = held;
+        (usage.held, usage.lasting) = (held, lasting);
         self.bytes = bytes;
         Ok(())
     }
@@ -351,6 +380,18 @@ mod tests {
         tokio::time::advance(GRACE * 2).await;
         assert!(newcomer.take(MIB).is_ok());
         assert_eq!(crowd.iter().filter(|charge| is_evicted(&charge.share)).count(), 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_with_many_watches_outlasts_those_that_do_not_read() {
+        let budget = Budget::new(64 * MIB);
+        let mut watches = budget.share().lasting_charge();
+        watches.resize(30 * MIB).expect("there is room");
+        tokio::time::advance(GRACE * 2).await;
+        let unread: Vec<Charge> = std::iter::from_fn(|| budget.share().take(4 * MIB).ok()).collect();
+        assert!(unread.len() == 8 && budget.share().take(3 * MIB / 2).is_ok());
+        let _served = [(); 3].map(|()| budget.share().take(MIB).expect("another one makes room"));
+        assert!(!is_evicted(&watches.share) && unread.iter().any(|charge| is_evicted(&charge.share)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use super::translate;
 #[test]
 fn etcd_requests() {
     // The descriptions of the messages are loaded once.
-    drop(json::requests(Method::Txn, b""));
+    drop(json::requests(Method::Txn, b"{}"));
     fuzz!("etcd_requests", |bytes| {
         let transactions = within_bytes((64 << 10) + 256 * bytes.len(), || {
             let mut deframer = Deframer::new(1 << 20);

@@ -67,7 +67,7 @@ impl Etcd {
         request: pb::WatchRequest,
     ) -> impl Future<Output = Result<pb::WatchRequest, Status>> + use<> {
         let is_refused = match &request.request_union {
-            Some(RequestUnion::CreateRequest(create)) if self.hub.is_restricted() => {
+            Some(RequestUnion::CreateRequest(create)) => {
                 let range = KeyRange { start: create.key.clone(), end: create.range_end.clone() };
                 self.look(caller, |_, access| access.permit_read(&range)).is_err()
             }

@@ -69,7 +69,8 @@ impl Services {
         let is_session = is_grpc && path == SESSION;
         let is_stream = is_session || matches!(method, Some(Method::Watch | Method::LeaseKeepAlive));
         let memory = connection.memory.clone();
-        let charges = memory.take(CALL_BYTES + head_bytes(&request)).map(|call| {
+        let mut call = if is_stream { memory.lasting_charge() } else { memory.empty_charge() };
+        let charges = call.resize(CALL_BYTES + head_bytes(&request)).map(|()| {
             let body = Arc::new(Mutex::new(memory.empty_charge()));
             let metering = match (is_stream, is_grpc) {
                 (true, true) => Metering::Messages(memory.empty_charge(), Prefixes::default()),

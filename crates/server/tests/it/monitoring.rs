@@ -143,13 +143,17 @@ async fn metrics_follow_the_link_to_each_peer() {
     let mut cell = TestCell::start(3).await.expect("a cell");
     let address = first_address(&cell);
     metrics_with_link(&cell).await;
+    until(address, &[(UP, 1.0)]).await;
     cell.kill(2).await;
     until(address, &[(UP, 0.0), ("bramah_peer_link_up{peer=\"3\"}", 1.0)]).await;
     let text = metrics(address).await;
     assert!(!text.contains("_seconds{peer=\"2\"}"), "a link that is down has no round trip:\n{text}");
     cell.restart(2).await.expect("it starts");
     until(address, &[(UP, 1.0)]).await;
-    assert!(series(&metrics(address).await)["bramah_peer_connects_total{peer=\"2\"}"] >= 2.0);
+    eventually("the new connection is counted", async || {
+        (series(&metrics(address).await)["bramah_peer_connects_total{peer=\"2\"}"] >= 2.0).then_some(())
+    })
+    .await;
     cell.stop().await;
 }
 
@@ -173,7 +177,12 @@ async fn the_files_for_monitoring_name_what_there_is() {
     let guide = file("docs/monitoring.md");
     let (_, table) = guide.split_once("\n## Metrics\n").expect("the guide has a list of metrics");
     let (table, alerts) = table.split_once("\n## Alerts\n").expect("the guide has a list of alerts");
-    let described = used(table);
+    let rows = table.lines().filter(|line| line.starts_with('|'));
+    let mut described = used(table);
+    described.extend(
+        rows.flat_map(|row| row.split(['`', '{']))
+            .filter(|word| ["etcd_", "grpc_", "process_"].iter().any(|prefix| word.starts_with(prefix))),
+    );
     assert_eq!(
         described.symmetric_difference(&names).collect::<Vec<_>>(),
         [&""; 0],

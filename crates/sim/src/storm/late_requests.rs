@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bramah_etcd::{Client, Code, Status, methods, pb};
+use bramah_server::EtcdOptions;
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -79,6 +80,11 @@ async fn session(application: &Application) -> Result<Http<'_>, String> {
     Ok(owner.with("bramah-session", opened["session"].as_str().unwrap_or_default()))
 }
 
+async fn wall_clock_s(application: &Application, place: usize) -> Result<u64, String> {
+    let owner = Http::with_token(application, &application.key.token(OWNER));
+    Ok(owner.must(place, "GET /v1/status", "").await?["time_ms"].as_u64().unwrap_or(0) / 1_000)
+}
+
 async fn late_lock(application: Application) -> Verdict {
     let session = session(&application).await?;
     let going_on = async {
@@ -127,7 +133,7 @@ async fn revoked_token(application: Application) -> Verdict {
         format!("a revoked token got {read:?} and {written:?}")
     })?;
 
-    let now_s = owner.must(LEADER, "GET /v1/status", "").await?["time_ms"].as_u64().unwrap_or(0) / 1_000;
+    let now_s = wall_clock_s(&application, LEADER).await?;
     let guest = Http::with_token(&application, &application.key.token_until("guest", now_s + 5));
     let watched = guest.ask(LEADER, "GET /v1/watch/nothing", "").await;
     let has_ended = matches!(&watched, Some((200, events)) if events.contains("unauthenticated"));
@@ -135,6 +141,9 @@ async fn revoked_token(application: Application) -> Verdict {
 }
 
 async fn etcd_user(application: Application) -> Verdict {
+    // A token has ended at once for a replica whose wall clock is ahead by its lifetime.
+    let ends_s = wall_clock_s(&application, LEADER).await? + EtcdOptions::default().token_lifetime.as_secs();
+    let may_end = wall_clock_s(&application, FOLLOWER).await? + 60 > ends_s;
     let failed = |status: Status| format!("a call of etcd's Auth failed: {status}");
     let connect = async |place: usize| {
         Client::connect(&*application.transport, &application.addresses[place]).await.map_err(failed)
@@ -172,7 +181,7 @@ async fn etcd_user(application: Application) -> Verdict {
         Ok((new, old))
     };
     let (new, old) = trying.await.map_err(failed)?;
-    let is_accepted = new.as_ref().err().is_none_or(|status| status.code == Code::Unavailable);
+    let is_accepted = may_end || new.as_ref().err().is_none_or(|status| status.code == Code::Unavailable);
     expect(is_accepted && old.is_err(), || {
         format!("a new token got {new:?}, and after its password had changed {old:?}")
     })

@@ -103,7 +103,7 @@ impl Stream {
     pub(super) fn new(memory: &Share) -> Stream {
         Stream {
             watches: BTreeMap::new(),
-            watches_charge: memory.empty_charge(),
+            watches_charge: memory.lasting_charge(),
             queues_charge: memory.empty_charge(),
             other_ranges: 0,
             notices: VecDeque::new(),

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::locks::{AcquireOptions, ReleaseOptions, acquire, release, wait_time};
 use crate::front::calls::Deduplication;
-use crate::http::call::Call;
+use crate::http::call::{Arrival, Call};
 use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Json, Route};
@@ -79,7 +79,7 @@ struct Elected {
     session: u64,
 }
 
-async fn campaign(call: Call, options: CampaignOptions, value: Bytes) -> Result<Json<Leadership>> {
+async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Result<Json<Leadership>> {
     let max_bytes = MAX_CONTENTS_BYTES - election::encode(u64::MAX, &[]).len();
     if value.len() > max_bytes {
         return Err(Problem::new(
@@ -110,6 +110,8 @@ async fn campaign(call: Call, options: CampaignOptions, value: Bytes) -> Result<
         Err(problem) => {
             // A candidate that can never publish must not block the others. A leader stays one with its earlier value.
             if !matches!(leader(&call.cell().view(), &Principal::superuser(), &call.node()?), Ok(Some(_))) {
+                // The sequencer limits the release to the lock of this request, however late it is.
+                call.arrival = Arrival::now(call.cell(), call.headers());
                 release(call, ReleaseOptions { sequencer: Some(leadership.sequencer) }, ())
                     .await
                     .map_err(Problem::uncertain)?;

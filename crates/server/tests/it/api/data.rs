@@ -15,9 +15,9 @@ async fn files_are_raw_bytes_with_generations_as_tags() {
     let (put, get) = ("PUT /v1/files/a/gr%C3%BC%20n+", "GET /v1/files/a/gr%c3%bc%20n%2B");
     assert_eq!(api.with("If-None-Match: *").send(put, &bytes).await.ok()["created"], true);
     let file = api.ask(get).await;
-    assert_eq!((&file.body[..], file.header("etag")), (&bytes[..], "\"1\""));
+    assert_eq!((&file.body[..], file.header("bramah-generation")), (&bytes[..], "1"));
     api.with("If-None-Match: *").ask(put).await.fails(412, "generation_mismatch");
-    assert_eq!(api.with("If-Match: \"1\"").ask(put).await.header("etag"), "\"2\"");
+    assert_eq!(api.with("If-Match: \"1\"").ask(put).await.header("bramah-generation"), "2");
     assert_eq!(
         api.with("If-Match: 1").ask(put).await.fails(412, "generation_mismatch")["current_generation"],
         2

@@ -178,12 +178,16 @@ async fn too_many_ranges_are_refused_while_keys_can_still_be_watched() {
 #[tokio::test]
 async fn a_stream_with_huge_ranges_leaves_room_for_others() {
     const KEY_BYTES: usize = 16_000;
-    let (_replica, etcd) = alone().await;
+    let (replica, etcd) = alone().await;
     let huge = pb::WatchCreateRequest { key: vec![b'x'; KEY_BYTES].into(), ..Default::default() };
     let mut watches = etcd.watches().await;
     for _ in 0..(128_usize << 20).div_ceil(KEY_BYTES) {
         assert!(!watches.create(huge.clone()).await.canceled);
     }
-    assert!(watches.is_refused(huge.clone()).await);
-    etcd.watch(huge).await;
+    let mut more = 0;
+    while !watches.is_refused(huge.clone()).await {
+        more += KEY_BYTES;
+        assert!(more < 64 << 20, "a connection has more than half of the budget");
+    }
+    super::Etcd::at(&replica.server.client_address().to_string()).await.watch(huge).await;
 }
