@@ -1,5 +1,5 @@
-//! Locks, elections, sessions and watches, as in the guides in `docs/`. The example runs against a cell of
-//! one node that it starts itself: `cargo run --example locks`.
+//! Locks, elections, sessions, watches and recipes, as in the guides in `docs/`. The example runs against a cell of
+//! one replica that it starts itself: `cargo run --example locks`.
 
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     watching(&client).await?;
     copied(&client).await?;
     cached(&client).await?;
+    recipes(&client, 1).await?;
     client.close().await;
     cell.stop().await;
     Ok(())
@@ -165,4 +166,25 @@ async fn print_tree_changes(config: &TreeCache) {
             _ => {}
         }
     }
+}
+
+async fn recipes(client: &Client, parties: u64) -> Result<(), Error> {
+    let queue = client.queue("/mail");
+    queue.put("to Alice").await?;
+    let item = queue.take().await?;
+    println!("item {}: {}", item.number, String::from_utf8_lossy(&item.contents));
+
+    let entered = client.barrier("/round", parties).enter().await?;
+    // … the work …
+    entered.leave().await?;
+
+    let latch = client.latch("/shards-loaded");
+    latch.create(1).await?;
+    latch.count_down().await?;
+    latch.wait().await?;
+
+    let permit = client.semaphore("/uploads", 3)?.acquire().await?;
+    println!("uploading under {}", permit.sequencer());
+    permit.release().await?;
+    Ok(())
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::support::{BRAMAH, TestCell, finish, finish_within};
 
-const GUIDES: [&str; 11] = [
+const GUIDES: [&str; 13] = [
     "README.md",
     "docs/client.md",
     "docs/getting-started.md",
@@ -22,6 +22,8 @@ const GUIDES: [&str; 11] = [
     "docs/caching.md",
     "docs/discovery.md",
     "docs/http.md",
+    "docs/transactions.md",
+    "docs/recipes.md",
 ];
 
 /// A guide sleeps where its reader would wait for a command in the background. A busy machine may need longer, so the
@@ -78,7 +80,7 @@ fn url_of(cell: &TestCell) -> String {
     format!("http://{}", cell.layout.addresses().split(',').next().expect("a replica"))
 }
 
-fn repository() -> PathBuf {
+pub(crate) fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/bramah is two below").to_owned()
 }
 
@@ -225,6 +227,8 @@ fn the_examples_of_the_guides_run() {
         "the colour is blue",
         "2 nodes",
         "the cached colour is green",
+        "item 1: to Alice",
+        "uploading under /uploads",
     ];
     example_tells("locks", &of_locks);
     example_tells(

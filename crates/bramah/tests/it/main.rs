@@ -5,6 +5,7 @@ mod check;
 mod commands;
 mod demo;
 mod docs;
+mod docs_usage;
 mod etcd_commands;
 mod jobs;
 mod locks;
