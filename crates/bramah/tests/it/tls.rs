@@ -49,7 +49,9 @@ fn commands_connect_by_tls() {
     let sessions = stdout(&secure.run(&["--json", "session", "ls"]));
     assert!(sessions.contains("\"ann\""), "a certificate names its user: {sessions}");
     let status = json(&secure.run(&["--json", "status"]));
-    assert_eq!(status["replicas"][0]["warnings"], serde_json::json!([]), "{status}");
+    let warnings = status["replicas"][0]["warnings"].as_array().expect("a list");
+    let topics: Vec<_> = warnings.iter().map(|warning| &warning["about"]).collect();
+    assert_eq!(topics, ["anonymous"], "certificates are optional in this cell: {status}");
     assert_fails(&secure.cell.run(&["get", "/a"]), 1, &["this port speaks TLS only"]);
 
     until_success(|| secure.run(&["ready"]));
