@@ -148,7 +148,7 @@ impl Budget {
         let table = &mut *self.table.lock();
         let is_evicted = table.holders.get(&account.id).is_some_and(|holder| holder.evict.is_none());
         if bytes > before {
-            if is_evicted || (bytes > self.limit / 2 && need != Need::Taken) {
+            if is_evicted {
                 return Err(NoMemory);
             }
             let may_evict = need != Need::Optional;
@@ -301,6 +301,12 @@ impl Charge {
         let held = held.ok_or(NoMemory)?;
         let lasting = if self.is_lasting { usage.lasting - self.bytes + bytes } else { usage.lasting };
         let needed = held.saturating_sub(OWN_BYTES).next_multiple_of(STEP_BYTES);
+        let share = account.budget.limit / 2;
+        // Watches leave room for the messages of their streams.
+        let is_crowding = self.is_lasting && lasting > share - account.budget.limit / UNSENT_PART / 4;
+        if bytes > self.bytes && need != Need::Taken && (needed > share || is_crowding) {
+            return Err(NoMemory);
+        }
         let has_spare = needed + STEP_BYTES < usage.granted || (needed == 0 && usage.granted > 0);
         if needed > usage.granted || has_spare {
             account.budget.grant(account, usage.granted, needed, lasting, need)?;
@@ -392,6 +398,21 @@ mod tests {
         assert!(unread.len() == 8 && budget.share().take(3 * MIB / 2).is_ok());
         let _served = [(); 3].map(|()| budget.share().take(MIB).expect("another one makes room"));
         assert!(!is_evicted(&watches.share) && unread.iter().any(|charge| is_evicted(&charge.share)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn watches_stay_within_the_share_and_leave_room_for_messages() {
+        let share = Budget::new(64 * MIB).share();
+        let (mut watches, mut arriving) = (share.lasting_charge(), share.empty_charge());
+        loop {
+            arriving.resize_taken(OWN_BYTES).expect("it is in use already");
+            arriving.shrink(OWN_BYTES);
+            if watches.grow(OWN_BYTES / 2).is_err() {
+                break;
+            }
+        }
+        assert_eq!(watches.bytes(), 30 * MIB);
+        assert!(share.take(MIB).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
