@@ -8,8 +8,7 @@ use bramah_etcd::VERSION;
 use bramah_metrics::Kind::{Counter, Gauge, Histogram};
 use bramah_metrics::MetricsText;
 
-use super::keyspace_status;
-use super::report::Sources;
+use super::{Sources, keyspace_status};
 use crate::process;
 
 pub(super) fn write(sources: &Sources<'_>, status: &Status, counts: &Counts) -> String {

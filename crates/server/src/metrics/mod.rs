@@ -6,11 +6,13 @@ mod requests;
 mod traffic;
 mod keyspace;
 mod etcd_calls;
+mod sources;
 mod etcd_names;
 mod report;
 
 pub(crate) use etcd_calls::{CountedCall, EtcdCalls};
 pub(crate) use keyspace::keyspace_status;
-pub(crate) use report::{Sources, write};
+pub(crate) use report::write;
 pub(crate) use requests::{Arrival, RequestCounts, RequestKind, RequestOutcome};
+pub(crate) use sources::Sources;
 pub(crate) use traffic::Traffic;

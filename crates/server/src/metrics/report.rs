@@ -2,31 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use bramah_cell::{Cell, Counts, LinkStatus, Status};
+use bramah_cell::{Counts, LinkStatus, Status};
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::v1::{ScheduledBackups, Warning};
 
-use super::{EtcdCalls, RequestCounts, Traffic, etcd_names, keyspace_status};
-use crate::admission::Budget;
+use super::{Sources, etcd_names, keyspace_status};
 use crate::process;
 use crate::warnings::TOPICS;
-
-/// Where the metrics come from.
-pub(crate) struct Sources<'a> {
-    pub(crate) cell: &'a Cell,
-    pub(crate) requests: &'a RequestCounts,
-    pub(crate) traffic: &'a Traffic,
-    pub(crate) warnings: &'a [Warning],
-    pub(crate) backups: Option<ScheduledBackups>,
-    /// How many connections clients may have.
-    pub(crate) max_connections: usize,
-    pub(crate) keyspace_watches: usize,
-    pub(crate) etcd_calls: &'a EtcdCalls,
-    pub(crate) failed_proposals: u64,
-    pub(crate) memory: &'a Budget,
-    /// The files with certificates, and when each stops working.
-    pub(crate) certificate_ends: &'a [(String, u64)],
-}
 
 /// The text format of Prometheus.
 pub(crate) fn write(sources: &Sources<'_>) -> String {

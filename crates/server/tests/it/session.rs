@@ -251,8 +251,9 @@ async fn an_answer_that_is_not_taken_pins_no_old_state() {
     stream.done(1, set("/large", 256 << 10)).await;
     stream.done(2, increment("/n", 1)).await;
     // Far more than the connection takes before they are read.
-    stream.send((3..103).map(|number| call(number, get("/large"))).collect(), 2);
-    stream.send(vec![call(103, get_counter("/n"))], 2);
+    let large = (3..103).map(|number| call(number, get("/large")));
+    // In the same request, because reads of different requests may overtake each other.
+    stream.send(large.chain([call(103, get_counter("/n"))]).collect(), 2);
     // The reads are let through meanwhile, and wait for room.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(counter(&alone.single("", increment("/n", 1)).await), 2);

@@ -183,6 +183,7 @@ async fn a_password_may_be_given_as_its_hash_and_is_not_empty_then() {
     etcd.must(methods::AUTHENTICATE, password("ann", "other")).await;
 }
 
+/// Guarantee A-9.
 #[tokio::test]
 async fn a_replica_that_requires_an_identity_serves_only_probes_and_signing_in_to_strangers() {
     let mut options = ServerOptions::default();
