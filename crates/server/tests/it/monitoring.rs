@@ -142,8 +142,9 @@ async fn metrics_follow_the_link_to_each_peer() {
     const UP: &str = "bramah_peer_link_up{peer=\"2\"}";
     let mut cell = TestCell::start(3).await.expect("a cell");
     let address = first_address(&cell);
+    // The counts of a replica may start again while the cell is being founded.
+    until(address, &[(UP, 1.0), ("etcd_server_has_leader", 1.0)]).await;
     metrics_with_link(&cell).await;
-    until(address, &[(UP, 1.0)]).await;
     cell.kill(2).await;
     until(address, &[(UP, 0.0), ("bramah_peer_link_up{peer=\"3\"}", 1.0)]).await;
     let text = metrics(address).await;
