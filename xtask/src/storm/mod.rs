@@ -153,8 +153,10 @@ pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<Strin
 /// Whether a fault has an effect, and the cell survives it, in a short storm without other faults. Among others, some
 /// faults seldom find the situation that they need.
 fn counts_alone(program: &Path, fault: &str) -> bool {
-    let arguments = ["--seconds", "12", "--far-apart", "0", "--faults", fault].map(str::to_owned);
-    one(program, 2, &arguments).is_ok_and(|report| {
+    // Restores cannot be chosen. They are counted in the seeds that have an archive.
+    let (seed, chosen) = if fault == "restore from the archive" { (3, "crash") } else { (2, fault) };
+    let arguments = ["--seconds", "12", "--far-apart", "0", "--faults", chosen].map(str::to_owned);
+    one(program, seed, &arguments).is_ok_and(|report| {
         report["faults"][fault].as_u64() > Some(0)
             && report["anomalies"].as_array().is_some_and(Vec::is_empty)
     })
