@@ -10,7 +10,7 @@ use crate::docs::repository;
 /// The words of a command, up to where the shell would end it.
 fn words(command: &str) -> Vec<String> {
     let (mut words, mut quote) = (vec![String::new()], None);
-    for letter in command.chars() {
+    for letter in command.replace(" 2>", " >").chars() {
         let word = words.last_mut().expect("there is always one");
         match (quote, letter) {
             (None, '\'' | '"') => quote = Some(letter),
@@ -49,8 +49,8 @@ fn commands(page: &str) -> Vec<(String, bool)> {
 }
 
 fn is_placeholder(word: &str) -> bool {
-    word.contains(['$', '…'])
-        || word.chars().all(|letter| letter.is_ascii_uppercase() || "_:".contains(letter))
+    let is_in_capitals = !word.contains(char::is_lowercase) && word.contains(char::is_uppercase);
+    word.is_empty() || word.contains(['$', '…']) || is_in_capitals
 }
 
 fn usage_error(command: &str, must_be_complete: bool) -> Option<clap::Error> {
