@@ -126,3 +126,23 @@ impl Ages {
         self.0.front().filter(is_old).map_or(0, |(_, revision)| *revision)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// The newest revision that is too old after a week, if the leader looks once an hour.
+    fn too_old_after_a_week(age: Duration) -> i64 {
+        let (state, mut ages, began) = (State::default(), Ages::default(), Instant::now());
+        (0..7 * 24).map(|hours| ages.note(&state, began + hours * HOUR, age)).max().unwrap_or(0)
+    }
+
+    /// As in etcd, a watch of quiet keys can therefore resume after any time.
+    #[test]
+    fn by_default_no_history_is_too_old_after_a_week() {
+        assert_eq!(too_old_after_a_week(EtcdOptions::default().history_age), 0);
+        assert_eq!(too_old_after_a_week(24 * HOUR), 1);
+    }
+}
