@@ -227,5 +227,11 @@ async fn prometheus_reads_the_metrics() {
     drop(input);
     let output = in_time(promtool.wait_with_output()).await.expect("it ends");
     let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}\n{text}", String::from_utf8_lossy(&said));
+    let said = String::from_utf8_lossy(&said);
+    // etcd has gauges whose names end in `_total`, and its dashboards need these names.
+    let is_inherited = |line: &str| line.starts_with("etcd_") && line.ends_with(r#""_total" suffix"#);
+    assert!(
+        output.status.success() || (!said.is_empty() && said.lines().all(is_inherited)),
+        "{said}\n{text}"
+    );
 }
