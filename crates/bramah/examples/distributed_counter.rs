@@ -1,6 +1,6 @@
-//! One counter on three nodes. All of them increment it at the same time, and no increment is lost or counted
-//! twice when the leader dies in the middle. Then three workers elect one of them, which dies, and another
-//! one takes over. Run it with `cargo run --example distributed_counter`.
+//! One counter on three replicas. Workers at all three increment it concurrently, and no increment is lost or
+//! counted twice when the leader dies halfway through. Then three workers elect a leader, which dies, and another
+//! worker takes over. Run it with `cargo run --example distributed_counter`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const INCREMENTS_A_NODE: i64 = 1_000;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Each node gets the addresses of all, and a folder for its copy of the counter.
+    // Each replica gets the addresses of all members, and a folder for its copy of the counter.
     let folder = tempfile::tempdir()?;
     let mut reserved = Vec::new();
     let mut address = || reserve_address(&mut reserved);
@@ -43,8 +43,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let visitors = client.counter("/visitors");
     visitors.set(0).await?;
 
-    // A worker at each node. When its node dies, its client continues at another one. If the answer to an
-    // increment was lost, the client sends it again with the same number, so that it counts once.
+    // One worker per replica. When a replica dies, its client fails over to another one. If the response to an
+    // increment is lost, the client retries with the same request number, so the increment counts once.
     let mut workers = Vec::new();
     for node in 0..addresses.len() {
         let builder = Client::builder().addresses(&addresses[..]);
@@ -87,8 +87,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Three workers compete for one job. Each has its own runtime: shutting it down stops everything of the
-/// worker, as if its machine were gone. Its session expires, and its leadership ends with it.
+/// Three workers compete for one job. Each has its own runtime: shutting it down stops all of the worker's tasks,
+/// as if its machine were gone. Its session expires, and its leadership ends with it.
 async fn elect(addresses: &[String]) -> Result<(), Box<dyn std::error::Error>> {
     let (elected, mut leaders) = tokio::sync::mpsc::channel(3);
     let mut workers = BTreeMap::new();
@@ -111,7 +111,7 @@ async fn elect(addresses: &[String]) -> Result<(), Box<dyn std::error::Error>> {
 
 async fn campaign(addresses: Vec<String>, number: u64, elected: tokio::sync::mpsc::Sender<(u64, u64)>) {
     let leading = async {
-        // With a short lease, a dead worker is replaced soon.
+        // With a short lease, a dead worker is replaced quickly.
         let client =
             Client::builder().addresses(&addresses[..]).lease(Duration::from_secs(2)).connect().await?;
         let leadership = client.election("/job").campaign(format!("worker {number}")).await?;
@@ -125,7 +125,8 @@ async fn campaign(addresses: Vec<String>, number: u64, elected: tokio::sync::mps
     }
 }
 
-/// An unused address. While its socket is in `reserved`, the system gives it to nobody else, but a node can listen there.
+/// An unused address. While its socket is in `reserved`, the system assigns it to nobody else, but a replica can
+/// listen on it.
 fn reserve_address(reserved: &mut Vec<TcpSocket>) -> std::io::Result<String> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

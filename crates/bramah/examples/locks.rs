@@ -1,5 +1,5 @@
-//! Locks, elections, sessions, watches and recipes, as in the guides in `docs/`. The example runs against a cell of
-//! one replica that it starts itself: `cargo run --example locks`.
+//! Locks, elections, sessions, watches and recipes, as in the guides in `docs/`. The example runs against a
+//! single-replica cell that it starts itself: `cargo run --example locks`.
 
 use std::time::Duration;
 

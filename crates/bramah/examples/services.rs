@@ -1,8 +1,8 @@
-//! Registers an instance of a service, follows the service, and calls it by its name. Run it with `cargo run
-//! --example services`.
+//! Registers a service instance, follows the service, and calls it by name. Run it with
+//! `cargo run --example services`.
 //!
-//! With `--measure`, it prints how long it takes until a registration is in the snapshot of a follower at
-//! another replica of a cell of three, and the same for a removal.
+//! With `--measure`, it prints how long registrations and removals take to reach a registry follower that is
+//! connected to another replica of a three-replica cell.
 
 use std::time::{Duration, Instant};
 

@@ -42,12 +42,12 @@ use crate::settings::table::{Default, Kind, SETTINGS};
 const EXIT_CODES: &str = "\
 Exit codes:
   0  done
-  1  not done, and the output says why: not found, another generation, a demo that found a loss, …
-  2  wrong usage: a flag, a setting or an argument
-  3  certainly not done, because no replica or no leader could be reached: it is safe to try again
+  1  not done; the output says why (not found, generation mismatch, a failed demo, …)
+  2  usage error: an invalid flag, setting or argument
+  3  definitely not done, because no replica or no leader was reachable: it is safe to retry
   4  may have been done: check before you try again
 
-The client retries by itself, and no retry takes effect twice. Exit code 4 means that the timeout expired after the command was sent.";
+The client retries automatically, and a retried command never takes effect twice. Exit code 4 means that the timeout expired after the command was sent.";
 
 /// A coordination service: replicated files, directories, counters and locks that survive the loss of machines.
 #[derive(Debug, Parser)]
@@ -62,7 +62,7 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// Parses the arguments of this process, beginning with the name of the program.
+    /// Parses the arguments of this process, starting with the binary name.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut cli = Self::try_parse_from(arguments)?;
         cli.shared.separate_addresses();
@@ -76,16 +76,16 @@ impl Cli {
 pub enum Command {
     /// Run one replica of a cell
     Server(ServerArgs),
-    /// Check the machine, the settings and the other replicas, before a replica starts or while it runs. Takes the
-    /// settings of `bramah server`, and changes nothing
+    /// Check the machine, the settings and the other replicas, before a replica starts or while it runs. Accepts
+    /// the same settings as `bramah server` and changes nothing
     Check(ServerArgs),
-    /// Run a whole cell in one process, for development; it keeps its data
+    /// Run a development cell in one process; its data persists across restarts
     Dev(DevArgs),
     /// Forward HTTP, gRPC, WebSocket, TCP and UDP traffic to the instances of a service
     Proxy(ProxyArgs),
-    /// Start three replicas, kill the leader, and check that no count is lost
+    /// Start three replicas, kill the leader, and check that no increment is lost
     Demo(DemoArgs),
-    /// Put load on a cell and measure it
+    /// Benchmark a cell
     Bench(BenchArgs),
     /// Increment, read and set counters
     #[command(subcommand)]
@@ -96,9 +96,9 @@ pub enum Command {
     Set(SetArgs),
     /// Create a directory
     Mkdir(MkdirArgs),
-    /// List a directory; names of directories end with /, those of counters with #
+    /// List a directory; directory names end with /, counter names with #
     Ls(LsArgs),
-    /// Show the kind of a node, its generations and its revisions
+    /// Show a node's kind, generations and revisions
     Stat(PathArgs),
     /// Delete a file, a counter or an empty directory
     Rm(RmArgs),
@@ -108,28 +108,28 @@ pub enum Command {
     Lock(LockArgs),
     /// Take part in an election and run a command while leading, or show the leader
     Elect(ElectArgs),
-    /// Print the changes of a node, or run a command for each
+    /// Print changes to a node, or run a command for each change
     Watch(WatchArgs),
-    /// Register, find, watch and check the instances of services
+    /// Register, look up, watch and health-check service instances
     #[command(subcommand)]
     Service(ServiceCommand),
-    /// Run a command as an instance of a service, registered while the command runs and its health check passes
+    /// Run a command as a service instance, registered while the command runs and its health check passes
     Run(RunServiceArgs),
-    /// Do several operations in one step, provided that all guards hold
+    /// Apply several operations atomically if all guards hold
     Txn(TxnArgs),
     /// Show and change who may access a node
     #[command(subcommand)]
     Acl(AclCommand),
-    /// Show and limit how much a directory holds
+    /// Show and set directory quotas
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Show sessions
+    /// Show and end sessions
     #[command(subcommand)]
     Session(SessionCommand),
-    /// Run a command that ends together with another process
+    /// Run a command that exits when another process does
     #[command(hide = true)]
     Tied(TiedArgs),
-    /// Run a command for another process, and end it when that process asks for it or dies
+    /// Run a command for another process, and stop it on request or when that process dies
     #[command(hide = true)]
     Supervise(SuperviseArgs),
     /// Report which signals a process group receives
@@ -138,32 +138,32 @@ pub enum Command {
     /// Exit by SIGINT
     #[command(hide = true)]
     Interrupted,
-    /// Create keys and tokens, which prove to the cell who a client is
+    /// Create and revoke authentication tokens, and create token keys
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Create certificates for TLS
+    /// Create and inspect TLS certificates
     #[command(subcommand)]
     Cert(CertCommand),
     /// Show the role, log, lag, disk and memory of every replica
     Status(StatusArgs),
-    /// Check whether one replica, the first of --addresses, serves clients
+    /// Check whether the first replica in --addresses is ready to serve clients
     Ready(ReadyArgs),
     /// Show a live view of the cell: replicas, requests, locks, sessions and problems
     Top(TopArgs),
     /// Show, add, replace and remove the replicas of the cell
     #[command(subcommand)]
     Member(MemberCommand),
-    /// Make, list and check backups, or start a new cell from them
+    /// Create, list and verify backups, or restore a new cell from them
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Show the keyspace that clients of etcd use, or fill it from etcd
+    /// Inspect the etcd keyspace, or import it from an etcd cluster
     #[command(subcommand)]
     Etcd(EtcdCommand),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completions(CompletionsArgs),
     /// Write a man page for each command to a folder
     ManPages(ManPagesArgs),
-    /// Print the reference page of all settings
+    /// Print the settings reference
     #[command(hide = true)]
     Settings,
 }
@@ -207,51 +207,51 @@ pub enum CounterCommand {
         /// The new value
         #[arg(default_value_t = 0, allow_negative_numbers = true)]
         value: i64,
-        /// Set the counter only if it has this value now
+        /// Set the counter only if this is its current value
         #[arg(long, allow_negative_numbers = true)]
         expect: Option<i64>,
     },
 }
 
-/// `bramah member …`. It is safe to repeat each change.
+/// `bramah member …`. Every change is safe to repeat.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
     /// List the members
     Ls,
     /// Add a replica as a learner. Start it with --join, add it here, and promote it once it has caught up
     Add {
-        /// Its number, which the cell has never used, and its addresses, such as 4=10.0.0.4:7502/10.0.0.4:7501
+        /// An ID that the cell has never used, and the addresses, such as 4=10.0.0.4:7502/10.0.0.4:7501
         #[arg(value_name = "ID=PEERS/CLIENTS", value_parser = input::member)]
         member: input::MemberAddresses,
     },
-    /// Give learners a vote, once they have caught up
+    /// Promote learners to voters once they have caught up
     Promote(MemberIds),
-    /// Turn voters into learners, which have no vote
+    /// Demote voters to learners, which do not vote
     Demote(MemberIds),
-    /// Remove members permanently; their numbers cannot be used again
+    /// Remove members permanently; their IDs cannot be reused
     Remove(MemberIds),
-    /// Give the vote of a member to another replica, and remove the member
+    /// Transfer a member's vote to another replica, and remove the member
     Replace {
         /// The member to remove
         #[arg(value_name = "OLD", value_parser = input::number)]
         old: u64,
-        /// The replica that takes its place: the number of a member, or ID=PEERS/CLIENTS to add it first
+        /// The replacement: a member ID, or ID=PEERS/CLIENTS to add it first
         #[arg(value_name = "NEW", value_parser = parse_new_member)]
         new: NewMember,
     },
     /// Change the addresses of a member
     SetAddress {
-        /// Its number and its new addresses, such as 3=10.0.0.9:7502/10.0.0.9:7501
+        /// The member ID and the new addresses, such as 3=10.0.0.9:7502/10.0.0.9:7501
         #[arg(value_name = "ID=PEERS/CLIENTS", value_parser = input::member)]
         member: input::MemberAddresses,
     },
     /// Make exactly these members the voters, in one joint change; all others become learners
     Voters(MemberIds),
-    /// Start a new cell from the data of one replica, when most replicas are lost permanently
+    /// Start a new cell from one replica's data after a majority is permanently lost
     ///
-    /// First make sure that the lost replicas stay off, stop the one that remains, and wait a minute, in which clients
-    /// notice that they may have lost their locks. The command then shows what the replica has, and changes nothing
-    /// until you type the name of the cell.
+    /// First make sure that the lost replicas stay down, and stop the surviving one. Wait a minute, so that clients
+    /// notice that they may have lost their locks. The command shows what data the replica has, and changes nothing
+    /// until you type the cell name.
     Recover(RecoverArgs),
 }
 
@@ -269,7 +269,7 @@ pub struct RecoverArgs {
 /// Members.
 #[derive(Debug, Args)]
 pub struct MemberIds {
-    /// The numbers of the members
+    /// The member IDs
     #[arg(value_name = "ID", required = true, value_parser = input::number)]
     pub ids: Vec<u64>,
 }
@@ -277,7 +277,7 @@ pub struct MemberIds {
 /// The replica that takes the place of another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMember {
-    /// Its number.
+    /// The replica ID.
     pub id: u64,
     /// Its addresses, if it is not a member yet.
     pub addresses: Option<input::MemberAddresses>,
@@ -297,8 +297,8 @@ pub struct SetArgs {
     /// The file, such as /a/b/c
     #[arg(value_parser = input::node)]
     pub path: String,
-    /// The contents. Put -- before contents that may look like a flag. '-' reads standard input, and so does
-    /// leaving the contents out, unless standard input is /dev/null
+    /// The contents. Put -- before contents that may look like a flag. '-' reads standard input. So does omitting
+    /// the contents, unless standard input is /dev/null
     #[arg(allow_hyphen_values = true)]
     pub value: Option<OsString>,
     /// Read the contents from this file
@@ -332,7 +332,7 @@ pub struct LsArgs {
     /// Also show the kind, length, generation and revision of each entry
     #[arg(short, long)]
     pub long: bool,
-    /// Print names alone, without / and #, in the form that other commands accept
+    /// Print only the names, without / and #, in the form that other commands accept
     #[arg(long, conflicts_with = "long")]
     pub names: bool,
 }
@@ -346,7 +346,7 @@ pub struct RmArgs {
     /// Delete only if the node has this content generation
     #[arg(long, conflicts_with = "recursive")]
     pub if_generation: Option<u64>,
-    /// Delete a directory and everything below it, in one step
+    /// Delete a directory and everything below it atomically
     #[arg(short, long)]
     pub recursive: bool,
 }
@@ -354,10 +354,10 @@ pub struct RmArgs {
 /// `bramah status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Also compare the state of the replicas by digest, which reads all of it in the background
+    /// Also compare the replicas' state digests; this reads the whole state in the background
     #[arg(long)]
     pub digest: bool,
-    /// Also report the state of the cell by the exit code. 0: all is well; 1: the cell works, but a replica or
+    /// Also report the cell's health in the exit code. 0: healthy; 1: the cell works, but a replica or
     /// a link is down or has a problem; 3: the cell has no leader or cannot be reached
     #[arg(long)]
     pub check: bool,
@@ -376,25 +376,24 @@ pub struct DevArgs {
     /// Number of replicas: 1 or 3
     #[arg(long, default_value_t = 1, value_parser = parse_replicas)]
     pub replicas: u64,
-    /// Folder for the data; created if it does not exist
+    /// Data folder; created if it does not exist
     #[arg(long, default_value = "./bramah-dev", value_parser = parse_path())]
     pub data: PathBuf,
-    /// Port for clients of replica 1. The port for peers is the next one, and each further replica uses ports
-    /// 10 higher
+    /// Client port of replica 1. Its peer port is one higher, and the ports of each additional replica are 10
+    /// higher
     #[arg(long, default_value_t = 7501, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub port_base: u16,
-    /// File with the key that verifies clients' tokens, from `bramah token key`; without it everybody is
-    /// anonymous
+    /// File with the key that verifies client tokens, from `bramah token key`; without it all clients are anonymous
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub token_key_file: Option<PathBuf>,
     /// Use TLS, with certificates that are created in the data folder
     #[arg(long)]
     pub tls: bool,
-    /// Further address at which replica 1 serves etcd's clients. Without it: 127.0.0.1:2379, if that is free and
-    /// --port-base is not changed
+    /// Additional address on which replica 1 serves etcd clients [default: 127.0.0.1:2379, if it is free and
+    /// --port-base is unchanged]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     pub etcd_listen: Option<String>,
-    /// How often an idle watch of etcd's keys hears of progress, if it asks for that
+    /// Interval between progress notifications for idle etcd watches that request them
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = crate::settings::etcd::progress_interval)]
     pub etcd_progress_interval: std::time::Duration,
 }
@@ -407,7 +406,7 @@ fn parse_replicas(text: &str) -> Result<u64, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
-        _ => Err("it must be 1 or 3: 1 is the simplest, 3 survive the loss of one".into()),
+        _ => Err("it must be 1 or 3: 1 is the simplest, and 3 replicas survive the loss of one".into()),
     }
 }
 
@@ -417,7 +416,7 @@ pub struct DemoArgs {
     /// Total number of increments
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub increments: u64,
-    /// Number of concurrent callers, each of which waits for its answer before its next call
+    /// Number of concurrent callers, each with one request in flight
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=4_096))]
     pub workers: u64,
     /// Number of counters that share the increments
@@ -426,10 +425,11 @@ pub struct DemoArgs {
     /// How many times to kill the leader, at regular intervals
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub kills: u64,
-    /// Show services instead: send requests through the proxy while servers start, slow down, die and leave
+    /// Demonstrate service discovery instead: send requests through the proxy while servers start, slow down, die
+    /// and leave
     #[arg(long, conflicts_with_all = ["increments", "counters", "kills", "keep"])]
     pub services: bool,
-    /// With --services: how long to watch each step, in seconds
+    /// With --services: duration of each step, in seconds
     #[arg(long, default_value_t = 3.0, requires = "services", value_parser = parse_act_seconds)]
     pub act_seconds: f64,
     /// Leave the cell running at the end, and print how to use it and how to stop it
@@ -463,24 +463,25 @@ pub enum Workload {
     /// One caller writes a file that all clients watch. Each event delivered to a client counts as an
     /// operation; the latency is that of the writes
     Watch,
-    /// Keep a session with a connection and a watch for each client and send nothing else, to measure what idle
-    /// clients cost the replicas
+    /// Hold a session, a connection and a watch per client and send nothing else, to measure the cost of idle
+    /// clients on the replicas
     Idle,
-    /// One caller writes without pause and prints a line for each acknowledged write
+    /// One caller writes continuously and prints a line for each acknowledged write
     Probe,
-    /// With --protocol etcd: overwrite a random key by the transaction that Kubernetes uses
+    /// With --protocol etcd: overwrite a random key with the transaction that Kubernetes uses
     Update,
-    /// One thread reads random files from the cache of a client
+    /// One thread reads random files from the client cache
     CachedRead,
-    /// One caller writes a file that all clients cache, ten times a second or at --rate, and another one other files
+    /// One caller writes a file that all clients cache, ten times a second or at --rate, while another caller
+    /// writes other files
     CachedWrite,
-    /// Keep --clients sessions, or leases of etcd, alive as --connections applications would, and count those that are lost
+    /// Keep --clients sessions or etcd leases alive over --connections connections, and count how many are lost
     Sessions,
-    /// With --protocol etcd: read a random key without consensus, to measure what a call alone costs
+    /// With --protocol etcd: read a random key without consensus, to measure the per-request overhead
     SerializableRead,
 }
 
-/// Which replicas the connections of a benchmark go to.
+/// Which replicas a benchmark connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum BenchRoute {
     /// Spread evenly over all addresses
@@ -494,7 +495,7 @@ pub enum BenchRoute {
 pub enum Protocol {
     /// Bramah's own protocol
     Bramah,
-    /// The v3 gRPC API of etcd, for comparison
+    /// The etcd v3 gRPC API, for comparison
     Etcd,
 }
 
@@ -504,13 +505,13 @@ pub struct BenchArgs {
     /// The operation to repeat
     #[arg(long, value_enum, ignore_case = true, default_value_t = Workload::Write)]
     pub workload: Workload,
-    /// Number of callers, each of which waits for its answer before its next call
+    /// Number of callers, each with one request in flight
     #[arg(long, default_value_t = 64, value_parser = parse_count)]
     pub clients: usize,
-    /// Number of connections that the callers share [default: 16, or one for each caller if there are fewer]
+    /// Number of connections that the callers share [default: 16, or one per caller if there are fewer]
     #[arg(long, value_parser = parse_count)]
     pub connections: Option<usize>,
-    /// Which replicas the connections go to
+    /// Which replicas to connect to
     #[arg(long, value_enum, ignore_case = true, default_value_t = BenchRoute::Spread)]
     pub route: BenchRoute,
     /// How long to measure, in seconds
@@ -522,7 +523,7 @@ pub struct BenchArgs {
     /// Number of files to write or read
     #[arg(long, default_value_t = 10_000, value_parser = parse_count)]
     pub keys: usize,
-    /// Size of the contents of a file
+    /// Size of each file in bytes
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u64).range(0..=262_144))]
     pub value_bytes: u64,
     /// Number of counters to increment
@@ -531,17 +532,17 @@ pub struct BenchArgs {
     /// The protocol to use
     #[arg(long, value_enum, ignore_case = true, default_value_t = Protocol::Bramah)]
     pub protocol: Protocol,
-    /// Process ids of the servers on this machine, to measure their CPU time [default for bramah: the replicas
+    /// Process IDs of the servers on this machine, to measure their CPU time [default for bramah: the replicas
     /// report it]
     #[arg(long, value_delimiter = ',')]
     pub server_pids: Vec<u32>,
-    /// Number of threads of the load generator
+    /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = parse_count)]
     pub threads: usize,
-    /// With `--workload probe` and etcd: timeout of a try, after which the next address is tried
+    /// With `--workload probe` and etcd: timeout per attempt, after which the next address is tried
     #[arg(long, default_value = "200ms", value_parser = input::duration)]
     pub try_timeout: Duration,
-    /// Calls a second of all callers together [default: as many as possible]
+    /// Total requests per second across all callers [default: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
 }
@@ -553,12 +554,12 @@ fn parse_count(text: &str) -> Result<usize, String> {
     }
 }
 
-/// `bramah server`: one flag for each row of the table of settings.
+/// `bramah server`: one flag per row of the settings table.
 #[derive(Clone, Debug)]
 pub struct ServerArgs {
     /// The settings file.
     pub config: Option<PathBuf>,
-    /// Process whose death ends this one.
+    /// Exit when this process dies.
     pub exit_with_parent: Option<u32>,
     /// The settings given as flags.
     pub flags: Vec<Given>,

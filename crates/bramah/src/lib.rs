@@ -1,4 +1,4 @@
-//! The `bramah` program: the replica, the commands and the demo. It is a library only for its tests.
+//! The `bramah` binary: the replica, the commands and the demo. It is a library only for its tests.
 
 pub mod input;
 mod numbers;

@@ -55,7 +55,7 @@ fn start_writer() -> std::io::Result<&'static LineQueue> {
     std::thread::Builder::new().name("stderr".to_owned()).spawn(move || {
         loop {
             queue.write_next(&mut std::io::stderr(), |lines| {
-                tracing::error!(lines, "dropped lines of the log, because standard error was too slow");
+                tracing::error!(lines, "dropped log lines because standard error was too slow");
             });
         }
     })?;

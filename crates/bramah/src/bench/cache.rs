@@ -105,9 +105,7 @@ async fn fill(cache: &Cache, paths: &[String]) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    Err(Failure::refused(
-        "the files do not stay in the cache, which has 64 MiB; use fewer --keys or --value-bytes",
-    ))
+    Err(Failure::refused("the files do not fit in the 64 MiB cache; reduce --keys or --value-bytes"))
 }
 
 /// `--clients` sessions, each with its own connection, cache one file. A caller writes it, and then all read it, which must

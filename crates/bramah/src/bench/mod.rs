@@ -218,8 +218,10 @@ fn unavailable(error: String) -> Failure {
 /// A benchmark without a successful call has no result.
 fn verdict(measured: &Measured) -> Result<(), Failure> {
     match (&measured.first_error, measured.latency.is_empty()) {
-        (Some(error), true) => Err(Failure::refused(format!("no call succeeded; the first error: {error}"))),
-        (None, true) => Err(Failure::refused("no call was answered in time; increase --seconds")),
+        (Some(error), true) => {
+            Err(Failure::refused(format!("no request succeeded; the first error: {error}")))
+        }
+        (None, true) => Err(Failure::refused("no request completed in time; increase --seconds")),
         _ => Ok(()),
     }
 }

@@ -149,7 +149,7 @@ async fn list_leases(addresses: &[String]) -> Result<HashSet<i64>, String> {
 async fn keep_leases(addresses: Vec<String>, first: usize, leases: Vec<i64>) {
     for address in addresses.iter().cycle().skip(first) {
         if let Err(status) = renew_at(address, &leases).await {
-            tracing::debug!(address, %status, "the stream of keep-alives has failed");
+            tracing::debug!(address, %status, "the keep-alive stream failed");
         }
         sleep(LEASE / 3 / PARTS).await;
     }

@@ -11,13 +11,13 @@ use crate::input;
 /// `bramah cert …`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Create an authority: ca.pem, which is public, and ca.key, which signs certificates
+    /// Create a certificate authority: ca.pem, which is public, and ca.key, which signs certificates
     Authority {
         /// Folder for the files; created if it does not exist
         #[arg(long, default_value = ".", value_parser = parse_path())]
         folder: PathBuf,
     },
-    /// Create the certificate of a replica, with its key in the same file
+    /// Create a replica certificate, with its key in the same file
     Member {
         /// Name of the cell
         #[arg(long, env = "BRAMAH_CELL")]
@@ -29,7 +29,7 @@ pub enum CertCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Create a certificate that proves who a user is, with its key in the same file
+    /// Create a client certificate for a user, with its key in the same file
     User {
         /// The principal, as written in ACLs
         principal: String,
@@ -48,10 +48,10 @@ pub enum CertCommand {
 /// How to sign a certificate, and where to write it.
 #[derive(Debug, clap::Args)]
 pub struct Signing {
-    /// Folder with the ca.pem and ca.key of the authority
+    /// Folder with the certificate authority's ca.pem and ca.key
     #[arg(long, default_value = ".", value_parser = parse_path())]
     pub folder: PathBuf,
-    /// File to write; an existing one is replaced in one step [default: the name with .pem, in the folder]
+    /// File to write; an existing one is replaced atomically [default: the name with .pem, in the folder]
     #[arg(long, value_parser = parse_path())]
     pub file: Option<PathBuf>,
     /// How long the certificate is valid, such as 90d

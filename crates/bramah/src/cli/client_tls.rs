@@ -1,4 +1,4 @@
-//! Flags with which every command connects by TLS.
+//! Global TLS flags.
 
 use std::path::PathBuf;
 
@@ -6,20 +6,20 @@ use clap::Args;
 
 use super::path::parse_path_or_none;
 
-/// How commands connect by TLS. One of these flags, or `https://` in an address, is enough for them to do so.
+/// Client TLS options. Any of these flags, or `https://` in an address, enables TLS.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ClientTls {
-    /// PEM file with the authority that signed the certificates of the replicas; commands then connect by TLS, as
-    /// with https:// in --addresses [default: the authorities that this system trusts]
+    /// PEM file with the CA that signed the replica certificates; enables TLS, as does https:// in --addresses
+    /// [default: the system's trusted CAs]
     #[arg(long, global = true, help_heading = "Flags of every command", value_name = "FILE", env = "BRAMAH_CA_FILE", value_parser = parse_path_or_none())]
     pub ca_file: Option<PathBuf>,
-    /// PEM file with a certificate that proves who you are; a token takes precedence
+    /// PEM file with a client certificate to authenticate with; a token takes precedence
     #[arg(long, global = true, help_heading = "Flags of every command", value_name = "FILE", env = "BRAMAH_CERT_FILE", value_parser = parse_path_or_none())]
     pub cert_file: Option<PathBuf>,
-    /// PEM file with the key of the certificate [default: the file of the certificate]
+    /// PEM file with the certificate's private key [default: the certificate file]
     #[arg(long, global = true, help_heading = "Flags of every command", value_name = "FILE", env = "BRAMAH_CERT_KEY_FILE", value_parser = parse_path_or_none())]
     pub cert_key_file: Option<PathBuf>,
-    /// The name in the certificates of the replicas [default: the host in each address]
+    /// Name to expect in the replica certificates [default: the host in each address]
     #[arg(
         long,
         global = true,

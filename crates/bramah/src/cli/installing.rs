@@ -17,8 +17,8 @@ pub struct ManPagesArgs {
 /// `bramah ready`.
 #[derive(Debug, Args)]
 pub struct ReadyArgs {
-    /// Only check that the replica works, even if the cell has no leader. A replica that fails this check can be
-    /// restarted; a restart does not help one that only waits for the others
+    /// Check liveness only, so that a replica passes even if the cell has no leader. Restart a replica that fails
+    /// this check; a restart does not help one that is only waiting for the others
     #[arg(long)]
     pub alive: bool,
 }

@@ -10,11 +10,11 @@ use crate::input;
 /// A command that runs for as long as `bramah` holds something.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Time between SIGTERM and SIGKILL when the command has to end
+    /// Time between SIGTERM and SIGKILL when the command must be stopped
     #[arg(long, default_value = "5s", value_parser = input::duration)]
     pub grace: Duration,
-    /// Exit code if the command was not run or was stopped [default: one of 1 to 4, which the command may use
-    /// as well]
+    /// Exit code if the command was not run or was stopped [default: 1 to 4, which the command itself may also
+    /// return]
     #[arg(long, value_name = "CODE")]
     pub failure_code: Option<u8>,
     /// The command to run and its arguments, after --
@@ -48,7 +48,7 @@ pub struct SuperviseArgs {
     /// Monotonic clock in milliseconds when the lease ends; without it, the holder reports it later
     #[arg(long)]
     pub held_until: Option<u64>,
-    /// Leave the processes running that the command leaves behind when it ends by itself
+    /// Do not kill processes that remain after the command exits by itself
     #[arg(long)]
     pub leave: bool,
     /// The command and its arguments, after --

@@ -1,4 +1,4 @@
-//! The command line of locks, elections, watches, transactions, ACLs, quotas and sessions.
+//! Arguments of the commands for locks, elections, watches, transactions, ACLs, quotas and sessions.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub struct LockArgs {
     /// The node to lock; a missing node is created as a file
     #[arg(required = true, value_parser = input::node)]
     pub name: Option<String>,
-    /// Share the lock with others that use --shared
+    /// Acquire the lock in shared mode, together with other --shared holders
     #[arg(long, conflicts_with = "count")]
     pub shared: bool,
     /// Let up to this many clients hold the lock at once (a semaphore)
@@ -29,8 +29,8 @@ pub struct LockArgs {
     /// How long to wait for the lock; 0s: do not wait [default: no limit]
     #[arg(long, value_parser = input::duration)]
     pub wait: Option<Duration>,
-    /// If this process dies without releasing the lock, nobody gets it for this long; at most 60s [default: the
-    /// value of --grace]
+    /// If this process dies without releasing the lock, nobody can acquire it for this long; at most 60s [default:
+    /// the value of --grace]
     #[arg(long, value_parser = parse_lock_delay)]
     pub lock_delay: Option<Duration>,
     /// The command to run while the lock is held, and how to stop it.
@@ -57,13 +57,13 @@ pub enum LockCommand {
 /// `bramah elect`.
 #[derive(Debug, Args)]
 pub struct ElectArgs {
-    /// The election: a file that says who leads
+    /// The election file, which names the current leader
     #[arg(value_parser = input::node)]
     pub name: String,
-    /// What to publish while this process leads, such as its address [default: host name and process id]
+    /// Value to publish while this process is the leader, such as its address [default: host name and process ID]
     #[arg(long)]
     pub value: Option<String>,
-    /// Do not take part: print the leader, and each new leader
+    /// Do not campaign; print the current leader and each new one
     #[arg(long)]
     pub observe: bool,
     /// With --observe: exit after printing this many lines
@@ -76,11 +76,11 @@ pub struct ElectArgs {
     /// Time between SIGTERM and SIGKILL for the command when leadership is lost
     #[arg(long, default_value = "5s", value_parser = input::duration)]
     pub grace: Duration,
-    /// Exit code if the command was not run or was stopped [default: one of 1 to 4, which the command may use
-    /// as well]
+    /// Exit code if the command was not run or was stopped [default: 1 to 4, which the command itself may also
+    /// return]
     #[arg(long, value_name = "CODE")]
     pub failure_code: Option<u8>,
-    /// The command to run while this process leads, after --
+    /// The command to run while this process is the leader, after --
     #[arg(last = true, required_unless_present = "observe", value_name = "COMMAND")]
     pub command_line: Vec<OsString>,
 }
@@ -94,20 +94,19 @@ pub struct WatchArgs {
     /// Include everything below the node
     #[arg(short, long)]
     pub subtree: bool,
-    /// Start with the events after this revision, as far as the cell still keeps them
+    /// Start with the events after this revision, if the cell still retains them
     #[arg(long)]
     pub from: Option<u64>,
-    /// Include events of locks
+    /// Include lock events
     #[arg(long)]
     pub locks: bool,
     /// Exit after this many events
     #[arg(long)]
     pub count: Option<u64>,
-    /// When this process is asked to end, it passes the signal on to the running command, and sends SIGKILL
-    /// after this time
+    /// Time between forwarding a termination signal to the running command and sending SIGKILL
     #[arg(long, default_value = "5s", value_parser = input::duration)]
     pub grace: Duration,
-    /// Command to run for each event, after --. It gets the event in BRAMAH_PATH, BRAMAH_EVENT and
+    /// Command to run for each event, after --. It receives the event in BRAMAH_PATH, BRAMAH_EVENT and
     /// BRAMAH_REVISION; the event `gap` means that events up to this revision may be missing
     #[arg(last = true, value_name = "COMMAND")]
     pub command_line: Vec<OsString>,
@@ -117,13 +116,13 @@ pub struct WatchArgs {
 #[derive(Debug, Args)]
 #[command(after_help = TXN_HELP)]
 pub struct TxnArgs {
-    /// A guard; may be repeated. The operations of --then are done only if all guards hold
+    /// A guard; may be repeated. The --then operations are applied only if all guards hold
     #[arg(long = "if", value_name = "GUARD")]
     pub guards: Vec<String>,
-    /// An operation to do if all guards hold; may be repeated
+    /// An operation to apply if all guards hold; may be repeated
     #[arg(long = "then", value_name = "OPERATION")]
     pub then: Vec<String>,
-    /// An operation to do if a guard does not hold; may be repeated
+    /// An operation to apply if a guard does not hold; may be repeated
     #[arg(long = "else", value_name = "OPERATION")]
     pub otherwise: Vec<String>,
     /// Read the transaction from this file [default: standard input, if none of these flags is given]
@@ -140,14 +139,13 @@ Operations:
   set PATH CONTENTS      mkdir PATH             rm PATH
   incr PATH NUMBER       reset PATH NUMBER      rm-tree PATH
 
-Put a PATH that contains blanks in quotes: --then \"rm '/a b'\". CONTENTS is the rest of the text, unchanged. \
---parents before the PATH of set and mkdir creates missing directories. Either all operations take effect, in one \
-step, or none.
+Quote a PATH that contains spaces: --then \"rm '/a b'\". CONTENTS is the rest of the text, unchanged. \
+--parents before the PATH of set and mkdir creates missing directories. The transaction is atomic: either all operations take effect or none does.
 
 In a file, each line begins with if, then or else, followed by the same text as after the flag. Lines that begin \
 with '#' are comments.
 
-Exit code 0: the guards held; 1: they did not hold, and the operations of --else were done.";
+Exit code 0: the guards held; 1: they did not hold, and the --else operations were applied.";
 
 /// `bramah acl …`.
 #[derive(Debug, Subcommand)]
@@ -165,7 +163,7 @@ pub enum AclCommand {
         #[arg(long = "admin", value_name = "PRINCIPAL", required = true)]
         admins: Vec<String>,
     },
-    /// Set the names of a node's ACLs. An ACL is a file in /acl with one principal on each line; '' allows
+    /// Set the names of a node's ACLs. An ACL is a file in /acl with one principal per line; '' allows
     /// everybody
     Set {
         /// The node
@@ -186,14 +184,13 @@ pub enum AclCommand {
 /// `bramah quota …`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// Show how much a directory holds, and its limits
+    /// Show a directory's usage and limits
     Get {
         /// The directory
         #[arg(default_value = "/", value_parser = input::node)]
         path: String,
     },
-    /// Limit how much a directory holds, with everything below it; without a flag there is no limit of that
-    /// kind
+    /// Set the quota of a directory and everything below it; omitting a flag removes that limit
     Set {
         /// The directory
         #[arg(value_parser = input::node)]
@@ -201,7 +198,7 @@ pub enum QuotaCommand {
         /// Maximum number of nodes
         #[arg(long)]
         nodes: Option<u64>,
-        /// Maximum size of all contents, such as 65536 or 8GiB
+        /// Maximum total size of the contents, such as 65536 or 8GiB
         #[arg(long, value_parser = input::bytes)]
         bytes: Option<u64>,
     },
@@ -210,17 +207,17 @@ pub enum QuotaCommand {
 /// `bramah session …`.
 #[derive(Debug, Subcommand)]
 pub enum SessionCommand {
-    /// Show sessions: their clients, when they began, and what they hold
+    /// List sessions with their clients, start times and what they hold
     Ls,
-    /// Show the locks and the other handles of a session, and where its client is
+    /// Show a session's locks, other handles and client address
     Show {
-        /// The number of the session
+        /// The session ID
         #[arg(value_parser = input::number)]
         session: u64,
     },
-    /// End a session as if its lease had run out: its locks are free after their lock-delay
+    /// End a session as if its lease had expired: its locks become available after their lock-delay
     End {
-        /// The number of the session
+        /// The session ID
         #[arg(value_parser = input::number)]
         session: u64,
     },
@@ -229,7 +226,7 @@ pub enum SessionCommand {
 /// `bramah tree`.
 #[derive(Debug, Args)]
 pub struct TreeArgs {
-    /// The directory to begin at
+    /// The directory to start from
     #[arg(default_value = "/", value_parser = input::node)]
     pub path: String,
     /// Maximum number of levels to show
@@ -240,13 +237,13 @@ pub struct TreeArgs {
 /// `bramah token …`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Create a key for the tokens of a cell: a file that every replica needs as `token_key_file`
+    /// Create a token key for a cell; every replica needs this file as `token_key_file`
     Key {
         /// The file to create; it must not exist
         #[arg(value_parser = parse_path())]
         file: PathBuf,
     },
-    /// Create a token, which proves who its bearer is
+    /// Create a bearer token that authenticates a principal
     Create {
         /// The principal, as written in ACLs
         #[arg(required_unless_present = "superuser")]
@@ -254,7 +251,7 @@ pub enum TokenCommand {
         /// Create a token that no ACL restricts, for when everybody is locked out
         #[arg(long, conflicts_with = "principal")]
         superuser: bool,
-        /// The file with the key of the cell
+        /// File with the cell's token key
         #[arg(long, value_parser = parse_path())]
         key_file: PathBuf,
         /// How long the token is valid [default: no expiry; 1h for a superuser]

@@ -1,10 +1,10 @@
-//! Flags for the log of a command that runs for long. They are named like the settings of a replica.
+//! Logging flags of long-running commands. They have the same names as the replica settings.
 
 use clap::{Args, ValueEnum};
 
 use crate::input;
 
-/// Flags for the log.
+/// Logging flags.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Log")]
 pub struct LogArgs {
@@ -12,17 +12,17 @@ pub struct LogArgs {
     /// info,bramah_proxy=debug
     #[arg(long, default_value = "warn", value_name = "LEVEL", value_parser = input::log_filter)]
     pub log_level: String,
-    /// Format of the log; json writes one object on each line
+    /// Log format; json writes one object per line
     #[arg(long, value_enum, ignore_case = true, default_value_t = LogFormatName::Text)]
     pub log_format: LogFormatName,
 }
 
-/// Format of the log.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormatName {
-    /// Text for people
+    /// Human-readable text
     Text,
-    /// JSON for programs
+    /// Machine-readable JSON
     Json,
 }
 

@@ -43,33 +43,33 @@ pub struct ProxyArgs {
     /// Address to listen on for clients
     #[arg(long, default_value = "127.0.0.1:8080", value_name = "IP:PORT", value_parser = input::socket_address)]
     pub listen: SocketAddr,
-    /// Send requests to the instances of this service, and follow the changes in the registry of the cell
+    /// Send requests to the instances of this service, and track changes in the cell's service registry
     #[arg(long, conflicts_with = "to", value_name = "NAME")]
     pub service: Option<String>,
     /// With --service: use only instances with this tag
     #[arg(long, requires = "service", value_name = "TAG")]
     pub tag: Option<String>,
-    /// Addresses of the instances, HOST:PORT separated by commas, instead of a service
+    /// Comma-separated instance addresses (HOST:PORT) to use instead of a service
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_instance)]
     pub to: Vec<String>,
-    /// Serve the sessions of the cell at --addresses, as a replica without a vote or a log would. Of the other flags,
-    /// only --listen, --max-connections, --drain, --tls-cert, --tls-key and those for the log apply
+    /// Serve client sessions for the cell at --addresses, like a replica that has no vote and no log. Only
+    /// --listen, --max-connections, --drain, --tls-cert, --tls-key and the logging flags apply in this mode
     #[arg(long, conflicts_with_all = NOT_FOR_A_CELL)]
     pub cell: bool,
     /// What to forward: HTTP/1.1, HTTP/2 and gRPC requests, with upgrades; TCP connections; or UDP datagrams
     #[arg(long, value_enum, ignore_case = true, default_value_t = ProxyMode::Http)]
     pub mode: ProxyMode,
-    /// With --mode udp: number of datagrams with which an instance answers each datagram; an instance that sends
-    /// fewer has failed [default: unknown, so failures are not noticed]
+    /// With --mode udp: number of responses expected per datagram; an instance that sends fewer counts as failed
+    /// [default: unknown, so failures are not detected]
     #[arg(long, value_name = "COUNT")]
     pub udp_responses: Option<u32>,
-    /// Policy that picks the instance for a request
+    /// Load balancing policy
     #[arg(long, value_enum, ignore_case = true, default_value_t = ProxyPolicy::Automatic)]
     pub policy: ProxyPolicy,
-    /// Key for the maglev and ring policies: header:NAME, cookie:NAME, or source for the address of the client
+    /// Hash key for the maglev and ring policies: header:NAME, cookie:NAME, or source (the client address)
     #[arg(long, value_name = "WHAT", value_parser = parse_hash_by)]
     pub hash_by: Option<HashBy>,
-    /// Number of threads [default: one for each core]
+    /// Number of threads [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pub workers: Option<u16>,
     /// HTTP version for connections to instances; gRPC always uses HTTP/2
@@ -78,10 +78,10 @@ pub struct ProxyArgs {
     /// Also answer DNS queries for all services of the cell on this address, as replicas do
     #[arg(long, requires = "service", value_name = "IP:PORT", value_parser = input::socket_address)]
     pub dns_listen: Option<SocketAddr>,
-    /// With --dns-listen: the domain in which a service is found as <service>.service.<cell>.<domain>
+    /// With --dns-listen: the domain under which a service resolves as <service>.service.<cell>.<domain>
     #[arg(long, default_value = "internal", value_name = "DOMAIN")]
     pub dns_domain: String,
-    /// With --dns-listen: resolvers for all other names, so that a machine can use this proxy as its only
+    /// With --dns-listen: upstream resolvers for all other names, so that a machine can use this proxy as its only
     /// resolver
     #[arg(long, requires = "dns_listen", value_name = "IP:PORT,…", value_delimiter = ',', value_parser = input::socket_address)]
     pub dns_forward: Vec<SocketAddr>,
@@ -100,7 +100,7 @@ pub struct ProxyArgs {
     /// The log.
     #[command(flatten)]
     pub log: LogArgs,
-    /// Process whose death ends this one.
+    /// Exit when this process dies.
     #[arg(long, hide = true, value_name = "PID")]
     pub exit_with_parent: Option<u32>,
 }
@@ -109,10 +109,10 @@ pub struct ProxyArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "TLS")]
 pub struct ProxyTls {
-    /// PEM file with the certificate to show to clients, followed by its intermediate certificates
+    /// PEM file with the certificate to present to clients, followed by its intermediate certificates
     #[arg(long, requires = "tls_key", value_name = "FILE", value_parser = parse_path())]
     pub tls_cert: Option<PathBuf>,
-    /// PEM file with the private key of the certificate
+    /// PEM file with the certificate's private key
     #[arg(long, requires = "tls_cert", value_name = "FILE", value_parser = parse_path())]
     pub tls_key: Option<PathBuf>,
     /// Use TLS to connect to the instances
@@ -121,7 +121,7 @@ pub struct ProxyTls {
     /// PEM file with the root certificates that the instances' certificates must chain to
     #[arg(long, requires = "upstream_tls", value_name = "FILE", value_parser = parse_path())]
     pub upstream_ca: Option<PathBuf>,
-    /// The name in the instances' certificates [default: the address of each instance]
+    /// Name to expect in the instances' certificates [default: the address of each instance]
     #[arg(long, requires = "upstream_tls", value_name = "NAME")]
     pub upstream_name: Option<String>,
 }
@@ -130,31 +130,31 @@ pub struct ProxyTls {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub struct ProxyLimits {
-    /// Maximum number of client connections; further ones are closed
+    /// Maximum number of client connections; excess connections are closed
     #[arg(long, default_value_t = 20_000, value_name = "COUNT")]
     pub max_connections: usize,
-    /// Maximum number of requests at once; further ones are answered with 503
+    /// Maximum number of concurrent requests; excess requests get a 503 response
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
     pub max_requests: usize,
-    /// Maximum size of a request's head in bytes, at least 8KiB
+    /// Maximum request head size in bytes, at least 8KiB
     #[arg(long, default_value = "16KiB", value_name = "BYTES", value_parser = parse_head_bytes)]
     pub max_head: u64,
     /// Maximum number of headers in a request
     #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub max_headers: u16,
-    /// Maximum size of a request's body in bytes
+    /// Maximum request body size in bytes
     #[arg(long, default_value = "1GiB", value_name = "BYTES", value_parser = input::bytes)]
     pub max_body: u64,
     /// Timeout from the first byte of a request to the end of its head
     #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = parse_time)]
     pub head_timeout: Duration,
-    /// Timeout for client connections without a request
+    /// Timeout for idle client connections
     #[arg(long, default_value = "75s", value_name = "DURATION", value_parser = parse_time)]
     pub idle_timeout: Duration,
-    /// Timeout from the end of a request to the beginning of its answer
+    /// Timeout from the end of a request to the start of its response
     #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = parse_time)]
     pub request_timeout: Duration,
-    /// Timeout for one try of a request that can be retried [default: the value of --request-timeout]
+    /// Timeout per attempt for a retryable request [default: the value of --request-timeout]
     #[arg(long, value_name = "DURATION", value_parser = parse_time)]
     pub try_timeout: Option<Duration>,
     /// Idle timeout for bodies, tunnels and UDP flows
@@ -163,13 +163,13 @@ pub struct ProxyLimits {
     /// Timeout for connecting to an instance
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = parse_time)]
     pub connect_timeout: Duration,
-    /// How long to keep an unused connection to an instance; less if the instance asks for less
+    /// How long to keep an idle connection to an instance, unless the instance asks for a shorter time
     #[arg(long, default_value = "4s", value_name = "DURATION", value_parser = parse_time)]
     pub upstream_idle_timeout: Duration,
-    /// Maximum number of tries for a request; 1: no retries
+    /// Maximum number of attempts per request; 1: no retries
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10))]
     pub tries: u32,
-    /// How long to finish requests that are under way when the proxy is asked to stop
+    /// How long to wait for in-flight requests on shutdown
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = parse_time)]
     pub drain: Duration,
 }
@@ -209,19 +209,19 @@ pub enum ProxyPolicy {
     SmoothWeighted,
     /// A random instance, in proportion to the weights
     WeightedRandom,
-    /// The instance with the fewest requests under way
+    /// The instance with the fewest requests in flight
     LeastRequest,
     /// The less busy of two random instances
     P2c,
     /// The faster of two random instances
     Ewma,
-    /// The same instance for the same key, by a Maglev table
+    /// The same instance for the same key, using a Maglev table
     Maglev,
-    /// The same instance for the same key, by a hash ring
+    /// The same instance for the same key, using a hash ring
     Ring,
-    /// Like maglev, but no instance gets more than 1.25 times the mean
+    /// Like maglev, but no instance gets more than 1.25 times the mean load
     BoundedMaglev,
-    /// Like ring, but no instance gets more than 1.25 times the mean
+    /// Like ring, but no instance gets more than 1.25 times the mean load
     BoundedRing,
 }
 
@@ -259,12 +259,12 @@ fn parse_hash_by(text: &str) -> Result<HashBy, String> {
     match text.split_once(':') {
         None if text == "source" => Ok(HashBy::Source),
         Some(("header", name)) => {
-            name.parse().map(HashBy::Header).map_err(|_| format!("{name:?} is not the name of a header"))
+            name.parse().map(HashBy::Header).map_err(|_| format!("{name:?} is not a valid header name"))
         }
         // A cookie's name has the letters of a header's (RFC 6265 §4.1.1).
         Some(("cookie", name)) => match name.parse().map(HashBy::Header) {
             Ok(_) => Ok(HashBy::Cookie(name.into())),
-            Err(_) => Err(format!("{name:?} is not the name of a cookie")),
+            Err(_) => Err(format!("{name:?} is not a valid cookie name")),
         },
         _ => Err("write header:NAME, cookie:NAME or source".into()),
     }

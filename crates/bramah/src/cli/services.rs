@@ -16,7 +16,7 @@ pub enum ServiceCommand {
         /// The service
         #[arg(value_parser = parse_name)]
         service: String,
-        /// The name of the instance, unique in its service
+        /// The instance name, unique within the service
         #[arg(value_parser = parse_name)]
         id: String,
         /// IP address or host name at which the instance can be reached
@@ -31,7 +31,7 @@ pub enum ServiceCommand {
         /// The service
         #[arg(value_parser = parse_name)]
         service: String,
-        /// The name of the instance
+        /// The instance name
         #[arg(value_parser = parse_name)]
         id: String,
     },
@@ -42,7 +42,7 @@ pub enum ServiceCommand {
         /// The service
         #[arg(value_parser = parse_name)]
         service: String,
-        /// Only instances that get calls: all except critical ones
+        /// Only instances that receive traffic: all except critical ones
         #[arg(long)]
         healthy: bool,
         /// Only instances with this tag
@@ -54,15 +54,15 @@ pub enum ServiceCommand {
         /// The service
         #[arg(value_parser = parse_name)]
         service: String,
-        /// Print only changes from this revision on, as far as the cell still keeps them, and not the list
+        /// Skip the list and print the changes from this revision on, if the cell still retains them
         #[arg(long)]
         from: Option<u64>,
         /// Exit after this many changes; the list does not count
         #[arg(long)]
         count: Option<u64>,
     },
-    /// Run the health checks of permanently registered instances and store the results; if several processes do
-    /// this for a service, one is active
+    /// Run the health checks of permanently registered instances and store the results; if several processes check
+    /// the same service, only one is active
     Check {
         /// The service
         #[arg(value_parser = parse_name)]
@@ -76,7 +76,7 @@ pub struct RunServiceArgs {
     /// The service that the command is an instance of
     #[arg(long, value_parser = parse_name)]
     pub service: String,
-    /// The name of the instance [default: host name and port]
+    /// The instance name [default: host name and port]
     #[arg(long, value_parser = parse_name)]
     pub id: Option<String>,
     /// IP address or host name at which the instance can be reached [default: the address from which this host
@@ -101,16 +101,16 @@ pub struct InstanceArgs {
     /// The port on which the instance serves
     #[arg(long)]
     pub port: u16,
-    /// Its share of the calls in relation to other instances; 0: no new calls
+    /// The instance's share of requests relative to other instances; 0: no new requests
     #[arg(long, default_value_t = 1)]
     pub weight: u32,
-    /// The zone it is in
+    /// The instance's zone
     #[arg(long, value_parser = parse_name)]
     pub zone: Option<String>,
     /// A tag to select instances by; may be repeated
     #[arg(long = "tag", value_name = "TAG", value_parser = parse_name)]
     pub tags: Vec<String>,
-    /// Further metadata; may be repeated
+    /// Additional metadata; may be repeated
     #[arg(long = "meta", value_name = "KEY=VALUE", value_parser = parse_meta)]
     pub metadata: Vec<(String, String)>,
     /// Check that the instance accepts TCP connections
@@ -119,20 +119,20 @@ pub struct InstanceArgs {
     /// Check that the instance answers GET PATH with a 2xx status
     #[arg(long, value_name = "PATH")]
     pub check_http: Option<String>,
-    /// Check that the instance reports SERVING by the gRPC health protocol, for the service with this name or,
-    /// without a name, as a whole
+    /// Check that the instance reports SERVING over the gRPC health protocol, for the named service or, without a
+    /// name, for the whole server
     #[arg(long, value_name = "SERVICE", num_args = 0..=1, default_missing_value = "")]
     pub check_grpc: Option<String>,
-    /// Time between two checks
+    /// Interval between health checks
     #[arg(long, default_value = "5s", value_parser = input::duration, requires = "check")]
     pub interval: Duration,
-    /// Timeout of a check
+    /// Health check timeout
     #[arg(long, default_value = "1s", value_parser = input::duration, requires = "check")]
     pub check_timeout: Duration,
-    /// Number of better results in a row that improve the health of the instance
+    /// Number of consecutive better results needed to raise the instance's health
     #[arg(long, default_value_t = 2, requires = "check")]
     pub rise: u32,
-    /// Number of worse results in a row that lower the health of the instance
+    /// Number of consecutive worse results needed to lower the instance's health
     #[arg(long, default_value_t = 3, requires = "check")]
     pub fall: u32,
 }

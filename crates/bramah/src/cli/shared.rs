@@ -12,14 +12,14 @@ use crate::input;
 /// The addresses of a cell that `bramah dev` starts.
 pub const DEFAULT_ADDRESSES: &str = "127.0.0.1:7501,127.0.0.1:7511,127.0.0.1:7521";
 
-/// With this before one address, commands connect by TLS.
+/// This prefix on any address enables TLS.
 pub(super) const HTTPS: &str = "https://";
 
 /// Flags of every command.
 #[derive(Clone, Debug, Args)]
 pub struct Shared {
-    /// Client addresses of some replicas of the cell, HOST:PORT or https://HOST:PORT separated by commas; the
-    /// first one that answers is used
+    /// Comma-separated client addresses of one or more replicas, as HOST:PORT or https://HOST:PORT; the first one
+    /// that responds is used
     #[arg(long, global = true, help_heading = "Flags of every command", env = "BRAMAH_ADDRESSES", default_value = DEFAULT_ADDRESSES, value_parser = parse_addresses)]
     pub addresses: Vec<String>,
     /// Format of results and errors; json prints one object on one line
@@ -28,7 +28,7 @@ pub struct Shared {
     /// The same as --output json
     #[arg(long, global = true, help_heading = "Flags of every command")]
     pub json: bool,
-    /// File with the token that proves who you are; without it you are anonymous
+    /// File with your authentication token; without it you are anonymous
     #[arg(long, global = true, help_heading = "Flags of every command", env = "BRAMAH_TOKEN_FILE", value_parser = parse_path_or_none())]
     pub token_file: Option<PathBuf>,
     /// TLS.
@@ -40,7 +40,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Whether the output is for people or for programs.
+    /// Whether the output is JSON.
     pub fn is_json(&self) -> bool {
         self.json || self.output == Output::Json
     }
@@ -82,12 +82,12 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     if good.contains(&timeout) { Ok(timeout) } else { Err("it must be from 1ms to 60s".into()) }
 }
 
-/// Format of the output.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// Text for people
+    /// Human-readable text
     Text,
-    /// JSON for programs
+    /// Machine-readable JSON
     Json,
 }
 

@@ -12,7 +12,7 @@ use crate::settings;
 /// `bramah snapshot …`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Write a backup of the cell to a file, while the cell keeps running
+    /// Write a backup of the running cell to a file
     Save {
         /// The file or s3://BUCKET/NAME; an existing one is replaced once the new backup is complete. '-' writes to standard output
         #[arg(value_parser = parse_path())]
@@ -32,25 +32,25 @@ pub enum SnapshotCommand {
     },
     /// Show the scheduled backups, and the times that can be restored
     List {
-        /// The folder or s3://BUCKET/PREFIX of `backup.to`
+        /// The folder or s3://BUCKET/PREFIX set in `backup.to`
         #[arg(value_parser = parse_path())]
         from: PathBuf,
         /// The object store.
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Show the largest deletions in the archive, each with the moment to restore
+    /// Show the largest deletions in the archive, each with the point to restore to
     Deletions(DeletionsArgs),
     /// Check that everything can be restored: replay the archive, compare digests, and restore into a temporary folder
     Verify(SearchArgs),
-    /// Create the data folder of a new cell that begins with a backup, or with a moment in the archive
+    /// Create the data folder of a new cell from a backup or from a point in time in the archive
     Restore(RestoreArgs),
 }
 
 /// How to reach the object store of an `s3://` address.
 #[derive(Debug, Args)]
 pub struct StoreArgs {
-    /// URL of an object store other than that of Amazon
+    /// URL of an S3-compatible object store [default: Amazon S3]
     #[arg(long, value_name = "URL", env = "BRAMAH_BACKUP_ENDPOINT")]
     pub backup_endpoint: Option<String>,
     /// Region of the bucket
@@ -58,13 +58,13 @@ pub struct StoreArgs {
     pub backup_region: String,
 }
 
-/// Which part of which history a command goes through.
+/// The history and time range that a command scans.
 #[derive(Debug, Args)]
 pub struct SearchArgs {
-    /// The folder or s3://BUCKET/PREFIX of `backup.to`
+    /// The folder or s3://BUCKET/PREFIX set in `backup.to`
     #[arg(value_parser = parse_path())]
     pub from: PathBuf,
-    /// Begin at this time, such as 2026-12-22T10:00:00Z or '2h ago' [default: at the oldest backup]
+    /// Start at this time, such as 2026-12-22T10:00:00Z or '2h ago' [default: at the oldest backup]
     #[arg(long, value_name = "TIME", value_parser = input::time)]
     pub since: Option<u64>,
     /// The history, as `bramah snapshot list` shows it [default: the latest]
@@ -81,7 +81,7 @@ pub struct DeletionsArgs {
     /// Where to search.
     #[command(flatten)]
     pub search: SearchArgs,
-    /// Only count nodes and keys whose names begin like this
+    /// Count only nodes and keys with this prefix
     #[arg(long)]
     pub prefix: Option<String>,
     /// How many deletions to show
@@ -92,13 +92,14 @@ pub struct DeletionsArgs {
 /// `bramah snapshot restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// A backup, or the folder or s3://BUCKET/PREFIX of `backup.to`; '-' reads standard input and needs --yes
+    /// A backup, or the folder or s3://BUCKET/PREFIX set in `backup.to`; '-' reads standard input and needs --yes
     #[arg(value_name = "FROM", value_parser = parse_path())]
     pub file: PathBuf,
-    /// The moment: a time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N [default: as late as possible]
+    /// The point to restore to: a time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N [default: the
+    /// latest possible]
     #[arg(long, value_name = "MOMENT", value_parser = input::moment)]
     pub until: Option<Until>,
-    /// The history, as `bramah snapshot list` shows it [default: the one that the cell had at that moment]
+    /// The history, as `bramah snapshot list` shows it [default: the cell's history at that point]
     #[arg(long, value_name = "ID", value_parser = input::history)]
     pub history: Option<u64>,
     /// The object store.
@@ -107,7 +108,7 @@ pub struct RestoreArgs {
     /// The data folder of the first replica; it must be empty or missing
     #[arg(long, env = "BRAMAH_DATA", value_parser = parse_path())]
     pub data: PathBuf,
-    /// Number and addresses of this replica, such as 1=10.0.0.1:7502/10.0.0.1:7501
+    /// ID and addresses of this replica, such as 1=10.0.0.1:7502/10.0.0.1:7501
     #[arg(long, value_name = "ID=PEERS/CLIENTS", value_parser = input::member)]
     pub member: input::MemberAddresses,
     /// Name of the new cell [default: the name of the old one]

@@ -9,7 +9,7 @@ use crate::input;
 /// `bramah top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// Time between refreshes, 200 ms to 60 s
+    /// Refresh interval, from 200ms to 60s
     #[arg(long, default_value = "1s", value_parser = parse_interval)]
     pub interval: Duration,
     /// Print one screen and exit; the default when the output is not a terminal

@@ -23,7 +23,7 @@ pub async fn acl(shared: &Shared, command: AclCommand) -> Result<(), Failure> {
             );
             if keeps_etcd {
                 text += &format!(
-                    "\nclients of etcd use this cell, so {ETCD_FILE} allows everybody: list their principals there"
+                    "\netcd clients use this cell, so {ETCD_FILE} allows everybody: list their principals there"
                 );
             }
             let answer = json!({ "acl": "admins", "admins": admins, "keyspace_left_open": keeps_etcd });

@@ -56,7 +56,7 @@ fn check(name: &str) -> Result<(), Failure> {
     let is_a_line = !name.is_empty() && name.trim() == name && !name.chars().any(char::is_control);
     match is_a_line && name != "*" && !name.contains('#') {
         true => Ok(()),
-        false => Err(Failure::usage(format!("{name:?} is not the name of one principal"))),
+        false => Err(Failure::usage(format!("{name:?} is not a single principal name"))),
     }
 }
 

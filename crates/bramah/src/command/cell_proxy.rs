@@ -25,7 +25,7 @@ pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals)
     let (stop, stopped) = oneshot::channel::<()>();
     let mut serving = tokio::spawn(proxy.serve(async { _ = stopped.await }));
     tokio::select! {
-        _ = &mut serving => return Err(Failure::refused("the proxy has stopped by itself; its log says why")),
+        _ = &mut serving => return Err(Failure::refused("the proxy stopped unexpectedly; see its log for the cause")),
         () = signals.next() => drop(stop),
     }
     let drain = args.limits.drain;
@@ -35,6 +35,6 @@ pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals)
             Failure::refused(format!("some connections did not end within {drain:?} and were closed"))
                 .with_next("allow more time with --drain")
         }),
-        () = signals.next() => Err(Failure::refused("a second signal came before all calls had ended")),
+        () = signals.next() => Err(Failure::refused("a second signal came before all requests had finished")),
     }
 }

@@ -26,7 +26,7 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
         CertCommand::Authority { folder } => {
             let file = create_authority(&folder)?;
             let text = format!(
-                "created the authority {}; keep {AUTHORITY_KEY} beside it secret, because it signs certificates",
+                "created the authority {}; keep {AUTHORITY_KEY} (in the same folder) secret, because it signs certificates",
                 file.display()
             );
             printer.answer(text, json!({ "ca_file": file, "ca_key_file": folder.join(AUTHORITY_KEY) }))

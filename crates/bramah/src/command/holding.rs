@@ -62,7 +62,7 @@ async fn first_doubt(
             LockStatus::Lost(reason) => return why(&reason),
             _ => doubted.await,
         }
-        "the cell cannot be reached, and the lease has run out".to_owned()
+        "the cell cannot be reached, and the lease has expired".to_owned()
     };
     tokio::select! {
         reason = lost => why(&reason),
@@ -157,7 +157,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_in_doubt_already_is_seen() {
         let lost = || pending::<LostReason>();
-        let out_of_reach = "the cell cannot be reached, and the lease has run out";
+        let out_of_reach = "the cell cannot be reached, and the lease has expired";
         assert_eq!(first_doubt(pending(), || LockStatus::InJeopardy, lost()).await, out_of_reach);
         assert_eq!(first_doubt(ready(()), || LockStatus::Held, lost()).await, out_of_reach);
         let deleted = || LockStatus::Lost(LostReason::NodeDeleted);

@@ -25,7 +25,7 @@ pub async fn run(shared: &Shared, args: LockArgs) -> Result<(), Failure> {
             job::finish(&mut signals, done, shared.is_json(), args.run.failure_code)
         }
         (None, None) => Err(Failure::usage(
-            "the name of the lock is missing: give a node, such as /jobs/backup, or `ls` to show locks",
+            "the lock name is missing: give a node, such as /jobs/backup, or `ls` to show locks",
         )),
     }
 }

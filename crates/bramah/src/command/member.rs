@@ -48,13 +48,13 @@ pub async fn run(shared: &Shared, command: MemberCommand) -> Result<(), Failure>
         }
         MemberCommand::SetAddress { member } => {
             let done = format!(
-                "replica {} has the address {} for peers and {} for clients",
+                "replica {} has the peer address {} and the client address {}",
                 member.id, member.peers, member.clients
             );
             (MemberChange::SetAddress(addresses(member)), done)
         }
         MemberCommand::Voters(MemberIds { ids }) => {
-            (MemberChange::Voters(ids.clone()), says(&ids, "with a vote; all other members: without"))
+            (MemberChange::Voters(ids.clone()), says(&ids, "now voting; all other members are learners"))
         }
     };
     let members = change_at_any(shared, &change).await?;

@@ -68,7 +68,7 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
             .with_next("allow more time with --drain")),
         },
         () = signals.next() => {
-            let failure = Failure::refused("a second signal came before all requests had ended");
+            let failure = Failure::refused("a second signal came before all requests had finished");
             log::finish(Some(&failure), shared.is_json());
             std::process::exit(crate::output::Exit::Refused.code().into())
         }

@@ -53,7 +53,7 @@ async fn living(shared: &Shared, remains: &SurvivingData) -> Result<Vec<ReplicaS
 fn check_understood<'a>(mut errors: impl Iterator<Item = &'a Error>) -> Result<(), Failure> {
     match errors.find(|error| error.code() == Code::Unauthenticated) {
         Some(error) => Err(Failure::refused(format!("a member answers, and may have newer data: {error}"))
-            .with_next("give the flags with which `bramah status` reaches it, such as --ca-file")),
+            .with_next("pass the flags that `bramah status` needs to reach it, such as --ca-file")),
         None => Ok(()),
     }
 }
@@ -107,7 +107,7 @@ fn describe(remains: &SurvivingData, living: &[ReplicaStatus], data: &Path) -> S
          known to be committed\n  state         {} nodes at revision {}\nThe other members:\n{}{incomplete}\n\
          Everything that the cell acknowledged after entry {last_index} will be lost: this replica cannot know \
          whether there was any. If another replica still has its data, look there first. Recover from the one whose \
-         newest entry has the highest term and, among these, the highest number.\n\nReplica {} becomes a new \
+         newest entry has the highest term and, among these, the highest index.\n\nReplica {} becomes a new \
          cell. All sessions end, and with them locks, ephemeral nodes and registered instances. The other \
          replicas cannot join the new cell with their old data: make sure that none of them is started \
          again.\n",

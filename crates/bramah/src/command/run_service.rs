@@ -75,9 +75,10 @@ fn default_id(host: &str, port: u16) -> Result<String, Failure> {
     // The distinguishing part of a long host name may be anywhere, so the checksum covers all of it.
     let short =
         format!("{}-{:08x}-{port}", name[..name.len().min(MAX_HOST_BYTES)].trim_matches('-'), sum(host));
-    [whole, short].into_iter().find(|id| is_name(id)).ok_or_else(|| {
-        Failure::usage("the name of this host cannot be used as the name of an instance; set one with --id")
-    })
+    [whole, short]
+        .into_iter()
+        .find(|id| is_name(id))
+        .ok_or_else(|| Failure::usage("the host name is not a valid instance name; set one with --id"))
 }
 
 /// FNV-1a with 32 bits, which must be the same in all versions.

@@ -204,7 +204,7 @@ fn backups(replicas: &[Replica]) -> String {
         format!("newest backup: {}{age}\n", backups.newest)
     });
     let lag = known().filter_map(|backups| backups.archive_lag_ms).min();
-    let archive = lag.map(|lag_ms| format!("archive of the log: {} behind\n", roughly(lag_ms)));
+    let archive = lag.map(|lag_ms| format!("log archive: {} behind\n", roughly(lag_ms)));
     newest.into_iter().chain(archive).collect()
 }
 

@@ -109,7 +109,7 @@ fn key(file: &Path) -> Result<TokenKey, Failure> {
     TokenKey::read(file).map_err(|error| match file.exists() {
         true => Failure::usage(error.to_string()),
         false => Failure::usage(error.to_string())
-            .with_next("use the key of the replicas, or create the first one with `bramah token key`"),
+            .with_next("use the replicas' key, or create the first one with `bramah token key`"),
     })
 }
 
@@ -124,6 +124,6 @@ fn make_key(file: &Path) -> Result<(), Failure> {
 /// The time of expiry in seconds since 1970.
 fn expires(valid: Duration) -> Result<u64, Failure> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_err(|_| Failure::refused("the clock of this machine is before 1970; correct it"))?;
+    let now = now.map_err(|_| Failure::refused("the system clock is set before 1970; correct it"))?;
     Ok((now + valid).as_secs())
 }

@@ -242,7 +242,7 @@ fn kind_name(stat: &Stat) -> &'static str {
         bramah_client::Kind::Directory => "directory",
         bramah_client::Kind::File => "file",
         bramah_client::Kind::Counter => "counter",
-        _ => "unknown to this program",
+        _ => "unknown to this binary",
     }
 }
 

@@ -43,7 +43,7 @@ pub async fn run(shared: &Shared, args: DemoArgs) -> Result<(), Failure> {
 
 async fn demo(shared: &Shared, args: &DemoArgs) -> Result<(), Failure> {
     let executable = std::env::current_exe()
-        .map_err(|error| Failure::refused(format!("cannot find the executable of this program: {error}")))?;
+        .map_err(|error| Failure::refused(format!("cannot find the `bramah` executable: {error}")))?;
     let progress = Progress::new(args.increments, shared.is_json());
     progress.event("starting three replicas on this machine");
     if env!("OPT_LEVEL") == "0" {

@@ -38,7 +38,7 @@ pub(super) async fn run(shared: &Shared, args: &DemoArgs) -> Result<(), Failure>
 
 async fn demo(shared: &Shared, args: &DemoArgs) -> Result<(), Failure> {
     let executable = std::env::current_exe()
-        .map_err(|error| Failure::refused(format!("cannot find the executable of this program: {error}")))?;
+        .map_err(|error| Failure::refused(format!("cannot find the `bramah` executable: {error}")))?;
     let display = Display::new(shared.is_json());
     display.say("starting three replicas on this machine");
     let cell = LocalCell::start(&executable, false, args.tls).await?;

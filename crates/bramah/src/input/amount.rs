@@ -8,7 +8,7 @@ use super::bare;
 pub fn number(text: &str) -> Result<u64, String> {
     match bare(text).parse::<u64>() {
         Ok(number) if number > 0 => Ok(number),
-        _ => Err(format!("{text:?} is not a whole number from 1")),
+        _ => Err(format!("{text:?} is not a positive integer")),
     }
 }
 

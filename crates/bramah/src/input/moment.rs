@@ -60,7 +60,7 @@ pub fn moment(text: &str) -> Result<Until, String> {
         Some(("etcd", digits)) => Ok(Until::KeyspaceRevision(number(digits)?)),
         Some(("entry", digits)) => Ok(Until::Entry(number(digits)?.unsigned_abs())),
         _ if number(text).is_ok() => Err(format!(
-            "write etcd:{shown} for a revision of etcd's keys, or revision:{shown} for one of the tree"
+            "write etcd:{shown} for a keyspace revision, or revision:{shown} for a tree revision"
         )),
         _ => time(text).map(Until::Time),
     }
@@ -70,9 +70,7 @@ pub fn moment(text: &str) -> Result<Until, String> {
 pub fn history(text: &str) -> Result<u64, String> {
     let text = bare(text);
     let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16 && !text.starts_with('+'));
-    id.ok_or_else(|| {
-        format!("{:?} is not the id of a history; `bramah snapshot list` shows them", shortened(text))
-    })
+    id.ok_or_else(|| format!("{:?} is not a history ID; `bramah snapshot list` shows them", shortened(text)))
 }
 
 #[cfg(test)]

@@ -14,9 +14,7 @@ pub fn path(text: &OsStr) -> Result<PathBuf, String> {
 pub fn path_in_settings(text: &str) -> Result<PathBuf, String> {
     let path = path(text.as_ref())?;
     match path.to_str().and_then(unfilled) {
-        Some(variable) => {
-            Err(format!("{variable} is not replaced by its value here; write the path in full"))
-        }
+        Some(variable) => Err(format!("{variable} is not expanded here; write the path in full")),
         None => Ok(path),
     }
 }
@@ -100,10 +98,7 @@ mod tests {
     #[test]
     fn variables_are_not_filled_in() {
         for text in ["$HOME/bramah", "${DATA}/b", "/no such/$NAME/b"] {
-            assert!(
-                path_in_settings(text).is_err_and(|error| error.contains("is not replaced by its value")),
-                "{text}"
-            );
+            assert!(path_in_settings(text).is_err_and(|error| error.contains("is not expanded")), "{text}");
         }
         assert_eq!(path_in_settings("/srv/share$/b"), Ok("/srv/share$/b".into()));
         let folder = tempfile::tempdir().expect("a temporary folder");

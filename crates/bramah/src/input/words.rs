@@ -25,7 +25,7 @@ impl<'text> Words<'text> {
                 let (word, after) = quoted(&text[1..], quote)
                     .ok_or_else(|| format!("the closing quote {quote} is missing"))?;
                 if !after.is_empty() && !after.starts_with(char::is_whitespace) {
-                    return Err(format!("a blank is missing after the closing quote {quote}"));
+                    return Err(format!("a space is missing after the closing quote {quote}"));
                 }
                 (word, after)
             }
@@ -81,7 +81,7 @@ mod tests {
         assert_eq!(all(r#""/a \"b\" \\ \c" /it's"#), Ok(vec![r#"/a "b" \ \c"#.into(), "/it's".into()]));
         assert_eq!(all(""), Ok(Vec::new()));
         assert!(all("'/a b").is_err_and(|error| error.contains("closing quote")));
-        assert!(all("'/a b'c").is_err_and(|error| error.contains("a blank is missing")));
+        assert!(all("'/a b'c").is_err_and(|error| error.contains("a space is missing")));
     }
 
     #[test]

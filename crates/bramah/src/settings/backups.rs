@@ -22,9 +22,9 @@ pub enum BackupPlace {
     S3 {
         /// The name of the bucket.
         bucket: String,
-        /// What the names of the objects begin with; may be empty.
+        /// The object name prefix; may be empty.
         prefix: String,
-        /// The URL of a store other than that of Amazon.
+        /// The URL of an S3-compatible store; `None` for Amazon S3.
         endpoint: Option<String>,
         /// The region.
         region: String,
@@ -62,7 +62,7 @@ impl BackupSettings {
     }
 }
 
-/// The settings for beginning a cell from backups.
+/// The settings for restoring a cell from backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreSettings {
     /// A backup, or where the backups are.

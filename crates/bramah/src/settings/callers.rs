@@ -22,7 +22,7 @@ pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(),
     let verifies_certificates = options.clients_tls.as_ref().is_some_and(|tls| tls.authorities.is_some());
     let verifies_tokens = options.token_keys.is_some() || values.get("token_key_file").is_some();
     if options.require_identity && !verifies_certificates && !verifies_tokens {
-        let why = "nobody could prove an identity: also set `tls.ca`, `clients.tls_ca` or `token_key_file`";
+        let why = "no client could authenticate: also set `tls.ca`, `clients.tls_ca` or `token_key_file`";
         return Err(describe(&values.require("require_identity")?, why));
     }
     Ok(())
@@ -49,7 +49,7 @@ fn ip_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
     let parse = |item: String| {
         item.trim_matches(['[', ']'])
             .parse()
-            .map_err(|_| format!("{item:?} is not one IP address, such as 10.0.0.7"))
+            .map_err(|_| format!("{item:?} is not a single IP address, such as 10.0.0.7"))
     };
     input::items(text).into_iter().map(parse).collect()
 }

@@ -25,7 +25,7 @@ pub(super) fn options(values: &Values) -> Result<ServerOptions, SettingError> {
     options.peers_tls = all.map(|certificate| PortTls { certificate, authorities: authorities.clone() });
     if options.peers_tls.is_some() && authorities.is_none() {
         return Err(SettingError::new(
-            "`tls.ca` is missing: replicas recognise each other by certificates of this authority. If only clients are to use TLS, set `clients.tls_cert` in place of `tls.cert`",
+            "`tls.ca` is missing: replicas authenticate each other with certificates from this CA. To use TLS only for clients, set `clients.tls_cert` instead of `tls.cert`",
         ));
     }
     options.member_name = values.get("tls.member_name").map(|given| given.value);

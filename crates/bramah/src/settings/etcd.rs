@@ -1,4 +1,4 @@
-//! The settings of the front for etcd's protocol.
+//! The settings of the etcd front end.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -27,13 +27,14 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     options.progress_interval = values.parse("etcd.progress_interval", progress_interval)?;
     options.token_lifetime = duration("etcd.token_lifetime")?;
     if options.history_bytes < 1 << 20 {
-        let why = "that is too little for watches to resume; it must be at least 1MiB";
+        let why = "this is too small for watches to resume; it must be at least 1MiB";
         return Err(describe(&values.require("etcd.history_bytes")?, why));
     }
     if let Some(given) = values.get("etcd.listen") {
         let is_taken = |key| values.get(key).is_some_and(|other| other.value == given.value);
         if !given.value.ends_with(":0") && (is_taken("clients.listen") || is_taken("peers.listen")) {
-            let why = "the replica listens there already; the port for clients serves etcd's protocol without this setting";
+            let why =
+                "the replica listens there already; the client port serves the etcd API without this setting";
             return Err(describe(&given, why));
         }
         options.listen = Some(given.value);
@@ -41,7 +42,7 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     Ok(options)
 }
 
-/// Parses how often idle watches hear of progress.
+/// Parses the interval between progress notifications for idle watches.
 pub fn progress_interval(text: &str) -> Result<Duration, String> {
     at_least(text, Duration::from_millis(100))
 }

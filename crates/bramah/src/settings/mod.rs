@@ -187,14 +187,14 @@ impl Settings {
         for member in &self.members {
             if !ids.insert(member.id) {
                 return Err(SettingError::new(format!(
-                    "`members` lists replica {} twice: give each replica its own number",
+                    "`members` lists replica {} twice: give each replica its own ID",
                     member.id
                 )));
             }
             for address in [&member.peers, &member.clients] {
                 if !addresses.insert(address) {
                     return Err(SettingError::new(format!(
-                        "`members` contains {address} twice: each replica needs its own addresses for peers and for clients"
+                        "`members` contains {address} twice: each replica needs its own peer and client addresses"
                     )));
                 }
             }
@@ -251,7 +251,7 @@ impl Settings {
         let same_port = self.clients_listen == self.peers_listen && !self.clients_listen.ends_with(":0");
         if same_port {
             return Err(SettingError::new(format!(
-                "`clients.listen` and `peers.listen` are both {}: use another port for peers",
+                "`clients.listen` and `peers.listen` are both {}: use a different peer port",
                 self.peers_listen
             )));
         }

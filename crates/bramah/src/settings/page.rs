@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::table::{Default, SETTINGS, Setting};
 
 const OPENING: &str = "\
-# Settings of a replica
+# Replica settings
 
 <!-- Written by `bramah settings` from crates/bramah/src/settings/table.rs: change it there. -->
 
@@ -13,8 +13,8 @@ const OPENING: &str = "\
 `BRAMAH_CONFIG` names. Flags take precedence over variables, variables over the file, and the file over the defaults. An
 unknown key is an error.
 
-Values may have quotes around them, as in environment files. Words such as `true` and units such as `ms` may be in
-upper or lower case. Lists may be separated by commas, semicolons or blanks. `~/` is the home folder of the user who
+Values may be quoted, as in environment files. Words such as `true` and units such as `ms` may be in
+upper or lower case. Lists may be separated by commas, semicolons or spaces. `~/` is the home folder of the user who
 starts the replica. The file may be in UTF-8 or UTF-16, with any line endings.
 
 ";
@@ -50,8 +50,8 @@ peers = \"10.0.0.3:7502\"
 clients = \"10.0.0.3:7501\"
 ```
 
-As a flag or a variable, `members` is `1=10.0.0.1:7502/10.0.0.1:7501,2=…`: the number of each replica, its address for
-peers, and its address for clients.
+As a flag or a variable, `members` is `1=10.0.0.1:7502/10.0.0.1:7501,2=…`: each replica's ID, peer address and
+client address.
 ";
 
 /// The whole page.

@@ -37,7 +37,7 @@ impl Settings {
         if listened.0 != listened.1 && (port(&own.clients), port(&own.peers)) == listened {
             warnings.push(format!(
                 "this replica listens on port {} for peers and on port {} for clients, but `members` has \
-                 them the other way round: the address for peers comes first, as in ID=PEERS/CLIENTS",
+                 them the other way round: the peer address comes first, as in ID=PEERS/CLIENTS",
                 listened.0, listened.1,
             ));
         }

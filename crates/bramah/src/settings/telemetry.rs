@@ -23,12 +23,12 @@ pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(),
 fn audit(values: &Values) -> Result<Option<AuditOptions>, SettingError> {
     let max_bytes = values.parse("audit.file_bytes", value::bytes)?;
     if max_bytes < MIN_AUDIT_BYTES {
-        let why = format!("{max_bytes} bytes are too few for a file; it must be at least 1MiB");
+        let why = format!("{max_bytes} bytes is too small for an audit log file; it must be at least 1MiB");
         return Err(describe(&values.require("audit.file_bytes")?, &why));
     }
     let keep = values.parse("audit.keep_files", value::number)?;
     if !(1..=MAX_AUDIT_FILES).contains(&keep) {
-        let why = format!("{keep} full files cannot be kept; it must be from 1 to {MAX_AUDIT_FILES}");
+        let why = format!("cannot keep {keep} rotated files; it must be from 1 to {MAX_AUDIT_FILES}");
         return Err(describe(&values.require("audit.keep_files")?, &why));
     }
     Ok(values.get("audit.file").map(|given| match given.value.as_str() {

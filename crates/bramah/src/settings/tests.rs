@@ -49,8 +49,8 @@ fn one_certificate_is_enough_for_all_ports() {
 fn each_mistake_is_named_with_the_way_out() {
     let mistakes: &[(&[(&str, &str)], &str)] = &[
         (&[("replica", "4")], "but not this replica, 4: add it"),
-        (&[("replica", "0")], "is not a whole number from 1"),
-        (&[("members", "1=a:2/a:1,1=b:2/b:1")], "lists replica 1 twice: give each replica its own number"),
+        (&[("replica", "0")], "is not a positive integer"),
+        (&[("members", "1=a:2/a:1,1=b:2/b:1")], "lists replica 1 twice: give each replica its own ID"),
         (&[("members", "1=a:2/a:1,2=b:2/a:1")], "a:1 twice"),
         (&[("members", "1=0.0.0.0:2/a:1")], "0.0.0.0:2 is not an address that others can connect to"),
         (&[("members", "")], "list every replica, including this one"),
@@ -59,7 +59,7 @@ fn each_mistake_is_named_with_the_way_out() {
             "differs from the address of this replica in `members`, a:7501: use the same",
         ),
         (&[("clients.advertise", "0.0.0.0:7501")], "is not an address that others can connect to"),
-        (&[("clients.listen", "127.0.0.1:7502")], "use another port for peers"),
+        (&[("clients.listen", "127.0.0.1:7502")], "use a different peer port"),
         (&[("tls.cert", "/a.pem")], "`tls.ca` is missing"),
         (&[("tls.key", "/a.key")], "it has no effect without `tls.cert`"),
         (&[("tls.ca", "/ca.pem")], "it has no effect without `tls.cert`"),

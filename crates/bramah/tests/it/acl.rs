@@ -46,7 +46,7 @@ fn the_first_administrators_close_the_acls() {
     assert_fails(
         &guarded.by("alice", &["acl", "init", "--admin", "*"]),
         2,
-        &["is not the name of one principal"],
+        &["is not a single principal name"],
     );
 
     let done = guarded.by("alice", &init);

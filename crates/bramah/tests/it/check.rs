@@ -36,7 +36,7 @@ fn a_machine_is_checked_before_its_replica_starts() {
     assert_found(&findings, "data folder", &["PASS"], "the replica starts a new cell");
     assert_found(&findings, "ports", &["PASS", "PASS"], "is free");
     assert_found(&findings, "members", &["WARN"; 4], "nothing listens");
-    assert_found(&findings, "versions", &["PASS"], "supports version");
+    assert_found(&findings, "versions", &["PASS"], "supports cell version");
     assert!(findings.iter().any(|finding| finding["check"] == "disk sync"));
     assert_eq!(std::fs::read_dir(folder.path()).expect("it exists").count(), 0, "nothing was created");
 
@@ -44,7 +44,7 @@ fn a_machine_is_checked_before_its_replica_starts() {
     let layout = Layout { bootstrap: false, ..layout };
     let (code, findings) = check(&layout, 1, &data, &[]);
     assert_eq!(code, Some(1));
-    assert_found(&findings, "data folder", &["FAIL"], "do not say how to begin");
+    assert_found(&findings, "data folder", &["FAIL"], "do not say how to initialise it");
     assert_found(&findings, "ports", &["PASS", "FAIL"], "cannot listen");
     drop(listener);
 }
@@ -61,8 +61,8 @@ fn a_cell_is_checked_while_it_runs() {
     let findings = look_until(|| check(&cell.layout, 1, &data, &[]).1, are_well);
     assert_found(&findings, "data folder", &["PASS"], "belongs to this replica");
     assert_found(&findings, "ports", &["PASS"], "this replica runs");
-    assert_found(&findings, "members", &["PASS"; 4], "for peers, in");
-    assert_found(&findings, "settings of others", &["PASS"], "they fit");
+    assert_found(&findings, "members", &["PASS"; 4], "at its peer address");
+    assert_found(&findings, "settings of others", &["PASS"], "consistent with");
 
     let other_times = ["--heartbeat", "60ms", "--election-max", "300ms"];
     let (_, findings) = check(&cell.layout, 1, &data, &other_times);

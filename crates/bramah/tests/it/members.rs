@@ -246,7 +246,7 @@ fn the_commands_say_what_they_did() {
     replicas.push((4, places.joins(4, &at)));
     assert_eq!(text(&["promote", "4"]), "replica 4: promoted to voter\n");
     assert_eq!(text(&["demote", "4"]), "replica 4: demoted to learner\n");
-    assert!(text(&["set-address", &places.member(4)]).contains("replica 4 has the address"));
+    assert!(text(&["set-address", &places.member(4)]).contains("replica 4 has the peer address"));
     assert!(text(&["remove", "4"]).contains("replica 4: removed"));
     let (_, gone) = replicas.pop().expect("the one that joined");
     let (status, log) = gone.wait();

@@ -410,7 +410,7 @@ impl TestCell {
         let run =
             |seconds| self.run(&[&["--output", "json", "bench", "--seconds", seconds], arguments].concat());
         let has_calls =
-            |output: &Output| !(stdout(output) + &stderr(output)).contains("no call was answered");
+            |output: &Output| !(stdout(output) + &stderr(output)).contains("no request completed");
         json(&["0.3", "2", "10"].into_iter().map(run).find(has_calls).expect("a call is answered"))
     }
 }

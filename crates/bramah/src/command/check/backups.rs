@@ -22,7 +22,7 @@ pub(super) async fn finding(settings: &Settings) -> Option<Finding> {
     }
     Some(match place {
         BackupPlace::S3 { bucket, .. } => {
-            Finding::pass(CHECK, format!("the keys can list the bucket {bucket}"))
+            Finding::pass(CHECK, format!("the credentials can list the bucket {bucket}"))
         }
         BackupPlace::Folder(folder) => {
             let (name, data) = (folder.display().to_string(), settings.data.clone());
@@ -41,11 +41,11 @@ pub(super) async fn finding(settings: &Settings) -> Option<Finding> {
 async fn reach(backups: BackupSettings) -> Result<(), Finding> {
     let advice = match backups.to {
         BackupPlace::Folder(_) => "check `backup.to`, and that its disk is mounted",
-        BackupPlace::S3 { .. } => "check `backup.to`, `backup.endpoint`, `backup.region` and the keys",
+        BackupPlace::S3 { .. } => "check `backup.to`, `backup.endpoint`, `backup.region` and the credentials",
     };
     let schedule = schedule(backups, |name| std::env::var_os(name)).map_err(|failure| {
         // The keys may be in a file that only systemd reads.
-        Finding::warn(CHECK, failure.message, "run this check with the variables of the replica")
+        Finding::warn(CHECK, failure.message, "run this check with the replica's environment variables")
     })?;
     let checking = async move { schedule.target.check().await };
     let found =

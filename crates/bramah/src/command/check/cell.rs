@@ -15,7 +15,7 @@ const SUPPORTED_ROUND_TRIP: Duration = Duration::from_millis(300);
 pub(super) fn elections(slowest: Option<(Duration, u64)>) -> Finding {
     let check = "elections";
     let Some((round_trip, replica)) = slowest else {
-        return Finding::pass(check, "there is no round trip to another member to measure");
+        return Finding::pass(check, "no round trip to another member could be measured");
     };
     let found = format!("a round trip takes up to {} (replica {replica})", time(round_trip));
     if round_trip <= SUPPORTED_ROUND_TRIP {
@@ -35,20 +35,20 @@ pub(super) fn versions(settings: &Settings, newest: u32, statuses: &[&ReplicaSta
     if supported > newest {
         return Finding::fail(
             check,
-            format!("`hold_version` is {supported}, but this program supports versions up to {newest}"),
-            "start a newer program, or correct `hold_version`",
+            format!("`hold_version` is {supported}, but this binary supports cell versions up to {newest}"),
+            "run a newer binary, or correct `hold_version`",
         );
     }
-    let own = format!("this program is {program} and supports version {newest} of the cell");
+    let own = format!("this binary is {program} and supports cell version {newest}");
     let Some(cell) = statuses.iter().map(|status| status.cell_version).max() else {
         return Finding::pass(check, own);
     };
     if supported < cell {
         let (found, advice) = match settings.hold_version {
             Some(held) => (format!("`hold_version` is {held}"), "remove `hold_version` from the settings"),
-            None => (own, "start the program that the other replicas run, or a later one"),
+            None => (own, "run the same binary as the other replicas, or a newer one"),
         };
-        return Finding::fail(check, format!("{found}, but the cell works at version {cell}"), advice);
+        return Finding::fail(check, format!("{found}, but the cell version is {cell}"), advice);
     }
     let others =
         statuses.iter().filter(|status| status.version != program || status.newest_version != newest);
@@ -58,8 +58,8 @@ pub(super) fn versions(settings: &Settings, newest: u32, statuses: &[&ReplicaSta
         })
         .collect();
     match others.is_empty() {
-        true => Finding::pass(check, format!("{own}, which works at version {cell}, as do the others")),
-        false => Finding::pass(check, format!("{own}, which works at version {cell}; {}", others.join("; "))),
+        true => Finding::pass(check, format!("{own}, as do the other replicas; the cell version is {cell}")),
+        false => Finding::pass(check, format!("{own}; the cell version is {cell}; {}", others.join("; "))),
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
             findings.push(Finding::warn(
                 check,
                 format!(
-                    "replica {} has other election times: `heartbeat` {heartbeat}, `election_min` {min}, `election_max` {max}",
+                    "replica {} has different election timing: `heartbeat` {heartbeat}, `election_min` {min}, `election_max` {max}",
                     status.replica
                 ),
                 "use the same three values on all replicas",
@@ -97,16 +97,16 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
             Finding::fail(
                 check,
                 format!(
-                    "replicas {} and {} belong to different cells of one name",
+                    "replicas {} and {} belong to different cells with the same name",
                     newest.replica, other.replica
                 ),
-                "correct `members`: each replica must name those of its own cell",
+                "correct `members`: each replica must list only the members of its own cell",
             )
         }));
         findings.extend(own_entry(settings, newest));
     }
     if findings.is_empty() && !statuses.is_empty() {
-        findings.push(Finding::pass(check, "they fit those of this replica"));
+        findings.push(Finding::pass(check, "consistent with this replica's settings"));
     }
     findings
 }
@@ -141,8 +141,8 @@ fn own_entry(settings: &Settings, newest: &ReplicaStatus) -> Option<Finding> {
     let Some(stored) = newest.members.iter().find(|member| member.replica == id) else {
         return Some(Finding::warn(
             check,
-            format!("this replica, {id}, is no member of the cell yet"),
-            "add it with `bramah member add` once it runs",
+            format!("this replica, {id}, is not a member of the cell yet"),
+            "add it with `bramah member add` once it is running",
         ));
     };
     let own = settings.members.iter().find(|member| member.id == id)?;

@@ -39,9 +39,9 @@ pub(super) fn finding(synchronised: Option<bool>, furthest: Option<(Duration, u6
     let service = match synchronised {
         Some(true) => "synchronised",
         Some(false) => "not synchronised",
-        None => "nothing on this machine says whether it is synchronised",
+        None => "cannot determine whether it is synchronised",
     };
-    let advice = "run a time service such as chrony on each machine: tokens expire by this clock";
+    let advice = "run a time service such as chrony on each machine: token expiry depends on this clock";
     let Some((apart, replica)) = furthest else {
         return match synchronised {
             Some(true) => Finding::pass(check, service),

@@ -67,7 +67,7 @@ impl DiskFacts {
     pub(super) fn findings(&self, settings: &Settings, snapshot_bytes: u64) -> Vec<Finding> {
         let unknown = |check, error: &io::Error| {
             let advice = "run the check as the user that runs the replica";
-            Finding::warn(check, format!("could not be found out: {error}"), advice)
+            Finding::warn(check, format!("could not be determined: {error}"), advice)
         };
         vec![
             self.folder.clone(),
@@ -105,7 +105,7 @@ fn folder(settings: &Settings) -> Finding {
                 _ => {
                     return Finding::fail(
                         check,
-                        format!("{path} is empty, and the settings do not say how to begin"),
+                        format!("{path} is empty, and the settings do not say how to initialise it"),
                         "set `bootstrap` for a new cell, `join` for a new replica, or `replace` for one that lost its folder",
                     );
                 }
@@ -120,7 +120,7 @@ fn file_system(kind: u64) -> Finding {
     let check = "file system";
     let local = |name: &str| Finding::pass(check, name);
     let remote = |name: &str| {
-        let found = format!("{name} may not keep what was synced when a machine fails");
+        let found = format!("{name} may lose synced data when a machine fails");
         Finding::warn(check, found, "put the data folder on a local disk, or on a block device")
     };
     let lost = |name: &str, when: &str| {
@@ -155,7 +155,8 @@ fn space(free: u64, used: u64, snapshot_bytes: u64, segment_bytes: u64) -> Findi
     let least = segment_bytes.saturating_add(snapshot_bytes);
     let enough = snapshot_bytes.saturating_mul(4).saturating_add(SPACE_WITHOUT_SNAPSHOTS);
     let found = format!("{} free, {} used by this replica", bytes(free), bytes(used));
-    let advice = format!("free some space: the replica needs {} in all to have room to spare", bytes(enough));
+    let advice =
+        format!("free some space: the replica needs {} in total to have enough headroom", bytes(enough));
     if free < least {
         Finding::fail(check, found, advice)
     } else if free.saturating_add(used) < enough {
@@ -174,7 +175,7 @@ fn syncs(times: &[Duration], slow_disk: Duration) -> Finding {
     };
     let within = |hundredths: usize| sorted[(sorted.len() * hundredths).div_ceil(100).max(1) - 1];
     let found = format!(
-        "half of {} syncs took up to {}, 90 % up to {}, 99 % up to {}, the longest {}",
+        "{} syncs: median {}, p90 {}, p99 {}, max {}",
         sorted.len(),
         time(within(50)),
         time(within(90)),
@@ -186,12 +187,11 @@ fn syncs(times: &[Duration], slow_disk: Duration) -> Finding {
         usual if usual > WORST_SYNC => Finding::fail(check, found, slow),
         usual if usual > GOOD_SYNC => Finding::warn(check, found, slow),
         _ if !slow_disk.is_zero() && longest >= slow_disk => {
-            let advice =
-                "a leader with such a disk hands over (`slow_disk`): find out what else uses the disk";
+            let advice = "a leader with such a slow disk transfers leadership (`slow_disk`): find out what else uses the disk";
             Finding::warn(check, found, advice)
         }
         _ if within(99) > GOOD_SYNC * 5 => {
-            Finding::warn(check, found, "some writes wait long: find out what else uses the disk")
+            Finding::warn(check, found, "some writes are slow: find out what else uses the disk")
         }
         _ => Finding::pass(check, found),
     }
@@ -213,9 +213,7 @@ mod tests {
         assert_eq!([judged(11, 11), judged(501, 501)], [Warn, Fail]);
         let some_are_slow = [vec![Duration::from_millis(1); 95], vec![Duration::from_millis(60); 5]].concat();
         assert_eq!(syncs(&some_are_slow, Duration::ZERO).verdict, Warn);
-        assert!(
-            syncs(&some_are_slow, Duration::ZERO).found.starts_with("half of 100 syncs took up to 1.00 ms")
-        );
+        assert!(syncs(&some_are_slow, Duration::ZERO).found.starts_with("100 syncs: median 1.00 ms"));
         assert_eq!(syncs(&[], Duration::ZERO).verdict, Warn);
     }
 

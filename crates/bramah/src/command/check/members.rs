@@ -89,7 +89,7 @@ pub(super) async fn ask_entrances(settings: &Settings, asking: &Asking) -> Vec<F
         match answer {
             Ok(answer) => Finding::pass("join", format!("replica {} answers at {address}", answer.replica)),
             Err(error) => {
-                let advice = "correct `join`: it needs addresses for peers of replicas that run";
+                let advice = "correct `join`: it must list the peer addresses of running replicas";
                 Finding::warn("join", format!("no replica of the cell answers at {address}: {error}"), advice)
             }
         }
@@ -150,12 +150,12 @@ impl Member {
             (_, Some(Err(error))) => Finding::fail(
                 "members",
                 format!("replica {id} does not answer properly at {peers}: {error}"),
-                "correct its address for peers in `members`, or the replica that listens there",
+                "correct its peer address in `members`, or the replica that listens there",
             ),
             (_, Some(Ok(answer))) if answer.replica != *id => Finding::fail(
                 "members",
                 format!(
-                    "at {peers}, the address of replica {id} for peers, replica {} answers",
+                    "{peers} is the peer address of replica {id}, but replica {} answers there",
                     answer.replica
                 ),
                 "correct `members`, or the setting `replica` there",
@@ -163,10 +163,10 @@ impl Member {
             (_, Some(Ok(answer))) if answer.standing == Standing::Removed => Finding::fail(
                 "members",
                 format!("replica {id} says that the cell has removed this replica"),
-                "give this replica a new number and an empty folder, and start it with `join`",
+                "give this replica a new ID and an empty data folder, and start it with `join`",
             ),
             (Ok(took), _) => {
-                let found = format!("replica {id} answers at {peers} for peers, in {}", time(*took));
+                let found = format!("replica {id} answers at its peer address {peers} in {}", time(*took));
                 Finding::pass("members", found)
             }
         };
@@ -174,13 +174,13 @@ impl Member {
             (Err(error), _) => unreachable(*id, clients, "clients", error),
             (_, Some(Err(error))) => Finding::fail(
                 "members",
-                format!("replica {id} does not answer properly at its address for clients: {error}"),
-                "correct its address for clients in `members`, or look at its log",
+                format!("replica {id} does not answer properly at its client address: {error}"),
+                "correct its client address in `members`, or look at its log",
             ),
             (_, Some(Ok(answer))) if answer.status.replica != *id => Finding::fail(
                 "members",
                 format!(
-                    "at {clients}, the address of replica {id} for clients, replica {} answers",
+                    "{clients} is the client address of replica {id}, but replica {} answers there",
                     answer.status.replica
                 ),
                 "correct `members`, or the setting `replica` there",
@@ -190,7 +190,7 @@ impl Member {
                 format!("replica {id} has a problem: {}", answer.status.trouble),
                 "see `bramah status`",
             ),
-            _ => Finding::pass("members", format!("replica {id} answers at {clients} for clients")),
+            _ => Finding::pass("members", format!("replica {id} answers at its client address {clients}")),
         };
         vec![at_peers, at_clients]
     }
@@ -208,7 +208,7 @@ fn unreachable(id: u64, address: &str, whom: &str, error: &io::Error) -> Finding
     Finding::fail(
         "members",
         format!("{address}, the address of replica {id} for {whom}, cannot be reached: {error}"),
-        "check that the machine runs, that the address is right, and that no firewall blocks the port",
+        "check that the machine is up, that the address is right, and that no firewall blocks the port",
     )
 }
 

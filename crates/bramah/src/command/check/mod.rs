@@ -40,7 +40,7 @@ pub async fn run(shared: &Shared, args: ServerArgs) -> Result<(), Failure> {
             let asking = Asking { clients: clients(&shared.tls, &settings), peers, limit };
             [of_settings, findings(&settings, &asking).await, of_certificates].concat()
         }
-        None => vec![hangs("settings", "a file with a key or a certificate")],
+        None => vec![hangs("settings", "a key or certificate file")],
     };
     Printer { json: shared.is_json() }.answer(finding::text(&findings), finding::as_json(&findings))?;
     match findings.iter().any(|finding| finding.verdict == Verdict::Fail) {
@@ -98,7 +98,7 @@ fn read_keys(settings: &Settings, mut files: Vec<PathBuf>) -> Keys {
 
 fn hangs(check: &'static str, what: &str) -> Finding {
     let found = format!("{what} did not answer within {:?}", blocking::LIMIT);
-    Finding::fail(check, found, "look for errors of the disk in the log of the kernel")
+    Finding::fail(check, found, "check the kernel log for disk errors")
 }
 
 async fn findings(settings: &Settings, asking: &Asking) -> Vec<Finding> {
@@ -184,7 +184,7 @@ fn of_settings(settings: &Settings) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         warnings.map(|warning| Finding::warn("settings", warning, String::new())).collect();
     if findings.is_empty() {
-        findings.push(Finding::pass("settings", "complete, and without contradictions"));
+        findings.push(Finding::pass("settings", "complete and consistent"));
     }
     let addresses = (&settings.clients_listen, &settings.peers_listen);
     match settings.options.check_plain_text(addresses.0, addresses.1) {

@@ -50,7 +50,7 @@ pub(super) async fn findings(
             findings.push(Finding::fail(
                 CHECK,
                 format!("`peers.listen`: this replica does not listen on {}: {error}", settings.peers_listen),
-                "restart it if the setting has changed since its start",
+                "restart it if the setting has changed since it started",
             ));
         }
         return findings;
@@ -59,7 +59,7 @@ pub(super) async fn findings(
         return vec![Finding::fail(
             CHECK,
             format!("process {process} uses the data folder, but does not answer clients: {error}"),
-            "look at its log; if it has just started, it may still read its data",
+            "look at its log; if it has just started, it may still be loading its data",
         )];
     }
     let mut findings = Vec::new();
@@ -110,7 +110,7 @@ fn judged(setting: &str, address: &str, free: io::Result<()>) -> Finding {
             "this machine does not have this address: correct it, or use 0.0.0.0"
         }
         io::ErrorKind::PermissionDenied => {
-            "ports below 1024 need a permission: AmbientCapabilities=CAP_NET_BIND_SERVICE in the systemd unit"
+            "ports below 1024 need a capability: AmbientCapabilities=CAP_NET_BIND_SERVICE in the systemd unit"
         }
         _ => "correct the address",
     };

@@ -83,7 +83,7 @@ impl Limits {
     fn descriptors(&self, max_connections: u64, runs: bool) -> Finding {
         let check = "open files";
         let Some(limit) = self.open_files else { return Finding::pass(check, "not limited") };
-        let whose = if runs { "the replica" } else { "a program started from here" };
+        let whose = if runs { "the replica" } else { "a process started from here" };
         let needed = max_connections.saturating_add(OTHER_DESCRIPTORS);
         let found = format!("{whose} can open {limit}, and `max_connections` is {max_connections}");
         let advice =
@@ -100,7 +100,7 @@ impl Limits {
         let Some(limit) = self.memory_bytes else {
             return Finding::warn(
                 check,
-                "its size could not be found out",
+                "its size could not be determined",
                 "compare it with the size of the data",
             );
         };

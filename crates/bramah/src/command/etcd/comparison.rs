@@ -33,7 +33,7 @@ impl Comparison {
         let of_cell = hash_of_cell(shared, args, revision).await.map_err(|failure| failure.message);
         let hash = of_cell.as_ref().map(|response| response.hash).map_err(String::clone);
         let Some(url) = &args.from else {
-            let etcd_hash = Err("a file does not say what its own is".to_owned());
+            let etcd_hash = Err("a snapshot file does not record etcd's HashKV".to_owned());
             return Comparison { hash, etcd_hash, etcd_revision: None };
         };
         // The first connection and its token may have ended during a long import.
@@ -52,7 +52,7 @@ impl Comparison {
             }
         };
         let etcd_hash = match (hash_of(&etcd, revision).await, of_cell) {
-            _ if was_bumped => Err("etcd's also covers the mark that --bump-revision has left".to_owned()),
+            _ if was_bumped => Err("etcd's hash also covers the marker left by --bump-revision".to_owned()),
             (Err(status), _) => Err(etcd.failure(&status).message),
             (Ok(theirs), Ok(ours)) if theirs.compact_revision.max(0) != ours.compact_revision.max(0) => {
                 Err("one side has been compacted since".to_owned())
@@ -81,7 +81,7 @@ async fn hash_of_cell(
         hash = hash_of(&cell, revision).await;
     }
     hash.map_err(|status| match is_denied(&status) {
-        true => Failure::refused("Auth is enabled now, and the cell tells it only to root"),
+        true => Failure::refused("Auth is enabled now, and only root may read the cell's hash"),
         false => cell.failure(&status),
     })
 }

@@ -136,13 +136,13 @@ impl Import {
         let failure = self.cell.failure(&status);
         Err(match () {
             () if is(&status, Error::NoSpace) => {
-                Failure::refused("the data does not fit into the quota of the keyspace").with_next(
+                Failure::refused("the data exceeds the keyspace quota").with_next(
                     "compact etcd first, or raise the quota with `bramah quota set / --bytes SIZE`; `bramah etcd status` shows it",
                 )
             }
             () if is(&status, Error::TooLarge) || status.message.contains("larger than max") => {
-                Failure::refused("etcd has a value that is larger than a request to this cell may be")
-                    .with_next("set `etcd.max_request_bytes` at all replicas to the --max-request-bytes of etcd")
+                Failure::refused("etcd has a value that exceeds this cell's maximum request size")
+                    .with_next("set `etcd.max_request_bytes` on all replicas to etcd's --max-request-bytes")
             }
             () if is(&status, Error::UserEmpty) && step == ImportStep::Begin => {
                 self.cell.failure(&Error::NotEmpty.into())

@@ -128,7 +128,7 @@ fn refused(cell: &Connection, status: &Status) -> Failure {
     let failure = cell.failure(status);
     match is_denied(status) {
         true => {
-            failure.with_next("say who you are with --user and --password-file, --token-file or --cert-file")
+            failure.with_next("authenticate with --user and --password-file, --token-file or --cert-file")
         }
         false => failure,
     }

@@ -29,7 +29,7 @@ pub(super) async fn of_limits(etcd: &Connection, cell: &Connection) -> Vec<Strin
     if let Some((theirs, ours)) = more(request_limit(etcd).await, request_limit(cell).await) {
         let setting = theirs.min(MAX_REQUEST_BYTES);
         let theirs = if theirs > MAX_REQUEST_BYTES {
-            "more than 10 MiB, the most for a cell".to_owned()
+            "more than 10 MiB, the maximum for a cell".to_owned()
         } else {
             bytes(theirs as u64)
         };
@@ -46,7 +46,7 @@ pub(super) async fn of_limits(etcd: &Connection, cell: &Connection) -> Vec<Strin
 pub(super) async fn of_protections(shared: &Shared, args: &ImportArgs, url: &EtcdUrl) -> Vec<String> {
     let (mut losses, has_tls) = (Vec::new(), tls_settings(&shared.tls).is_some());
     if (url.https || args.from_ca_file.is_some() || args.from_cert_file.is_some()) && !has_tls {
-        losses.push("etcd speaks TLS, and the cell plain text: set `tls.cert` and `tls.ca`".to_owned());
+        losses.push("etcd uses TLS, but the cell uses plain text: set `tls.cert` and `tls.ca`".to_owned());
     }
     let anonymous = ClientTls { cert_file: None, cert_key_file: None, https: has_tls, ..shared.tls.clone() };
     if args.from_cert_file.is_some()

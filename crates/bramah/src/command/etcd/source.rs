@@ -60,17 +60,14 @@ pub(super) async fn download(etcd: &Connection) -> Result<File, Failure> {
     }
     match expected {
         Some(0) => Ok(file),
-        _ => Err(refused(Status::of(
-            Code::DataLoss,
-            "its snapshot does not have the length that it announced",
-        ))),
+        _ => Err(refused(Status::of(Code::DataLoss, "its snapshot does not have the announced length"))),
     }
 }
 
 fn refused(etcd: &Connection, status: &Status) -> Failure {
     let failure = etcd.failure(status);
     match is_denied(status) {
-        true => failure.with_next("give a user with the role root: --from-user and --from-password-file"),
+        true => failure.with_next("give a user with the root role: --from-user and --from-password-file"),
         false => failure,
     }
 }

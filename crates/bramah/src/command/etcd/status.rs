@@ -17,7 +17,8 @@ pub(super) async fn run(shared: &Shared) -> Result<(), Failure> {
     let answers = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
     let newest = answers.max_by_key(|status| (status.keyspace.is_some(), status.applied_index));
     let keyspace = newest.ok_or_else(|| nobody(&shared.addresses, &replies))?.keyspace.ok_or_else(|| {
-        Failure::refused("the program of the replicas has no keyspace").with_next("upgrade all replicas")
+        Failure::refused("the replicas run a binary that does not support the etcd keyspace")
+            .with_next("upgrade all replicas")
     })?;
     let compacted = match keyspace.compacted {
         0 => "never".to_owned(),

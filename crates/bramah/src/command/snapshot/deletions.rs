@@ -23,7 +23,7 @@ pub(super) async fn run(shared: &Shared, args: &DeletionsArgs) -> Result<(), Fai
     let has_several = histories.len() > 1;
     histories.retain(StoredHistory::has_archive);
     if histories.is_empty() {
-        return Err(source.failed(&"there is no archive here; a cell has one from version 5 on"));
+        return Err(source.failed(&"there is no archive here; archives require cell version 5 or later"));
     }
     let prefix = prefix.as_deref().unwrap_or_default().as_bytes();
     let limit = usize::try_from(*limit).unwrap_or(usize::MAX);

@@ -39,8 +39,7 @@ fn describe(history: &StoredHistory) -> String {
     }
     if !history.has_archive() {
         lines.push(
-            "  no archive  the cell worked at a version before 5, so only these backups can be restored"
-                .to_owned(),
+            "  no archive  the cell version was below 5, so only these backups can be restored".to_owned(),
         );
         return lines.join("\n");
     }

@@ -34,7 +34,7 @@ fn describe(header: &BackupHeader) -> String {
         if header.history == 0 { String::new() } else { format!("history    {:016x}\n", header.history) };
     format!(
         "cell       {} ({:016x})\n{history}revision   {}\nnodes      {}\netcd keys  {}, at revision {}\nmade       {} by \
-         replica {}, version {}\nlog entry  {} of term {}; the cell worked at version {}",
+         replica {}, version {}\nlog entry  {} of term {}; cell version {}",
         header.cell,
         header.cell_id,
         with_separators(header.revision),

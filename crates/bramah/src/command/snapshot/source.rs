@@ -100,7 +100,7 @@ impl Source {
         if self.is_one_backup().await? {
             let backup = self.read().await?;
             if until != Until::End || history.is_some() {
-                let why = format!("{} is one backup, so no moment or history can be chosen", self.0);
+                let why = format!("{} is a single backup, so no moment or history can be chosen", self.0);
                 return Err(Failure::usage(why).with_next("give the folder or the prefix of `backup.to`"));
             }
             return Ok(Found { backup, base: None, passed_over: Vec::new() });

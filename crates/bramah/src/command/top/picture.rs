@@ -154,7 +154,7 @@ fn row(cells: &[String; COLUMNS.len()], width: usize) -> String {
 fn pace(what: &str, rate: f64, latencies: &Latencies) -> String {
     let within = |part| latencies.quantile(part).map(latency);
     let latency = match (within(0.5), within(0.99)) {
-        (Some(half), Some(most)) => format!("half within {half}, 99 % within {most}"),
+        (Some(half), Some(most)) => format!("median {half}, p99 {most}"),
         _ => String::new(),
     };
     let rate = format!("{}/s", per_second(rate));

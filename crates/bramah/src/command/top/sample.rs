@@ -66,8 +66,8 @@ pub(super) fn total(before: &Survey, now: &Survey) -> Option<Activity> {
 /// The problems of the survey, and requests that failed, which show only between two surveys.
 pub(super) fn problems(now: &Survey, total: Option<&Activity>) -> Vec<Problem> {
     let failed = total.map(|total| total.failed_per_second).filter(|failed| *failed > 0.0).map(|failed| {
-        let advice = "clients try again by themselves; if this lasts, look at the leader and its disk";
-        Problem::new(Severity::Notice, format!("{failed:.1} requests a second got no answer"), advice)
+        let advice = "clients retry automatically; if this persists, check the leader and its disk";
+        Problem::new(Severity::Notice, format!("{failed:.1} requests per second got no response"), advice)
     });
     now.problems.iter().cloned().chain(failed).collect()
 }

@@ -54,7 +54,7 @@ impl<'text> Arguments<'text> {
     fn contents(&mut self) -> Result<String, String> {
         match self.0.rest() {
             Some("") => {
-                Err("the contents are missing; for an empty file, remove the blank before them".into())
+                Err("the contents are missing; for an empty file, remove the space before them".into())
             }
             rest => Ok(rest.unwrap_or_default().to_owned()),
         }
@@ -74,7 +74,7 @@ impl<'text> Arguments<'text> {
             "" => Ok(()),
             rest => {
                 let rest = input::shortened(rest);
-                Err(format!("{rest:?} is unexpected; put a path that contains blanks in quotes"))
+                Err(format!("{rest:?} is unexpected; put a path that contains spaces in quotes"))
             }
         }
     }
@@ -158,7 +158,7 @@ mod tests {
             ("", "first word is missing"),
             ("exist /a", "--help"),
             ("exists", "path is missing"),
-            ("exists /a /b", "is unexpected; put a path that contains blanks in quotes"),
+            ("exists /a /b", "is unexpected; put a path that contains spaces in quotes"),
             ("exists a", "write it in full"),
             ("held", "sequencer is missing"),
             ("held /a", "is not a sequencer"),
