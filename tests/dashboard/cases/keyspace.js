@@ -30,7 +30,7 @@ test("keys are found level by level and by prefix, page by page", async (t) => {
   await sees(page, "tbody", /^\/registry\/pods\/web-100/);
   await button(page, "Next").click();
   await sees(page, "tbody", /^\/registry\/pods\/web-150/);
-  await page.getByLabel("Keys that begin with").fill("/o");
+  await page.getByLabel("Key prefix").fill("/o");
   await page.keyboard.press("Enter");
   await sees(page, "tbody", /^\/other none 1 3 0 B$/);
 });

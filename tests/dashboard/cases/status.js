@@ -9,13 +9,13 @@ test("plain text is not called well, a warning gets a short headline, and a repl
   /** @type {Status} */
   const status = await cell.call("GET", "status");
   const figures = status.replicas[0]?.figures ?? assert.fail("replica 1 has no figures");
-  figures.warnings = [{ about: "plain_text", text: "the port for clients accepts plain text" }];
+  figures.warnings = [{ about: "plain_text", text: "the client port accepts plain text" }];
   figures.certificate_expires = status.time_ms / 1000 + 40 * 86400;
   Object.assign(status, { health: "ok", problems: [], backups: { age_ms: 600_000, archive_lag_ms: null } });
   const page = await open(t, "");
   await page.route(/v1.status/, (route) => route.fulfill({ json: status }));
   await sees(page, "h1", "The cell works, but accepts plain text.");
-  await sees(page, ".cell-facts", `${figures.version} program`);
+  await sees(page, ".cell-facts", `${figures.version} binary version`);
   await sees(page, ".cell-facts", /10 min ago newest backup in 40 d a certificate expires.*keyspace/);
 
   const text = "cannot write to /backups: No such file or directory (os error 2)";
@@ -24,5 +24,5 @@ test("plain text is not called well, a warning gets a short headline, and a repl
   status.problems = [{ severity: "degraded", replica: 1, what: `replica 1: ${text}`, detail: "", advice: "" }];
   await sees(page, "h1", /^Replica 1 has a problem with backups\.$/);
   await page.locator(".verdict").getByRole("link", { name: "Replica 1" }).click();
-  await sees(page, "main", /No such file or directory\..*The port for clients accepts plain text.*entries applied/);
+  await sees(page, "main", /No such file or directory\..*The client port accepts plain text.*entries applied/);
 });

@@ -49,7 +49,7 @@ export function remove(path, stat) {
     // Only files have a tag.
     const now = await read("nodes", path);
     if (now.instance !== instance || now.children > children) {
-      throw new Problem({ detail: "nothing was deleted, because it has changed meanwhile" });
+      throw new Problem({ detail: "nothing was deleted, because the node has changed in the meantime" });
     }
     const headers = kind === "file" ? ifUnchanged(stat) : undefined;
     await write("DELETE", "nodes", path, children > 0 ? { query: { recursive: "true" } } : { headers });

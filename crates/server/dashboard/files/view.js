@@ -50,7 +50,7 @@ function facts({ kind, children, length, content_generation, ephemeral, acl }) {
     ${figure(acl.read || "everybody", "may read")}
     ${figure(acl.write || "everybody", "may write")}
     ${figure(acl.change_acl || "everybody", "may change the ACL")}
-    ${ephemeral && figure("ephemeral", "deleted when nobody has it open")}
+    ${ephemeral && figure("ephemeral", "deleted when no session has it open")}
   </div>`;
 }
 

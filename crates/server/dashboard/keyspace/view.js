@@ -22,15 +22,15 @@ const READ_KEYS = 100;
 function summary(keyspace) {
   const keys = keyspace.keys ? count(keyspace.keys, "key") : "no keys";
   const head = keyspace.bytes > NEARLY_FULL * keyspace.quota_bytes
-    ? headline("The keyspace is nearly full.", "Compact it, delete keys, or raise the quota of the root.", "warn")
-    : headline(`The keyspace has ${keys}.`, "Programs that speak etcd's protocol keep their data here.");
+    ? headline("The keyspace is nearly full.", "Compact it, delete keys, or raise the root quota.", "warn")
+    : headline(`The keyspace has ${keys}.`, "Clients of the etcd API store their data here.");
   return html`${head}<div class="facts">
     ${figure(number(keyspace.revision), "revision")}
     ${keyspace.compacted ? figure(number(keyspace.compacted), "compacted at") : figure("never", "compacted")}
     ${figure(bytes(keyspace.bytes), `used of ${bytes(keyspace.quota_bytes)}`)}
     ${figure(bytes(keyspace.history_bytes), "of that is history")}
     ${figure(number(keyspace.leases), keyspace.leases === 1 ? "lease" : "leases")}
-    ${figure(keyspace.auth_enabled ? "enabled" : "disabled", "etcd's Auth")}
+    ${figure(keyspace.auth_enabled ? "enabled" : "disabled", "etcd Auth")}
   </div>`;
 }
 
@@ -43,7 +43,7 @@ function search(prefix) {
   }
   return html`<form class="prefix" onSubmit=${show}>
     <label>
-      Keys that begin with <input name="prefix" defaultValue=${prefix} autocapitalize="none" spellcheck=${false} />
+      Key prefix <input name="prefix" defaultValue=${prefix} autocapitalize="none" spellcheck=${false} />
     </label>
     <button>Show</button>
     ${prefix && html`<a class="button" href=${keyLink("")}>All</a>`}

@@ -61,7 +61,7 @@ async function send(url, signal, options = {}) {
   const { ok, status, headers } = response;
   if (ok) return body;
   const isExplained = headers.get("Content-Type")?.includes("problem+json");
-  throw new Problem(isExplained ? parse(body) : { status, detail: `the answer has status ${status}`, ...unsure });
+  throw new Problem(isExplained ? parse(body) : { status, detail: `the response has status ${status}`, ...unsure });
 }
 
 /** The time in the queue counts towards the deadline, which keeps the queue short. @param {string} resource */
@@ -117,7 +117,7 @@ export async function readStatus(known) {
     /** @type {Status} */
     const status = parse(await send(`${origin}/v1/status`, AbortSignal.timeout(STATUS_DEADLINE_MS)));
     // Seen through a tunnel, the address of a member may belong to another cell.
-    if (origin !== home && status.cell_id !== known?.cell_id) throw new Problem({ detail: "another cell answers" });
+    if (origin !== home && status.cell_id !== known?.cell_id) throw new Problem({ detail: "another cell responded" });
     return { origin, status };
   }
 

@@ -23,7 +23,7 @@ function end({ id, client, handles }) {
   const held = handles.filter(({ holding }) => holding).length;
   openDialog(html`<${Form} title="End session ${id}?" verb="End session" danger action=${action}>
     <p><b>${client || "Its client"}</b> loses ${held ? count(held, "lock") : "its locks"} and its ephemeral nodes.</p>
-    <p class="soft">It may go on working until it notices. Lock-delays apply, as if its lease had run out.</p>
+    <p class="soft">The client may keep working until it notices. Lock-delays apply, as if its lease had expired.</p>
   <//>`);
 }
 
@@ -43,7 +43,7 @@ function facts({ client, principal, address, lease_ms, open_for_ms }) {
     ${figure(duration(open_for_ms), "open for")}
   </div>
   ${!address && html`<p class="note">
-    Only a replica that the client has called knows its address, and shows it to those who may end the session.
+    Only replicas that the client has contacted know its address. They show it to callers who may end the session.
   </p>`}`;
 }
 
@@ -67,8 +67,8 @@ export function OneSession({ id }) {
           ["Lock", lock],
           ["Ephemeral", ({ ephemeral }) => (ephemeral ? "yes" : "no"), "right soft"],
         ])}
-        ${session.handles.length === 0 && html`<p class="empty">It has no node open that you may read.</p>`}
-        ${session.more && html`<p class="note">It has more handles than are listed here.</p>`}
+        ${session.handles.length === 0 && html`<p class="empty">The session has no open nodes that you may read.</p>`}
+        ${session.more && html`<p class="note">The session has more handles than are listed here.</p>`}
         ${buttons}
       </section>`;
   });

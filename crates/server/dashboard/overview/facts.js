@@ -20,7 +20,7 @@ function backup({ backups }) {
   if (!backups) return figure("not scheduled", "backups");
   return [
     figure(backups.age_ms === null ? "none yet" : `${duration(backups.age_ms)} ago`, "newest backup"),
-    backups.archive_lag_ms !== null && figure(`${duration(backups.archive_lag_ms)} behind`, "archive of the log"),
+    backups.archive_lag_ms !== null && figure(`${duration(backups.archive_lag_ms)} behind`, "log archive"),
   ];
 }
 
@@ -39,8 +39,8 @@ export function cellFacts(status) {
   const supported = Math.min(...status.replicas.map(({ figures }) => figures?.newest_version ?? 0));
   const [expires] = all.flatMap((figures) => figures.certificate_expires ?? []).sort((one, other) => one - other);
   return html`<div class="facts cell-facts">
-    ${figure(series([...programs].sort()), programs.size > 1 ? "programs differ" : "program")}
-    ${version > 0 && figure(supported > version ? `${version} of ${supported}` : `${version}`, "version of the cell")}
+    ${figure(series([...programs].sort()), programs.size > 1 ? "binary versions differ" : "binary version")}
+    ${version > 0 && figure(supported > version ? `${version} of ${supported}` : `${version}`, "cell version")}
     ${backup(status)}
     ${certificate(expires, status.time_ms)}
     ${keys(status)}

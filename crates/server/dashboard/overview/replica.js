@@ -20,9 +20,9 @@ const group = (title, figures) => html`
 /** @param {NonNullable<Replica["figures"]>} figures */
 const measurements = (figures) => [
   group("Process", [
-    figure(figures.version, "program"),
-    figure(number(figures.cell_version), "version of the cell"),
-    figure(number(figures.newest_version), "newest that it supports"),
+    figure(figures.version, "binary version"),
+    figure(number(figures.cell_version), "cell version"),
+    figure(number(figures.newest_version), "newest supported"),
     figure(bytes(figures.memory_bytes), "memory"),
     figure(duration(figures.uptime_ms), "up"),
   ]),
@@ -53,8 +53,8 @@ function page(member, status) {
       <ul class="rows">${warnings.map(({ text }) => html`<li><p>${prose(readable(text))}</p></li>`)}</ul>
     </section>`}
     ${group("Network", [
-      figure(member.client_address, "for clients"),
-      figure(member.peer_address, "for replicas"),
+      figure(member.client_address, "client address"),
+      figure(member.peer_address, "peer address"),
       figures && certificate(figures.certificate_expires, status.time_ms),
     ])}
     ${figures && measurements(figures)}`;

@@ -11,8 +11,8 @@ import { periods } from "./timeline.js";
 const ROLES = {
   leader: "leads",
   follower: "follows",
-  candidate: "asks for votes",
-  learner: "follows without a vote",
+  candidate: "is a candidate",
+  learner: "is a learner",
   down: "does not answer",
   unknown: "runs an older version",
 };

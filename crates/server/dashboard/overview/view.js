@@ -60,7 +60,7 @@ export function Overview({ cell }) {
         ${live(history, () => html`<${Charts} timeline=${past} />`)}
         <div>
           <section><h2>Counters</h2><${Counters} /></section>
-          <section><h2>What just happened</h2>${feed(past)}</section>
+          <section><h2>Recent events</h2>${feed(past)}</section>
         </div>
       </div>`}`;
 }

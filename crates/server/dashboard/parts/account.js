@@ -15,7 +15,7 @@ function signIn() {
   }
   openDialog(html`<${Form} title="Sign in" verb="Sign in" action=${action}>
     <label>Token <input name="token" type="password" required /></label>
-    <p class="soft">Whoever has the key of the cell can make you one with <code>bramah token create</code>.</p>
+    <p class="soft">Anyone with the cell's token key can create one with <code>bramah token create</code>.</p>
   <//>`);
 }
 

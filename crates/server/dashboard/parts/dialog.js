@@ -60,7 +60,7 @@ export function Form({ title, verb, action, danger, children }) {
     <h2 id="dialog-title">${title}</h2>
     <div class="stack">${children}</div>
     ${problem && html`<p class="state-text bad" role="alert">
-      ${prose(problem.message)} ${problem.mayHaveBeenDone && "The change may have been made all the same."}
+      ${prose(problem.message)} ${problem.mayHaveBeenDone && "The change may still have been applied."}
     </p>`}
     <div class="actions">
       <button type="button" onClick=${close}>${busy ? "Close" : "Cancel"}</button>

@@ -51,6 +51,6 @@ export function Matches({ list, filter }) {
   return live(polled, ({ rows, more, last }) => html`
     ${list.show(rows)}
     ${rows.length === 0 && !more && noMatch()}
-    ${rows.length < PAGE_ROWS && more && html`<p class="note">The list is long. “Next” searches more of it.</p>`}
+    ${rows.length < PAGE_ROWS && more && html`<p class="note">The list is long. “Next” continues the search.</p>`}
     ${buttons(more, last)}`);
 }

@@ -29,7 +29,7 @@ export function lockQueue({ shared, holders, holder_count, waiters, waiter_count
         <time>for ${duration(party.for_ms)}</time>
       </li>`)}
       ${delay_left_ms > 0 && html`<li>
-        A holder lost this lock, and its lock-delay is running <time>${duration(delay_left_ms)} left</time>
+        A holder lost this lock, so the lock-delay applies <time>${duration(delay_left_ms)} left</time>
       </li>`}
     </ul>
     <ol class="queue">
