@@ -1,4 +1,4 @@
-//! A client for one connection to a cell or to etcd. It neither retries nor connects again, and sets no time limits.
+//! A client for a single connection to a cell or to etcd. It does not retry, reconnect or set timeouts.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -22,7 +22,7 @@ use crate::status::{Code, Status};
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
-/// A connection. Clones share it, and it ends with the last of them and of their streams.
+/// A connection. Clones share it, and it closes when the last clone and the last stream are dropped.
 #[derive(Clone, Debug)]
 pub struct Client {
     calls: SendRequest<Bytes>,
@@ -31,11 +31,11 @@ pub struct Client {
     connection: Arc<AbortOnDropHandle<()>>,
 }
 
-/// The sending half of a call. Requests wait in memory until the server takes them.
+/// The sending half of a call. Requests are buffered in memory until the server accepts them.
 #[derive(Debug)]
 pub struct Requests<M>(SendStream<Bytes>, PhantomData<fn(M)>);
 
-/// The receiving half of a call. Dropping both halves cancels it.
+/// The receiving half of a call. Dropping both halves cancels the call.
 #[derive(Debug)]
 pub struct Responses<M> {
     head: ResponseFuture,
@@ -55,7 +55,7 @@ impl Client {
     /// Connects to `host:port`.
     ///
     /// # Errors
-    /// If the address is invalid, or nobody accepts the connection.
+    /// If the address is invalid or the connection fails.
     pub async fn connect(transport: &dyn Transport, address: &str) -> Result<Client, Status> {
         let authority = address.parse().map_err(|error| Status::new(Code::InvalidArgument, error))?;
         let stream = transport.connect(address).await.map_err(broken)?;
@@ -67,18 +67,18 @@ impl Client {
         Ok(Client { calls, authority, token: None, connection })
     }
 
-    /// The same over TCP, without TLS.
+    /// Connects to `host:port` over TCP, without TLS.
     ///
     /// # Errors
-    /// As [`Client::connect`].
+    /// See [`Client::connect`].
     pub async fn connect_in_plain_text(address: &str) -> Result<Client, Status> {
         Client::connect(&Tcp, address).await
     }
 
-    /// The same connection for calls with a token of etcd's Auth, or of a cell.
+    /// Returns a client that shares this connection and sends an etcd Auth token or a cell token with each call.
     ///
     /// # Errors
-    /// If the token cannot be sent in a header.
+    /// If the token is not a valid header value.
     pub fn with_token(&self, token: &str) -> Result<Client, Status> {
         let mut token =
             HeaderValue::try_from(token).map_err(|error| Status::new(Code::InvalidArgument, error))?;
@@ -86,10 +86,10 @@ impl Client {
         Ok(Client { token: Some(token), ..self.clone() })
     }
 
-    /// Makes a call with one request and one response.
+    /// Makes a unary call.
     ///
     /// # Errors
-    /// That of the server, or [`Code::Unavailable`] if the connection fails.
+    /// The server's error, or [`Code::Unavailable`] if the connection fails.
     pub async fn call<Q: Message, R: Message + Default>(
         &self,
         method: Typed<Q, R>,
@@ -97,11 +97,11 @@ impl Client {
     ) -> Result<R, Status> {
         let mut responses = self.download(method, request).await?;
         let response =
-            responses.next().await?.ok_or(Status::of(Code::Internal, "the call has no response"))?;
+            responses.next().await?.ok_or(Status::of(Code::Internal, "the server sent no response"))?;
         responses.next().await.map(|_| response)
     }
 
-    /// Begins a call with one request and any number of responses.
+    /// Starts a server-streaming call.
     ///
     /// # Errors
     /// If the connection has failed.
@@ -116,7 +116,7 @@ impl Client {
         Ok(responses)
     }
 
-    /// Begins a call with any number of requests and responses.
+    /// Starts a bidirectional streaming call.
     ///
     /// # Errors
     /// If the connection has failed.
@@ -161,18 +161,18 @@ impl<M: Message> Requests<M> {
 }
 
 impl<M: Message + Default> Responses<M> {
-    /// The next response; `None` at the end of a call that succeeded. Cancel-safe.
+    /// Returns the next response, or `None` once the call has ended successfully. Cancel-safe.
     ///
     /// # Errors
-    /// That of the server, or [`Code::Unavailable`] if the connection fails.
+    /// The server's error, or [`Code::Unavailable`] if the connection fails.
     pub async fn next(&mut self) -> Result<Option<M>, Status> {
         self.next_encoded().await?.map(decode).transpose()
     }
 
-    /// The same without decoding the response.
+    /// Like [`Responses::next`], but does not decode the response.
     ///
     /// # Errors
-    /// As [`Responses::next`].
+    /// See [`Responses::next`].
     pub async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
         while !self.has_ended {
             if let Some(message) = self.deframer.pop()? {

@@ -1,13 +1,14 @@
-//! Keys and values are any bytes. This writes them as text that does no harm to a terminal, and reads that text.
+//! Escapes keys and values, which are arbitrary bytes, as text that is safe to print on a terminal, and parses that
+//! text.
 
 use std::fmt::Write;
 
-/// One line, from which [`parse`] gives the same bytes again.
+/// Escapes bytes as a single line, which [`parse`] turns back into the same bytes.
 pub fn key(bytes: &[u8]) -> String {
     escape(bytes, |char| char == '\\' || is_harmful(char))
 }
 
-/// Text for people, which keeps its lines, tabs and backslashes.
+/// Escapes bytes for display, but keeps line breaks, tabs and backslashes.
 pub fn value(bytes: &[u8]) -> String {
     escape(bytes, |char| is_harmful(char) && !matches!(char, '\n' | '\t'))
 }
@@ -35,7 +36,7 @@ fn escape(bytes: &[u8], is_escaped: impl Fn(char) -> bool) -> String {
     text
 }
 
-/// Replaces `\xNN` and `\\`. Any other backslash stands for itself.
+/// Decodes the escapes `\xNN` and `\\`. Any other backslash is taken literally.
 pub fn parse(mut text: &[u8]) -> Vec<u8> {
     let digit = |digit: &u8| char::from(*digit).to_digit(16);
     let mut bytes = Vec::new();

@@ -1,14 +1,14 @@
-//! Messages in the body of a gRPC call. Each has a byte that says whether it is compressed, and its length (u32 BE).
+//! gRPC message framing. Each message is prefixed with a one-byte compression flag and its length (u32, big-endian).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 
 use crate::status::{Code, Status};
 
-/// The length of what precedes a message.
+/// The length of the message prefix.
 pub const PREFIX_BYTES: usize = 5;
 
-/// Appends what precedes a message of this length.
+/// Appends the prefix for a message of this length.
 pub fn put_prefix(length: usize, output: &mut Vec<u8>) {
     output.put_u8(0);
     output.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
@@ -22,23 +22,23 @@ pub fn put(message: &impl Message, output: &mut Vec<u8>) {
     message.encode_raw(output);
 }
 
-/// A message with its prefix.
+/// Encodes a message with its prefix.
 pub fn frame(message: &impl Message) -> Bytes {
     let mut output = Vec::new();
     put(message, &mut output);
     output.into()
 }
 
-/// Decodes a message without its prefix.
+/// Decodes a message that has no prefix.
 ///
 /// # Errors
-/// If the bytes are not such a message.
+/// If the bytes are not a valid message of this type.
 pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes)
         .map_err(|error| Status::new(Code::Internal, format_args!("grpc: error unmarshalling: {error}")))
 }
 
-/// Finds the messages in a body that arrives in pieces.
+/// Extracts messages from a body that arrives in chunks.
 #[derive(Debug)]
 pub struct Deframer {
     /// The beginning of a message. Most messages arrive in one piece, and are never copied here.
@@ -48,26 +48,26 @@ pub struct Deframer {
 }
 
 impl Deframer {
-    /// Refuses messages of more than `max_bytes`.
+    /// Creates a deframer that rejects messages larger than `max_bytes`.
     pub fn new(max_bytes: usize) -> Deframer {
         Deframer { partial: BytesMut::new(), rest: Bytes::new(), max_bytes }
     }
 
-    /// Adds the next piece.
+    /// Adds the next chunk.
     pub fn push(&mut self, piece: Bytes) {
         self.partial.extend_from_slice(&self.rest);
         self.rest = piece;
     }
 
-    /// How many bytes belong to no complete message yet.
+    /// The number of buffered bytes that have not been returned as a message yet.
     pub fn buffered(&self) -> usize {
         self.partial.len() + self.rest.len()
     }
 
-    /// The next message, if it is complete.
+    /// Returns the next message, if it is complete.
     ///
     /// # Errors
-    /// If it is too long, or compressed.
+    /// If the message is too large or is compressed.
     pub fn pop(&mut self) -> Result<Option<Bytes>, Status> {
         if !self.partial.is_empty() {
             self.partial.extend_from_slice(&std::mem::take(&mut self.rest));

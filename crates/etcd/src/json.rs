@@ -1,4 +1,4 @@
-//! The messages as etcd's gateway writes them: bytes in base64, 64-bit numbers as strings, and no field that is zero.
+//! The JSON encoding of etcd's gateway: bytes are base64, 64-bit integers are strings, and zero values are omitted.
 
 use std::sync::LazyLock;
 
@@ -21,10 +21,10 @@ fn descriptor(name: &str) -> MessageDescriptor {
     MESSAGES.get_message_by_name(name).expect("methods name generated messages")
 }
 
-/// The encoded requests in a body, which has one object after the other. An empty body is one empty request.
+/// Converts a body of consecutive JSON objects into encoded requests. An empty body is one empty request.
 ///
 /// # Errors
-/// If an object is not such a request. Unknown fields are ignored.
+/// If an object is not a valid request for this method. Unknown fields are ignored.
 pub fn requests(method: Method, body: &[u8]) -> Result<Vec<Bytes>, Status> {
     let objects = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
     let mut requests = objects.map(|object| request(method, object)).collect::<Result<Vec<_>, _>>()?;
@@ -32,10 +32,11 @@ pub fn requests(method: Method, body: &[u8]) -> Result<Vec<Bytes>, Status> {
     Ok(requests)
 }
 
-/// The first request in the beginning of a body, and how many bytes it takes; `None` if it is not complete.
+/// Converts the first request of a partial body, and returns it with the number of bytes consumed. Returns `None` if
+/// the request is incomplete.
 ///
 /// # Errors
-/// As [`requests`].
+/// See [`requests`].
 pub fn first_request(method: Method, beginning: &[u8]) -> Result<Option<(Bytes, usize)>, Status> {
     let mut objects = serde_json::Deserializer::from_slice(beginning).into_iter::<Value>();
     let first = objects.next().filter(|object| !object.as_ref().is_err_and(serde_json::Error::is_eof));
@@ -73,10 +74,10 @@ fn join_lines(message: &MessageDescriptor, value: &mut Value) {
     }
 }
 
-/// Appends an encoded response. That of a stream is a line of its own.
+/// Appends an encoded response as JSON. Each response of a stream is written on its own line.
 ///
 /// # Errors
-/// If the bytes are not a response of this call.
+/// If the bytes are not a valid response for this method.
 pub fn put_response(method: Method, response: Bytes, output: &mut Vec<u8>) -> Result<(), Status> {
     let message = DynamicMessage::decode(descriptor(method.messages()[1]), response);
     let message = message.map_err(|error| Status::new(Code::Internal, error))?;
@@ -88,7 +89,7 @@ pub fn put_response(method: Method, response: Bytes, output: &mut Vec<u8>) -> Re
     written.map_err(|error| Status::new(Code::Internal, error))
 }
 
-/// An error with the fields of etcd 3.5 and those of later versions, because clients read either.
+/// Formats an error. It has the fields of both etcd 3.5 and later versions, because clients read either set.
 pub fn error(method: Method, status: &Status) -> String {
     let (code, message) = (status.code as i32, &status.message);
     if !method.streams() {
@@ -101,7 +102,7 @@ pub fn error(method: Method, status: &Status) -> String {
     )
 }
 
-/// The status of HTTP that the gateway has for an error.
+/// The HTTP status that the gateway returns for an error.
 pub fn http_status(status: &Status) -> StatusCode {
     match status.code {
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,

@@ -1,4 +1,4 @@
-//! Versions of keys, and permissions, as etcd sends and stores them.
+//! Key versions and permissions, in the form in which etcd sends and stores them.
 
 use bramah_machine::keyspace::{Grant, Store, Version};
 use prost::Message;
@@ -29,7 +29,7 @@ pub(crate) fn stored(version: &Version) -> (Vec<u8>, Vec<u8>) {
     (place, value.encode_to_vec())
 }
 
-/// The number that etcd's `HashKV` gives for the same history at a readable revision. This reads the whole store.
+/// Computes the hash that etcd's `HashKV` returns for the same history at a readable revision. Reads the whole store.
 pub fn hash_kv(store: &Store, revision: i64) -> u32 {
     store.hashed_versions(revision).fold(crc32c::crc32c(b"key"), |hash, version| {
         let (place, value) = stored(version);

@@ -1,8 +1,8 @@
-//! etcd's protocol, as a Bramah cell speaks it (docs/etcd.md).
+//! The etcd protocol, as implemented by a Bramah cell (docs/etcd.md).
 //!
-//! [`pb`] has the messages, [`Method`] the calls, and [`Status`] their errors. [`framing`] puts messages into gRPC, and
-//! [`json`] translates them for the gateway. [`Client`] calls a cell or etcd, and [`snapshot`] reads and writes
-//! etcd's snapshot file. The crate knows no cell.
+//! [`pb`] contains the messages, [`Method`] lists the methods, and [`Status`] describes their errors. [`framing`]
+//! frames messages for gRPC, and [`json`] converts them for the JSON gateway. [`Client`] calls a cell or etcd, and
+//! [`snapshot`] reads and writes etcd snapshot files. This crate does not depend on a running cell.
 
 /// The messages, generated from `proto/etcd.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
@@ -24,8 +24,8 @@ pub use key_value::hash_kv;
 pub use methods::Method;
 pub use status::{Code, Status};
 
-/// The contents of a keyspace, which the messages are about.
+/// The keyspace data model that the messages refer to.
 pub use bramah_machine::keyspace;
 
-/// The version of etcd whose behaviour a cell has. Clients read it to decide what they may use.
+/// The etcd version that a cell is compatible with. Clients read it to decide which features they may use.
 pub const VERSION: &str = "3.7.0";

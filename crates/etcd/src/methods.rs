@@ -1,16 +1,16 @@
-//! The calls of the protocol: their messages, and their paths in gRPC and in the JSON gateway.
+//! The methods of the etcd API, with their message types, gRPC paths and JSON gateway paths.
 
 use std::marker::PhantomData;
 
 use crate::pb;
 
-/// A [`Method`] with the types of its request and its response.
+/// A [`Method`] with its request and response types.
 #[derive(Debug)]
 pub struct Typed<Request, Response>(pub Method, PhantomData<fn(Request) -> Response>);
 
 macro_rules! methods {
     ($($name:ident, $typed:ident: $request:ident -> $response:ident, $path:literal, [$($gateway:literal),*];)*) => {
-        /// A call.
+        /// A method of the etcd API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Method {
             $(#[doc = $path] $name,)*
@@ -19,17 +19,17 @@ macro_rules! methods {
         $(#[doc = $path] pub const $typed: Typed<pb::$request, pb::$response> = Typed(Method::$name, PhantomData);)*
 
         impl Method {
-            /// All calls.
+            /// All methods.
             pub const ALL: &[Method] = &[$(Method::$name),*];
 
-            /// Its path in gRPC.
+            /// The gRPC path of the method.
             pub fn path(self) -> &'static str {
                 match self {
                     $(Method::$name => $path,)*
                 }
             }
 
-            /// The call with this path in gRPC.
+            /// Looks up a method by its gRPC path.
             pub fn at(path: &str) -> Option<Method> {
                 match path {
                     $($path => Some(Method::$name),)*
@@ -37,7 +37,7 @@ macro_rules! methods {
                 }
             }
 
-            /// The call with this path in the gateway.
+            /// Looks up a method by its gateway path.
             pub fn in_gateway(path: &str) -> Option<Method> {
                 match ["/v3/", "/v3beta/", "/v3alpha/"].into_iter().find_map(|version| path.strip_prefix(version))? {
                     $($($gateway => Some(Method::$name),)*)*
@@ -157,7 +157,7 @@ methods! {
 }
 
 impl Method {
-    /// Whether it has any number of responses, and not one.
+    /// Whether the method returns a stream of responses.
     pub fn streams(self) -> bool {
         matches!(
             self,

@@ -14,9 +14,9 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Status {
-    /// The code of gRPC.
+    /// The gRPC status code.
     pub code: Code,
-    /// The text.
+    /// The error message.
     pub message: Cow<'static, str>,
 }
 
@@ -52,17 +52,17 @@ impl Status {
 }
 
 impl Status {
-    /// An error with a fixed text.
+    /// Creates an error with a static message.
     pub const fn of(code: Code, message: &'static str) -> Status {
         Status { code, message: Cow::Borrowed(message) }
     }
 
-    /// An error.
+    /// Creates an error.
     pub fn new(code: Code, message: impl ToString) -> Status {
         Status { code, message: Cow::Owned(message.to_string()) }
     }
 
-    /// Adds the headers that tell a gRPC client of this error.
+    /// Adds the headers that report this error to a gRPC client.
     pub fn add_to(&self, headers: &mut HeaderMap) {
         headers.insert("grpc-status", HeaderValue::from(self.code as i32));
         if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(&self.message, ESCAPED).to_string()) {

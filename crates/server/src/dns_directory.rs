@@ -49,7 +49,7 @@ async fn catch_up(cell: &Cell) {
     let deadline = Instant::now() + CATCH_UP_LIMIT;
     while let Err(error) = cell.read_barrier(deadline).await {
         if Instant::now() >= deadline {
-            tracing::warn!(%error, "DNS answers from the state of this replica, which may be out of date");
+            tracing::warn!(%error, "DNS is answering from this replica's local state, which may be out of date");
             return;
         }
         tokio::time::sleep(CATCH_UP_PAUSE).await;
@@ -126,7 +126,7 @@ fn instance(state: &State, path: &Path) -> Option<Instance> {
     dns_instance(&registry::Instance::decode(&file.contents).ok()?)
 }
 
-/// Converts an instance of the registry for DNS; `None` if its address is a host name.
+/// Converts a service registry instance for DNS. Returns `None` if its address is a host name.
 pub fn dns_instance(registered: &registry::Instance) -> Option<Instance> {
     let address: IpAddr = registered.address.parse().ok()?;
     Some(Instance {

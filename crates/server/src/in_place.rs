@@ -15,7 +15,7 @@ use crate::port;
 use crate::server::{FRONT_STOP_LIMIT, ServerConfig, cell_config, listen, serve_options};
 use crate::warnings::Warnings;
 
-/// A replica on the runtime that started it. It ends with that runtime, or by [`InPlace::stop`].
+/// A replica that runs on the caller's runtime. It stops when that runtime ends, or when [`InPlace::stop`] is called.
 pub struct InPlace {
     cell: Cell,
     stop: watch::Sender<bool>,
@@ -31,18 +31,19 @@ impl std::fmt::Debug for InPlace {
 }
 
 impl InPlace {
-    /// Starts the replica of the cell, then its front.
+    /// Starts the replica and then its front end.
     ///
     /// # Errors
-    /// The same as for [`crate::Server::start`].
+    /// See [`crate::Server::start`].
     pub async fn start(config: ServerConfig, world: World) -> Result<InPlace, StartError> {
         Self::start_with_backups(config, world, None).await
     }
 
-    /// The same with scheduled backups. Only a [`BackupStore`](crate::BackupStore) needs no thread.
+    /// Like [`InPlace::start`], with scheduled backups. Every target except a [`BackupStore`](crate::BackupStore) needs
+    /// a thread.
     ///
     /// # Errors
-    /// The same as for [`crate::Server::start`].
+    /// See [`crate::Server::start`].
     pub async fn start_with_backups(
         config: ServerConfig,
         world: World,
@@ -70,12 +71,12 @@ impl InPlace {
         Ok(InPlace { cell, stop, serving, dispatching, backups })
     }
 
-    /// The interface of the cell.
+    /// The cell interface.
     pub fn cell(&self) -> &Cell {
         &self.cell
     }
 
-    /// Finishes what is under way, hands over leadership, and stops (guarantee G-12).
+    /// Finishes requests in progress, transfers leadership, and stops (guarantee G-12).
     pub async fn stop(self) {
         self.cell.hand_over().await;
         self.backups.inspect(JoinHandle::abort);

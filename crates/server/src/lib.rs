@@ -1,7 +1,7 @@
 //! A replica with its client protocols, which you can run or embed.
 //!
-//! [`Server`] starts a replica. Consensus and the fronts have a thread each, so that many clients cannot
-//! delay a heartbeat. A front uses only the public interface of the cell.
+//! [`Server`] starts a replica. The consensus thread is separate from the front-end thread, so that client load cannot
+//! delay a heartbeat. The front ends use only the cell's public interface.
 
 mod process;
 mod panics;
@@ -46,14 +46,14 @@ pub use traces::TraceOptions;
 
 /// A certificate and its key, in PEM files.
 pub use bramah_wire::tls::CertificateFiles;
-/// How connections to a cell are encrypted.
+/// TLS settings for connections to a cell.
 pub use bramah_wire::tls::ConnectSettings;
 
 pub use identity::principals::{KeyFileError, MIN_TOKEN_KEY_BYTES, TokenError, TokenKey};
 
-/// Reads and writes the files of backups.
+/// Reads and writes backup files.
 pub use bramah_cell::backup;
-/// Starts a new cell from the data of one replica, when the majority of a cell is lost permanently.
+/// Starts a new cell from the data of one replica, after a majority of the replicas has been lost permanently.
 pub use bramah_cell::recovery;
 pub use bramah_cell::{LogOptions, Member, ReplicaId, StartError, Tuning};
 pub use server::{Server, ServerConfig};
@@ -62,8 +62,8 @@ pub use test_cell::TestCell;
 
 pub use dns_directory::dns_instance;
 
-/// The names of nodes.
+/// Node paths.
 pub use bramah_machine::{InvalidPath, Path};
 
-/// The settings and data types of the DNS server for the registry.
+/// The settings and data types of the service registry's DNS server.
 pub use bramah_dns as dns;

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 /// Where the latest panic was, and how many there were.
 static PANICS: Mutex<Option<(String, u64)>> = Mutex::new(None);
 
-/// From now on, the replicas of this process warn once any thread or task has panicked. The previous panic hook still
-/// runs.
+/// Installs a panic hook, so that the replicas in this process report a warning once any thread or task has panicked.
+/// The previous panic hook still runs.
 pub fn report_panics() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
@@ -34,7 +34,7 @@ fn note(place: String) {
 pub(crate) fn warning() -> Option<String> {
     let (place, count) = PANICS.lock().clone()?;
     Some(format!(
-        "{count} of its tasks panicked, the latest in {place}. Restart the replica, and report this bug with its standard \
-         error"
+        "{count} of its tasks panicked, the latest in {place}. Restart the replica, and report this bug \
+         with the replica's standard error output"
     ))
 }

@@ -1,4 +1,4 @@
-//! What can be found out before a replica starts, and beside it while it runs.
+//! Checks that can run before a replica starts, or alongside a running replica.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ pub use bramah_cell::probe::{MAX_SYNCS, PeerAnswer, Standing, inspect_folder, sy
 
 use crate::options::ServerOptions;
 
-/// Asks other replicas who they are, over the same connections as the replica with these settings.
+/// Asks other replicas for their identity, connecting in the same way as a replica with these settings.
 pub struct PeerProbe {
     transport: Arc<dyn Transport>,
     cell: String,
@@ -25,7 +25,7 @@ impl fmt::Debug for PeerProbe {
 }
 
 impl PeerProbe {
-    /// For the replica with this number. This reads the files for TLS, and blocks.
+    /// Creates a probe for the replica with this number. Blocks while it reads the TLS files.
     ///
     /// # Errors
     /// If a certificate cannot be used.
@@ -33,10 +33,10 @@ impl PeerProbe {
         Ok(Self { transport: options.peer_transport(cell)?, cell: cell.to_owned(), replica })
     }
 
-    /// Asks the replica whose port for peers is at `address`. This has no effect on it.
+    /// Queries the replica whose peer port is at `address`. The query has no effect on that replica.
     ///
     /// # Errors
-    /// If nothing answers within `limit`, or something else than a replica of this cell does; the text says what.
+    /// If there is no response within `limit`, or the responder is not a replica of this cell. The message says which.
     pub async fn ask(&self, address: &str, limit: Duration) -> Result<PeerAnswer, String> {
         bramah_cell::probe::ask_peer(&self.transport, &self.cell, self.replica, address, limit).await
     }

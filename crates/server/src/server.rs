@@ -44,31 +44,32 @@ const TRACES_STOP_LIMIT: Duration = Duration::from_secs(1);
 /// Settings of a replica.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// The name of the cell: `<cell>` in `/ls/<cell>/…`.
+    /// The cell name: `<cell>` in `/ls/<cell>/…`.
     pub cell: String,
-    /// The number of this replica: greater than 0, and never used by another one.
+    /// The number of this replica. It must be greater than 0, and must never be used by another replica.
     pub replica: ReplicaId,
     /// The folder for the log, the vote and the snapshots.
     pub data: PathBuf,
-    /// `host:port` to listen on for clients.
+    /// The `host:port` to listen on for clients.
     pub clients_listen: String,
-    /// `host:port` to listen on for the other replicas.
+    /// The `host:port` to listen on for peers.
     pub peers_listen: String,
-    /// The members that the cell starts with, including this one, with the addresses at which others reach
-    /// them.
+    /// The initial members of the cell, including this one, with their advertised addresses.
     pub members: Vec<(ReplicaId, Member)>,
     /// If the data folder is empty, start a new cell of these members.
     pub bootstrap: bool,
     /// Start with an empty data folder, and let the other replicas repair this one, because its folder was
     /// lost or moved away.
     pub replace: bool,
-    /// If the data folder is empty, join an existing cell: peers' addresses of some of its replicas.
+    /// The peer addresses of some replicas of an existing cell. If the data folder is empty, the replica joins that
+    /// cell.
     pub join: Vec<String>,
-    /// Maximum number of client connections; further ones are closed immediately.
+    /// Maximum number of client connections. Additional connections are closed immediately.
     pub max_connections: usize,
-    /// The file with the key that verifies tokens; without it, everybody is anonymous.
+    /// The file with the key that verifies tokens. Without a token key, callers can authenticate only by certificate or
+    /// etcd Auth.
     pub token_key_file: Option<PathBuf>,
-    /// Settings of the DNS server for the registry; `None`: no DNS.
+    /// Settings of the service registry's DNS server. `None` disables DNS.
     pub dns: Option<bramah_dns::Settings>,
     /// Timeouts, intervals and sizes.
     pub tuning: Tuning,
@@ -99,15 +100,15 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a replica, and returns once its ports are open. It finds its peers and a leader by itself.
+    /// Starts a replica, and returns once its ports are open. The replica finds its peers and the leader automatically.
     ///
     /// # Errors
-    /// If a port, the data folder, the key file or a setting cannot be used; each error says what to do.
+    /// If a port, the data folder, the key file or a setting cannot be used. Each error says what to do.
     pub async fn start(config: ServerConfig) -> Result<Server, StartError> {
         Self::start_with(config, ServerOptions::default()).await
     }
 
-    /// The same as [`Server::start`], with further options, such as TLS.
+    /// Like [`Server::start`], with additional options such as TLS.
     ///
     /// # Errors
     /// As for [`Server::start`], and if a certificate or the audit log cannot be used.
@@ -129,7 +130,7 @@ impl Server {
         let consensus = spawn("consensus", move |runtime| {
             consensus(runtime, cell_config, peers, of_cell, received, started, ending);
         })?;
-        let cell = starting.await.unwrap_or_else(|_| Err(engine_error("the thread of consensus ended")))?;
+        let cell = starting.await.unwrap_or_else(|_| Err(engine_error("the consensus thread ended")))?;
 
         let (started, starting) = oneshot::channel();
         let (front_instructions, received) = watch::channel(Instruction::Run);
@@ -150,15 +151,15 @@ impl Server {
             ended,
         };
         (server.client_address, server.dns_addresses) =
-            starting.await.unwrap_or_else(|_| Err(engine_error("the fronts' thread ended")))?;
+            starting.await.unwrap_or_else(|_| Err(engine_error("the front-end thread ended")))?;
         if let Some(schedule) = options.backups {
             server.schedule_backups(schedule, reports)?;
         }
         Ok(server)
     }
 
-    /// Waits until it is clear whether a replica with an empty data folder is the one that restores a backup. All
-    /// members must call this. The replica does not run meanwhile.
+    /// Determines whether this replica, whose data folder is empty, is the one that restores a backup. All members must
+    /// call this function. The replica does not run while it waits.
     ///
     /// # Errors
     /// If the peer port or a certificate cannot be used.
@@ -169,17 +170,17 @@ impl Server {
         roll_call(&cell_config(config), &options.peer_transport(&config.cell)?).await
     }
 
-    /// The address for clients.
+    /// The address of the client port.
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
     }
 
-    /// The address for peers.
+    /// The address of the peer port.
     pub fn peer_address(&self) -> SocketAddr {
         self.peer_address
     }
 
-    /// The addresses on which it answers DNS queries.
+    /// The addresses on which the replica answers DNS queries.
     pub fn dns_addresses(&self) -> &[SocketAddr] {
         &self.dns_addresses
     }
@@ -203,19 +204,19 @@ impl Server {
         Ok(())
     }
 
-    /// Completes when consensus has stopped by itself, because of damage, a permanent error of the disk, or
-    /// because the cell removed this replica. The field `trouble` in the status says why.
+    /// Completes when consensus has stopped on its own, because of corruption, a permanent disk error, or the replica's
+    /// removal from the cell. The `trouble` field of the status says why.
     pub async fn failed(&self) {
         let mut ended = self.ended.clone();
         let _ = ended.wait_for(|ended| *ended).await;
     }
 
-    /// Finishes what is under way, hands over leadership, and stops (guarantee G-12).
+    /// Finishes requests in progress, transfers leadership, and stops (guarantee G-12).
     pub async fn stop(mut self) {
         self.end(Instruction::Stop).await;
     }
 
-    /// Drops everything immediately, as if the process had died; for tests and examples.
+    /// Stops immediately, as if the process had died. Intended for tests and examples.
     pub async fn kill(mut self) {
         self.end(Instruction::Kill).await;
     }
@@ -296,7 +297,8 @@ pub(crate) fn serve_options(
     let mut warnings = Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log());
     warnings.admits_strangers = options.identifies_by_certificate() && !options.require_identity;
     if options.require_identity && config.dns.is_some() {
-        let why = "DNS answers everybody, so `dns.listen` cannot be used with `require_identity`: let `bramah proxy` serve DNS";
+        let why = "DNS cannot authenticate callers, so `dns.listen` cannot be used with `require_identity`: let \
+             `bramah proxy` serve DNS";
         return Err(StartError::Config(why.to_owned()));
     }
     Ok(ServeOptions {
@@ -327,7 +329,8 @@ fn open_audit(options: &AuditOptions, config: &ServerConfig) -> Result<AuditLog,
             AuditOptions::File { path, .. } => path.display().to_string(),
         };
         StartError::Config(format!(
-            "the audit log cannot be written to {place}: {error}. Create its folder, and let the user of this replica write there"
+            "the audit log cannot be written to {place}: {error}. Create its folder, and give the \
+             replica's user write access to it"
         ))
     })
 }
@@ -402,7 +405,7 @@ impl Traces {
         let exporter = Exporter::new(&self.options, self.spans, &config.cell, config.replica);
         exporter.map(Exporter::spawn).map_err(|error| {
             let endpoint = self.options.endpoint;
-            StartError::Config(format!("spans cannot be sent to {endpoint:?}: {error}; write HOST:PORT"))
+            StartError::Config(format!("spans cannot be sent to {endpoint:?}: {error}; use HOST:PORT"))
         })
     }
 }

@@ -48,12 +48,12 @@ impl Drop for Replica {
 }
 
 impl TestCell {
-    /// Starts a cell with this many replicas. One starts fastest; three survive that one is
-    /// [killed](TestCell::kill). The cell elects a leader by itself, and clients wait for it.
+    /// Starts a cell with this many replicas. One replica starts fastest; three keep working if one is
+    /// [killed](TestCell::kill). The cell elects a leader automatically, and clients wait for it.
     ///
     /// # Errors
-    /// The same as for [`Server::start`]; [`StartError::Config`] without a temporary folder or a free port,
-    /// and for 0 replicas.
+    /// As for [`Server::start`]. Returns [`StartError::Config`] if there is no temporary folder or free port, or if
+    /// `replicas` is 0.
     pub async fn start(replicas: u64) -> Result<Self, StartError> {
         let mut tries = 0;
         loop {
@@ -107,10 +107,10 @@ impl TestCell {
         }
     }
 
-    /// Restarts a replica that was killed, with the data on its disk.
+    /// Restarts a killed replica with the data on its disk.
     ///
     /// # Errors
-    /// The same as for [`Server::start`]; [`StartError::Config`] if the replica does not exist.
+    /// As for [`Server::start`]. Returns [`StartError::Config`] if the replica does not exist.
     pub async fn restart(&mut self, replica: ReplicaId) -> Result<(), StartError> {
         let Some(replica) = self.find(replica) else {
             return Err(StartError::Config(format!("the test cell has no replica {replica}")));

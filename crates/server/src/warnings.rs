@@ -145,14 +145,13 @@ fn warning(about: &str, text: String) -> Warning {
 /// ones until they expire.
 fn of_port(tls: &PortTls) -> impl Iterator<Item = String> {
     let own = try_files(tls).unwrap_or_else(|error| {
-        Some(format!(
-            "the new files for TLS cannot be used, and the previous certificate will expire: {error}"
-        ))
+        Some(format!("the new TLS files cannot be used, and the previous certificate will expire: {error}"))
     });
     let of_authority = tls.authorities.as_deref().and_then(|file| {
         let (what, _) = newest_authority(file)?.problem(now_s())?;
         Some(format!(
-            "the authority in {} {what}: add a new one to this file everywhere, then renew all certificates",
+            "the authority in {} {what}: add a new certificate authority to this file on all machines, \
+             then renew all certificates",
             file.display()
         ))
     });
@@ -215,10 +214,7 @@ mod tests {
         audit.note_lost(3);
         let all = now().await;
         assert_eq!((&all[0], all.len()), (&open, 2));
-        assert!(
-            all[1].0 == "audit_log" && all[1].1.contains("3 records of the audit log were lost"),
-            "{all:?}"
-        );
+        assert!(all[1].0 == "audit_log" && all[1].1.contains("3 audit records were lost"), "{all:?}");
         assert!(all.iter().all(|(about, _)| TOPICS.contains(&about.as_str())));
     }
 

@@ -1,4 +1,4 @@
-//! Packs records into the requests of an import.
+//! Packs records into import requests.
 
 use bramah_machine::keyspace::{ImportStep, Record};
 
@@ -12,12 +12,12 @@ const BATCH_RECORDS: usize = 2_000;
 /// What a request takes besides its records.
 const REQUEST_BYTES: usize = 17;
 
-/// The request for a step of the import with this id.
+/// Builds the request for one step of the import with this ID.
 pub fn import_request(id: u64, step: &ImportStep) -> pb::ImportRequest {
     pb::ImportRequest { id, step: postcard::to_stdvec(step).expect("a step can be encoded").into() }
 }
 
-/// Yields records in portions, each of which fits into one [`ImportStep::Add`].
+/// Yields records in batches, each of which fits into one [`ImportStep::Add`].
 #[derive(Debug)]
 pub struct Batches<I> {
     records: I,
@@ -27,12 +27,12 @@ pub struct Batches<I> {
 }
 
 impl<I: Iterator<Item = Result<Record, Error>>> Batches<I> {
-    /// The portions of these records, for requests of 1.5 MiB.
+    /// Batches these records for requests of 1.5 MiB.
     pub fn of(records: I) -> Batches<I> {
         Batches::up_to(1536 << 10, records)
     }
 
-    /// The same for requests of this size.
+    /// Batches these records for requests of the given size.
     pub fn up_to(request_bytes: usize, records: I) -> Batches<I> {
         Batches { records, left_over: None, max_record_bytes: request_bytes.saturating_sub(REQUEST_BYTES) }
     }

@@ -86,7 +86,7 @@ impl<R: Read + Seek> Database<R> {
     pub(super) fn bucket(&mut self, Value { place, is_bucket }: Value) -> Result<Cursor, Error> {
         let inline = place.start + BUCKET_BYTES as u64..place.end;
         if !is_bucket || inline.start > inline.end {
-            return Err(Error::Damaged("a value stands in the place of a bucket"));
+            return Err(Error::Damaged("a value was found where a bucket was expected"));
         }
         match self.read(place.start..inline.start)?.get_u64_le() {
             0 => self.elements(inline),
@@ -119,13 +119,13 @@ impl<R: Read + Seek> Database<R> {
 
     pub(super) fn value(&mut self, value: Value) -> Result<Bytes, Error> {
         match value.is_bucket {
-            true => Err(Error::Damaged("a bucket stands in the place of a value")),
+            true => Err(Error::Damaged("a bucket was found where a value was expected")),
             false => self.read(value.place),
         }
     }
 
     fn page(&mut self, id: u64) -> Result<Vec<Element>, Error> {
-        const MISSING: Error = Error::Damaged("it refers to a page that it does not have");
+        const MISSING: Error = Error::Damaged("it refers to a page that does not exist");
         if !(2..self.meta.pages).contains(&id) {
             return Err(MISSING);
         }
@@ -143,14 +143,14 @@ impl<R: Read + Seek> Database<R> {
     }
 
     fn elements(&mut self, page: Range<u64>) -> Result<Vec<Element>, Error> {
-        const OUTSIDE: Error = Error::Damaged("the contents of a page do not fit into it");
+        const OUTSIDE: Error = Error::Damaged("the contents of a page exceed its size");
         let within = |start: u64, length: u64| {
             if start + length <= page.end { Ok(start..start + length) } else { Err(OUTSIDE) }
         };
         let mut header = self.read(within(page.start, HEADER_BYTES as u64)?)?;
         let (_, kind, count) = (header.get_u64_le(), header.get_u16_le(), header.get_u16_le());
         if kind != BRANCH && kind != LEAF {
-            return Err(Error::Damaged("a tree contains a page of another kind"));
+            return Err(Error::Damaged("a tree contains a page of the wrong type"));
         }
         let table = within(page.start + HEADER_BYTES as u64, u64::from(count) * ELEMENT_BYTES as u64)?;
         let (mut bytes, mut used_until) = (self.read(table.clone())?, table.end);

@@ -11,10 +11,10 @@ pub enum Error {
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is another kind of file.
-    #[error("it is not a snapshot of etcd")]
+    /// The file is not an etcd snapshot.
+    #[error("it is not an etcd snapshot")]
     Foreign,
-    /// It is shorter than it says.
+    /// The file is shorter than its header says.
     #[error("it is incomplete: it has {has} of {needs} bytes")]
     Incomplete {
         /// Its length.
@@ -22,14 +22,14 @@ pub enum Error {
         /// The length of its database.
         needs: u64,
     },
-    /// It contradicts itself.
+    /// The file is inconsistent.
     #[error("it is damaged: {0}")]
     Damaged(&'static str),
-    /// It may contain things that this program does not know.
-    #[error("it has the storage version {0:?}; this program reads those of etcd 3.4 to 3.7")]
+    /// The file has an unsupported storage version, so it may contain unknown data.
+    #[error("it has storage version {0:?}; only those of etcd 3.4 to 3.7 are supported")]
     Newer(String),
     /// A record does not fit into a request.
-    #[error("{} has {bytes} bytes, but a cell takes at most 1.5 MiB", name_of(.version))]
+    #[error("{} has {bytes} bytes, but a cell accepts at most 1.5 MiB", name_of(.version))]
     TooLarge {
         /// The key and the revision, if it is a version and was decoded.
         version: Option<(Bytes, i64)>,

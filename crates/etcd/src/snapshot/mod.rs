@@ -1,7 +1,7 @@
-//! etcd's snapshot file: a bbolt database, followed by its SHA-256 (docs/etcd-moving.md).
+//! The etcd snapshot file: a bbolt database followed by its SHA-256 (docs/etcd-moving.md).
 //!
-//! [`Writer`] makes one from a keyspace, [`Reader`] yields the records of one, and [`Batches`] packs these into the
-//! steps of an import. None of them holds more than a few pages or one step in memory.
+//! [`Writer`] writes a snapshot from a keyspace, [`Reader`] yields the records of a snapshot, and [`Batches`] packs
+//! records into import steps. None of them holds more than a few pages or one step in memory.
 
 mod error;
 mod pages;

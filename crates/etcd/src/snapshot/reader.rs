@@ -15,7 +15,7 @@ use super::schema::{self, AUTH, KEYS, LEASES, META, ROLES, USERS};
 /// The newest storage version that is known here.
 const NEWEST_VERSION: (u32, u32) = (3, 7);
 
-/// The records of a snapshot, in the order that an import needs. After an error it yields nothing more.
+/// Yields the records of a snapshot in the order that an import requires. Iteration ends after the first error.
 #[derive(Debug)]
 pub struct Reader<R> {
     database: Database<R>,
@@ -27,10 +27,10 @@ pub struct Reader<R> {
 }
 
 impl<R: Read + Seek> Reader<R> {
-    /// Opens a file. If it ends with a SHA-256, this reads all of it.
+    /// Opens a snapshot. If the file ends with a SHA-256, the whole file is read to verify it.
     ///
     /// # Errors
-    /// If it is no snapshot of a known version of etcd, or is damaged.
+    /// If the file is damaged, or is not a snapshot of a supported etcd version.
     pub fn open(mut input: R) -> Result<Reader<R>, Error> {
         let length = input.seek(SeekFrom::End(0))?;
         let has_checksum = length % SMALLEST_PAGE == SHA_BYTES;
@@ -39,7 +39,7 @@ impl<R: Read + Seek> Reader<R> {
         match length % SMALLEST_PAGE {
             0 => {}
             SHA_BYTES => verify(&mut input, length - SHA_BYTES)?,
-            _ => return Err(Error::Damaged("it ends neither with a page nor with a whole SHA-256")),
+            _ => return Err(Error::Damaged("it does not end with a complete page or a complete SHA-256")),
         }
         let mut database = Database::open(input, length)?;
         let list = database.buckets()?;
@@ -56,18 +56,18 @@ impl<R: Read + Seek> Reader<R> {
         Ok(Reader { database, buckets, totals, has_checksum, was_bumped: false })
     }
 
-    /// Whether the file ends with a SHA-256, which was correct.
+    /// Whether the file ends with a SHA-256. If so, the checksum has been verified.
     pub fn has_checksum(&self) -> bool {
         self.has_checksum
     }
 
-    /// What it has besides its records. The revision is known only once all of these have been read.
+    /// The snapshot's data other than its records. The revision is known only after all records have been read.
     pub fn totals(&self) -> Totals {
         self.totals
     }
 
-    /// Whether the records so far had the mark of `etcdutl snapshot restore --bump-revision`. That is an entry without a
-    /// key, which no client sees and no cell keeps, but which counts in etcd's `HashKV`.
+    /// Whether the records read so far included the marker of `etcdutl snapshot restore --bump-revision`. The marker is
+    /// an entry without a key. Clients never see it and a cell does not keep it, but etcd includes it in `HashKV`.
     pub fn was_bumped(&self) -> bool {
         self.was_bumped
     }

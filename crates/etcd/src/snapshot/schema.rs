@@ -9,7 +9,8 @@ use super::error::Error;
 use crate::pb;
 use crate::pb::permission::Type;
 
-/// The version that a snapshot from a cell claims. It uses nothing that etcd 3.7 has added, so 3.6 may read it too.
+/// The storage version that a cell writes into its snapshots. They use no etcd 3.7 features, so etcd 3.6 can read them
+/// too.
 pub const STORAGE_VERSION: &str = "3.6.0";
 
 /// The buckets with contents.
@@ -76,7 +77,7 @@ pub(super) fn decode_version(place: &[u8], value: Bytes) -> Result<Version, Erro
         () if key.is_empty() => Err(Error::Damaged("a key is empty")),
         () if is_deletion => Ok(Version { key, revision, index, ..Version::default() }),
         () if mod_revision != revision || version <= 0 => {
-            Err(Error::Damaged("a key contradicts the revision at which it is stored"))
+            Err(Error::Damaged("a key is inconsistent with the revision at which it is stored"))
         }
         () => Ok(Version { key, value, revision, index, created: create_revision, puts: version, lease }),
     }
@@ -95,7 +96,7 @@ pub(super) fn decode_user(value: Bytes) -> Result<Record, Error> {
 pub(super) fn decode_role(value: Bytes) -> Result<Record, Error> {
     let pb::StoredRole { name, key_permission } = decode(value)?;
     let grant = |pb::Permission { perm_type, key, range_end }| {
-        let kind = Type::try_from(perm_type).map_err(|_| Error::Damaged("a permission is unknown"))?;
+        let kind = Type::try_from(perm_type).map_err(|_| Error::Damaged("a permission type is unknown"))?;
         let range = KeyRange { start: key, end: range_end };
         Ok(Grant { range, read: kind != Type::Write, write: kind != Type::Read })
     };
@@ -104,7 +105,7 @@ pub(super) fn decode_role(value: Bytes) -> Result<Record, Error> {
 }
 
 fn decode_name(name: &[u8]) -> Result<String, Error> {
-    String::from_utf8(name.to_vec()).map_err(|_| Error::Damaged("the name of a user or role is not UTF-8"))
+    String::from_utf8(name.to_vec()).map_err(|_| Error::Damaged("a user or role name is not UTF-8"))
 }
 
 fn decode<M: Message + Default>(value: Bytes) -> Result<M, Error> {

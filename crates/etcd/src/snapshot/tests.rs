@@ -158,14 +158,14 @@ fn a_torn_meta_gives_way_to_the_other_one() {
 #[test]
 fn damage_is_named() {
     let file = write(&import(contents(9)).unwrap(), SMALL_PAGE);
-    assert_refused(&[], "not a snapshot");
-    assert_refused(&[7; 4_096 + 32], "not a snapshot");
+    assert_refused(&[], "not an etcd snapshot");
+    assert_refused(&[7; 4_096 + 32], "not an etcd snapshot");
     assert_refused(&file[..3_000], "incomplete: it has 3000 of");
-    assert_refused(&file[..file.len() - 1], "whole SHA-256");
+    assert_refused(&file[..file.len() - 1], "complete SHA-256");
     let mut flipped = file.clone();
     flipped[2_000] ^= 1;
     assert_refused(&flipped, "SHA-256 is wrong");
-    assert_refused(&database(|pages| pages.buckets(Vec::new()).unwrap()), "not a snapshot");
+    assert_refused(&database(|pages| pages.buckets(Vec::new()).unwrap()), "not an etcd snapshot");
     assert_refused(&with_buckets(Vec::new(), &[(schema::VERSION_KEY, b"3.8.0")]), "version \"3.8.0\"");
     assert_refused(&with_buckets([3, 2].map(|at| stored(&put("a", at, 1))).to_vec(), &[]), "out of order");
     assert_refused(&with_buckets(vec![(vec![1], vec![1])], &[]), "revision is malformed");
@@ -180,8 +180,8 @@ fn hostile_trees_end() {
         pages.page(BRANCH, children.len() as u16, &elements).unwrap()
     };
     assert_refused(&database(|pages| branch(pages, &[3])), "used twice");
-    assert_refused(&database(|pages| branch(pages, &[u64::MAX])), "does not have");
-    assert_refused(&database(|pages| pages.page(BRANCH, u16::MAX, &[]).unwrap()), "do not fit");
+    assert_refused(&database(|pages| branch(pages, &[u64::MAX])), "does not exist");
+    assert_refused(&database(|pages| pages.page(BRANCH, u16::MAX, &[]).unwrap()), "exceed its size");
     // Each level doubles the ways to one empty leaf.
     for (height, width, why) in [(60, 2, "used twice"), (100, 1, "too deep")] {
         let file = database(|pages| {

@@ -12,7 +12,7 @@ use crate::key_value::stored;
 
 const PAGE_SIZE: u32 = 4_096;
 
-/// The snapshot of a keyspace. Each of its steps reads the whole keyspace, so take them on a thread that may block.
+/// Writes a keyspace as a snapshot. Each step reads the whole keyspace, so run it on a thread that may block.
 #[derive(Debug)]
 pub struct Writer<'a> {
     keyspace: &'a Keyspace,
@@ -20,7 +20,7 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Lays the file out, because its first page says where its last one is.
+    /// Computes the file layout in advance, because the first page records where the last page is.
     pub fn new(keyspace: &'a Keyspace) -> Writer<'a> {
         Writer::with_page_size(keyspace, PAGE_SIZE)
     }
@@ -31,15 +31,15 @@ impl<'a> Writer<'a> {
         Writer { keyspace, meta: Meta { page_size, root, pages: pages.next_id(), transaction: 0 } }
     }
 
-    /// The length of the file without the SHA-256 at its end.
+    /// The file length without the trailing SHA-256.
     pub fn database_bytes(&self) -> u64 {
         self.meta.pages * u64::from(self.meta.page_size)
     }
 
-    /// Writes the file. The last write is that of the SHA-256, and follows a flush.
+    /// Writes the file. The SHA-256 is written last, after a flush.
     ///
     /// # Errors
-    /// Those of the output.
+    /// If writing to the output fails.
     pub fn write_to(&self, output: impl Write) -> io::Result<()> {
         let mut hashed = Hashed(output, Sha256::new());
         let mut pages = Pages::new(&mut hashed, self.meta.page_size, 0);

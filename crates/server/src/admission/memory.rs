@@ -108,7 +108,7 @@ pub(crate) struct Charge {
 /// The connection may not hold more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this connection makes the replica hold too much memory; read the responses, or send fewer requests at once"
+    "this connection uses too much memory on the replica; read the responses, or send fewer requests at once"
 )]
 pub(crate) struct NoMemory;
 

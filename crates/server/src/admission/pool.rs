@@ -49,7 +49,7 @@ impl From<PoolError> for v1::Failure {
     fn from(error: PoolError) -> Self {
         let (code, message) = match error {
             PoolError::Busy => {
-                (Code::Overloaded, "too many long reads are under way at this replica; try again")
+                (Code::Overloaded, "too many long reads are in progress on this replica; try again")
             }
             PoolError::Stopping => (Code::Unavailable, "this replica is stopping; ask another one"),
         };

@@ -61,7 +61,7 @@ impl PrincipalRates {
         limiter.admit(name.to_owned(), 1, most).map_err(|delay| v1::Failure {
             code: Code::Overloaded.into(),
             message: format!(
-                "{name} may make {rate} requests a second at this replica (`principal_rates`); slow down"
+                "{name} is limited to {rate} requests a second on this replica (`principal_rates`); slow down"
             ),
             retry_after_ms: delay.as_millis() as u32 + 1,
             ..v1::Failure::default()

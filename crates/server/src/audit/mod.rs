@@ -31,7 +31,7 @@ const TELL_LOST: Duration = Duration::from_secs(24 * 3_600);
 pub enum AuditOptions {
     /// Standard output.
     StandardOutput,
-    /// A file, which is renamed when it is full.
+    /// A file, which is rotated when it is full.
     File {
         /// The file. Full files are called `<file>.1`, `<file>.2`, …, newest first.
         path: PathBuf,
@@ -147,12 +147,16 @@ impl AuditLog {
         let lost = health.lost;
         if let Some(failure) = &health.failure {
             return Some(format!(
-                "the audit log cannot be written: {failure}; changes continue, and their records wait in memory until it is full"
+                "the audit log cannot be written: {failure}; changes continue, and their records are \
+                 buffered in memory until the buffer is full"
             ));
         }
         let was_recent = health.last_lost.is_some_and(|last| last.elapsed() < TELL_LOST);
         was_recent.then(|| {
-            format!("{lost} records of the audit log were lost since the replica started, because it could not be written")
+            format!(
+                "{lost} audit records were lost since the replica started, because the audit log could \
+                 not be written"
+            )
         })
     }
 
@@ -170,7 +174,7 @@ impl AuditLog {
             if self.0.0.changed.wait_until(&mut queue, until).timed_out() {
                 tracing::warn!(
                     bytes = queue.bytes,
-                    "the end of the audit log was not written within {limit:?}"
+                    "the last audit records were not written within {limit:?}"
                 );
                 return;
             }

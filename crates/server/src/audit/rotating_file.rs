@@ -68,7 +68,8 @@ impl Sink for RotatingFile {
         self.make_room(length).map_err(|error| {
             let path = self.path.display();
             let why = format!(
-                "{path} cannot be renamed or opened ({error}); let the user of this replica write there"
+                "{path} cannot be renamed or opened ({error}); give the replica's user write access to \
+                 the folder"
             );
             io::Error::new(error.kind(), why)
         })

@@ -103,7 +103,7 @@ fn an_error_names_the_file_and_what_to_do() {
     std::fs::remove_file(&file).expect("removed");
     std::fs::create_dir(&file).expect("a folder in its place");
     let error = log.begin(1).expect_err("it is no file").to_string();
-    assert!(error.contains("audit.log") && error.contains("let the user of this replica write"), "{error}");
+    assert!(error.contains("audit.log") && error.contains("give the replica's user write access"), "{error}");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_full_disk_delays_nobody_and_the_log_says_what_is_missing() {
         text.lines().map(|line| serde_json::from_str(line).expect("no line is cut off")).collect();
     assert_eq!(lines.len(), fitting + 1);
     let problem = log.problem().expect("an operator is told");
-    assert!(problem.contains("5 records of the audit log were lost"), "{problem}");
+    assert!(problem.contains("5 audit records were lost"), "{problem}");
     let last = &lines[fitting];
     assert_eq!((&last["operation"], &last["records"]), (&json!("records_lost"), &json!(5)));
 }

@@ -68,7 +68,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
         if lost > 0 {
             tracing::error!(
                 records = lost,
-                "records of the audit log were lost, because it could not be written"
+                "audit records were lost, because the audit log could not be written"
             );
             shared.health.lock().note_lost(lost);
             lines.clear();
@@ -127,7 +127,8 @@ fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8], was_failing: &mut 
             Err(error) => {
                 if !std::mem::replace(was_failing, true) {
                     shared.health.lock().failure = Some(error.to_string());
-                    tracing::error!(%error, "the audit log cannot be written: changes continue, and their records wait in memory until it is full");
+                    tracing::error!(%error, "the audit log cannot be written: changes continue, and their records are \
+                         buffered in memory until the buffer is full");
                 }
                 if shared.queue.lock().closing {
                     return false;

@@ -66,8 +66,9 @@ async fn check_continued(cell: &Cell, target: &BackupTarget) -> io::Result<()> {
     match agrees {
         true => Ok(()),
         false => Err(io::Error::other(format!(
-            "{archive} has changes that the cell lacks, so its data folders were put back to an older state. Restore from \
-             the archive, or move it and the backups of its history away to go on without them"
+            "{archive} has changes that the cell lacks, so the cell's data folders were rolled back to an \
+             older state. Restore from the archive, or move the archive and the backups of its history \
+             away to continue without them"
         ))),
     }
 }
@@ -106,7 +107,7 @@ impl Archiver<'_> {
                 }
                 Err(error) => {
                     if pause == FIRST_PAUSE {
-                        tracing::error!(%error, "the log cannot be archived; trying again until it works");
+                        tracing::error!(%error, "the log cannot be archived; retrying until it succeeds");
                     }
                     self.reports.change(|report| report.archive_failure = error.to_string());
                     sleep(pause).await;

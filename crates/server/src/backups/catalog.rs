@@ -19,22 +19,22 @@ pub struct StoredHistory {
     pub(super) segments: Vec<StoredSegment>,
 }
 
-/// A time in which every moment can be restored, unless a file is damaged.
+/// A time range in which any point in time can be restored, unless a file is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Span {
-    /// Its beginning, in milliseconds since 1970.
+    /// The start of the range, in milliseconds since 1970.
     pub from_ms: u64,
-    /// Its last change or backup, rounded down to a second.
+    /// The time of the last change or backup in the range, rounded down to a second.
     pub to_ms: u64,
-    /// The log entry of the backup with which it begins; 0 if that does not say.
+    /// The log index of the backup that starts the range, or 0 if the backup does not record it.
     pub first_entry: u64,
-    /// Its last log entry.
+    /// The index of the last log entry in the range.
     pub last_entry: u64,
 }
 
 impl BackupTarget {
-    /// Whether there is any scheduled backup here.
+    /// Whether the target contains any scheduled backup.
     ///
     /// # Errors
     /// If the target cannot be listed.
@@ -42,7 +42,7 @@ impl BackupTarget {
         Ok(!self.backups().await?.is_empty())
     }
 
-    /// The histories of which there are backups here, in the order in which they began.
+    /// Lists the histories that have backups in the target, oldest first.
     ///
     /// # Errors
     /// If the target cannot be listed.
@@ -59,10 +59,11 @@ impl BackupTarget {
         Ok(histories)
     }
 
-    /// The history with this id, or else the one that the cell had at a moment: the latest that began before.
+    /// Returns the history with this ID. Without an ID, returns the latest history that began before the given point in
+    /// time.
     ///
     /// # Errors
-    /// If there is none, or the choice is not obvious. The text says what to do.
+    /// If there is no such history, or the choice is ambiguous. The message says what to do.
     pub async fn history(&self, id: Option<u64>, until: Until) -> io::Result<StoredHistory> {
         let mut all = self.histories().await?;
         let none = |what: String| io::Error::new(io::ErrorKind::NotFound, what);
@@ -90,7 +91,7 @@ impl BackupTarget {
                 return Ok(history.clone());
             }
         }
-        Err(ambiguous(&format!("it is not clear in which history {until} is"), &all))
+        Err(ambiguous(&format!("it is not clear which history contains {until}"), &all))
     }
 }
 
@@ -104,27 +105,27 @@ fn ambiguous(why: &str, histories: &[StoredHistory]) -> io::Error {
 }
 
 impl StoredHistory {
-    /// The name of its cell.
+    /// The cell name.
     pub fn cell(&self) -> &str {
         &self.backups[0].cell
     }
 
-    /// The id of the history; that of the cell if it has no archive.
+    /// The history ID, or the cell ID if the history has no archive.
     pub fn id(&self) -> u64 {
         self.backups[0].history
     }
 
-    /// Whether its cell worked at a version with an archive.
+    /// Whether the cell ran at a cell version that supports the archive.
     pub fn has_archive(&self) -> bool {
         self.backups[0].index.is_some()
     }
 
-    /// Its backups, the oldest first.
+    /// The backups, oldest first.
     pub fn backups(&self) -> &[StoredBackup] {
         &self.backups
     }
 
-    /// What can be restored, the oldest first. Between two spans, the archive has a gap.
+    /// The time ranges that can be restored, oldest first. The archive has a gap between any two of them.
     pub fn spans(&self) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         for StoredBackup { index, time_ms, .. } in &self.backups {
@@ -147,7 +148,7 @@ impl StoredHistory {
         spans
     }
 
-    /// Whether the archive goes on after a gap that no backup follows, so that its end cannot be restored.
+    /// Whether the archive continues after a gap with no later backup, so that its end cannot be restored.
     pub fn ends_after_gap(&self) -> bool {
         let end = self.spans().last().map_or(0, |span| span.last_entry);
         self.segments.iter().any(|segment| segment.last > end)

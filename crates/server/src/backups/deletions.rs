@@ -14,23 +14,23 @@ const MANY: u64 = 10;
 pub enum Store {
     /// Files, directories and counters.
     Tree,
-    /// The keys of etcd's protocol.
+    /// The etcd keyspace.
     Keyspace,
 }
 
-/// What one command has deleted, or the small deletions of one second.
+/// The deletions of one command, or the small deletions within one second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deletion {
-    /// When it began, in milliseconds since 1970.
+    /// When the deletion began, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Where.
+    /// The store that was affected.
     pub store: Store,
-    /// How many nodes or keys.
+    /// The number of deleted nodes or keys.
     pub count: u64,
-    /// What all their names begin with.
+    /// The common prefix of their names.
     pub prefix: Vec<u8>,
-    /// The moment just before it.
+    /// The point in time just before the deletion.
     pub before: Until,
 }
 
@@ -53,8 +53,8 @@ struct Finder<'a> {
 }
 
 impl StoredHistory {
-    /// The `limit` largest deletions from `since_ms` on of names that begin with `prefix`, in the order of time. Also
-    /// returns why parts of the history could not be searched.
+    /// Returns the `limit` largest deletions since `since_ms` of names that start with `prefix`, in chronological
+    /// order. Also returns the reasons why parts of the history could not be searched.
     pub async fn deletions(
         &self,
         since_ms: u64,

@@ -45,7 +45,7 @@ impl Folder {
                 .map_err(io::Error::other)?
         };
         timeout(STEP_LIMIT, done).await.unwrap_or_else(|_| {
-            let text = format!("the folder {} does not answer within {STEP_LIMIT:?}", self.path.display());
+            let text = format!("the folder {} did not respond within {STEP_LIMIT:?}", self.path.display());
             Err(io::Error::new(io::ErrorKind::TimedOut, text))
         })
     }

@@ -2,23 +2,23 @@
 
 use bramah_cell::backup::{BackupHeader, Segment, utc_text};
 
-/// A complete backup in a target, as its name describes it.
+/// A complete backup in a target, as described by its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct StoredBackup {
-    /// The name of its cell.
+    /// The cell name.
     pub cell: String,
-    /// The id of its history, or of its cell if it has no `index`.
+    /// The history ID, or the cell ID if the backup has no `index`.
     pub history: u64,
-    /// Its last log entry. Backups from before version 5 of the cell do not say, and have no archive.
+    /// The index of the last log entry. Backups from before cell version 5 do not record it, and have no archive.
     pub index: Option<u64>,
-    /// When it was made, in milliseconds since 1970, rounded down to a second.
+    /// When the backup was made, in milliseconds since 1970, rounded down to a second.
     pub time_ms: u64,
     /// The revision of the tree.
     pub revision: u64,
-    /// The number of keys in the keyspace, if it has an `index`.
+    /// The number of keys in the keyspace, if the backup has an `index`.
     pub keys: u64,
-    /// The name of its file.
+    /// The file name.
     pub name: String,
 }
 

@@ -11,23 +11,25 @@ use super::name::{StoredBackup, StoredSegment};
 /// How many segments are fetched at the same time. Most are small, and the time goes into round trips.
 const FETCHES_AT_ONCE: usize = 16;
 
-/// The state of a moment.
+/// The state of a cell, rebuilt for a point in time.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Rebuilt {
-    /// The state. The time in its header is that of its last change, or of the backup if there was none since.
+    /// The state. Its header has the time of the last change, or the time of the base backup if nothing changed after
+    /// it.
     pub backup: Backup,
-    /// The name of the backup with which it began.
+    /// The name of the base backup.
     pub base: String,
     /// Why newer backups could not be used.
     pub passed_over: Vec<String>,
 }
 
 impl StoredHistory {
-    /// Rebuilds the state of a moment. This applies log entries on the runtime of the caller, a segment at a time.
+    /// Rebuilds the state at a point in time. Log entries are applied on the caller's runtime, one segment at a time.
     ///
     /// # Errors
-    /// If the moment is outside of the history, or something that leads to it is missing or damaged. The text names it.
+    /// If the point in time is outside the history, or a required backup or segment is missing or damaged. The message
+    /// names it.
     pub async fn rebuild(&self, until: Until) -> io::Result<Rebuilt> {
         let mut passed_over = Vec::new();
         for stored in self.backups.iter().rev() {
@@ -59,7 +61,7 @@ impl StoredHistory {
         let oldest = &self.backups[0];
         let why = match passed_over.is_empty() {
             true => format!(
-                "{until} is before the oldest backup, {}, of {}",
+                "{until} is before the oldest backup, {}, made at {}",
                 oldest.name,
                 utc_text(oldest.time_ms)
             ),
@@ -149,7 +151,7 @@ impl StoredHistory {
 
 fn stopped_short(why: &str, replay: &Replay) -> io::Error {
     let (index, time) = (replay.index(), utc_text(replay.time_ms()));
-    io::Error::other(format!("{why}. The last state before that is entry:{index}, of {time}"))
+    io::Error::other(format!("{why}. The last state before that is entry:{index}, from {time}"))
 }
 
 fn with_reasons(why: String, passed_over: &[String]) -> io::Error {

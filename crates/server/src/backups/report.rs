@@ -68,15 +68,14 @@ impl BackupReports {
             all.push(format!("no backup has been completed for {} minutes", without_ms / 60_000));
         }
         if let Some(lag_ms) = archive_lag_ms.filter(|lag_ms| leads && *lag_ms > MAX_LAG_MS) {
-            let why = if archive_failure.is_empty() { "its store is slow" } else { archive_failure };
-            all.push(format!("the archive of the log is {} s behind: {why}", lag_ms / 1_000));
+            let why = if archive_failure.is_empty() { "the backup store is slow" } else { archive_failure };
+            all.push(format!("the log archive is {} s behind: {why}", lag_ms / 1_000));
         }
         all.extend((!lost_cell.is_empty()).then(|| lost_cell.clone()));
         let without = cell.voters_without_backups().into_iter();
-        all.extend(
-            without
-                .map(|id| format!("replica {id} lacks `backup.to`, so there are no backups while it leads")),
-        );
+        all.extend(without.map(|id| {
+            format!("replica {id} lacks `backup.to`, so no backups are made while it is the leader")
+        }));
         all
     }
 }

@@ -38,16 +38,16 @@ const REMOVALS_AT_ONCE: usize = 8;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct BackupSchedule {
-    /// Where they go, with the archive of the log.
+    /// Where the backups and the log archive are stored.
     pub target: BackupTarget,
-    /// Time from one backup to the next.
+    /// The interval between backups.
     pub every: Duration,
-    /// How many backups of this cell to keep in the target; at least the newest one is kept.
+    /// How many backups of this cell to keep in the target. The newest one is always kept.
     pub keep: usize,
 }
 
 impl BackupSchedule {
-    /// A schedule.
+    /// Creates a schedule.
     pub fn new(target: BackupTarget, every: Duration, keep: usize) -> Self {
         Self { target, every, keep }
     }
@@ -81,8 +81,8 @@ pub(crate) fn follow(
             };
             reports.change(|report| *report = LeaderReport::default());
             if has_panicked {
-                tracing::error!(again_in = ?FIRST_PAUSE, "the task for backups has panicked");
-                reports.change(|report| report.failure = "the task for backups has panicked".to_owned());
+                tracing::error!(again_in = ?FIRST_PAUSE, "the backup task has panicked");
+                reports.change(|report| report.failure = "the backup task has panicked".to_owned());
                 sleep(FIRST_PAUSE).await;
             }
         }
@@ -210,7 +210,7 @@ impl Backups<'_> {
         // A store that is too slow for the log would otherwise get nothing but backups.
         if self.extra_at.is_some_and(|at| at.elapsed() < LONGEST_PAUSE) {
             let why = format!(
-                "the archive has another gap, after log entry {end}, and gets one extra backup an hour"
+                "the archive has another gap, after log entry {end}; at most one extra backup is made per hour"
             );
             return Err(io::Error::other(why));
         }
@@ -227,7 +227,7 @@ impl Backups<'_> {
         let leadership = self.cell.leadership();
         let check = || match leadership.borrow().here {
             true => Ok(()),
-            false => Err(io::Error::other("another replica leads now and makes the backups")),
+            false => Err(io::Error::other("another replica is now the leader and makes the backups")),
         };
         self.schedule.target.store(&made.name, backup, &check).await?;
         tracing::info!(name = %made.name, revision = made.revision, "made a scheduled backup");
@@ -294,8 +294,8 @@ async fn lost_cell(target: &BackupTarget, all: &[StoredBackup], header: &BackupH
     };
     let newest = all.iter().filter(is_earlier).max_by_key(|backup| backup.time_ms)?;
     Some(format!(
-        "the cell may have lost its data: it began empty, and {} is a backup of an earlier cell with its name, from {}. \
-         Restore that cell, or move its backups away to go on without them",
+        "the cell may have lost its data: it began empty, and {} is a backup of an earlier cell with the \
+         same name, from {}. Restore that cell, or move its backups away to continue without them",
         newest.name,
         utc_text(newest.time_ms)
     ))

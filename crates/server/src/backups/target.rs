@@ -21,13 +21,13 @@ const MAX_HEAD_BYTES: u64 = 65 << 10;
 /// No segment is nearly as long.
 const MAX_SEGMENT_BYTES: u64 = 256 << 20;
 
-/// A store of another kind, such as one in memory for tests. Each object passes through memory as a whole, and is
-/// encoded on the runtime of the caller. Names have at most one slash, after the name of a folder.
+/// A custom backup store, such as an in-memory store for tests. Each object is held in memory as a whole, and is
+/// encoded on the caller's runtime. An object name contains at most one slash, which follows the folder name.
 pub trait BackupStore: Debug + Send + Sync {
-    /// The names of the objects in a folder, without that of the folder. `""` is the top.
+    /// Lists the object names in a folder, without the folder name. `""` is the top level.
     fn names(&self, folder: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
 
-    /// Stores an object completely or not at all.
+    /// Stores an object atomically.
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, io::Result<()>>;
 
     /// Fetches an object.
@@ -55,25 +55,25 @@ impl BackupTarget {
         Self(Place::Folder(Folder::new(path.into())))
     }
 
-    /// A bucket in a store that speaks the protocol of S3.
+    /// A bucket in an S3-compatible store.
     ///
     /// # Errors
-    /// If the settings are wrong. Nothing is sent to the store yet.
+    /// If the settings are invalid. No request is sent to the store yet.
     #[cfg(feature = "s3")]
     pub fn s3(bucket: &S3Bucket) -> io::Result<Self> {
         Ok(Self(Place::Bucket(Bucket::new(bucket)?)))
     }
 
-    /// A store of another kind.
+    /// A custom store.
     pub fn other(store: Arc<dyn BackupStore>) -> Self {
         Self(Place::Other(store))
     }
 
-    /// Finds out, without changing anything, whether this process may write to the folder or list the bucket. With a
-    /// folder, this blocks.
+    /// Checks, without changing anything, that this process may write to the folder or list the bucket. For a folder,
+    /// this call blocks.
     ///
     /// # Errors
-    /// If it may not; the text says why.
+    /// If it may not. The message says why.
     pub async fn check(&self) -> io::Result<()> {
         match &self.0 {
             Place::Folder(folder) => folder.check(),
@@ -94,10 +94,10 @@ impl BackupTarget {
         }
     }
 
-    /// Stores a backup under this name, completely or not at all.
+    /// Stores a backup atomically under this name.
     ///
     /// # Errors
-    /// Those of the folder or the store.
+    /// If writing to the folder or the store fails.
     pub async fn write(&self, name: &str, backup: Backup) -> io::Result<()> {
         self.store(name, backup, &|| Ok(())).await
     }
@@ -192,7 +192,7 @@ impl BackupTarget {
         };
         match removed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(io::Error::other(format!("can't remove {name}, which is no longer kept: {error}")))
+                Err(io::Error::other(format!("can't remove the expired backup file {name}: {error}")))
             }
             _ => Ok(()),
         }

@@ -11,18 +11,18 @@ use super::name::StoredBackup;
 pub struct Verified {
     /// How many backups were read completely.
     pub backups: u64,
-    /// How many of them have the digest to which the archive leads from an earlier one.
+    /// How many of them match the digest obtained by replaying the archive from an earlier backup.
     pub digests_compared: u64,
     /// How many log entries were applied.
     pub entries: u64,
-    /// What is missing, damaged or different.
+    /// Descriptions of everything that is missing, damaged or inconsistent.
     pub problems: Vec<String>,
     /// The latest state that could be rebuilt.
     pub latest: Option<Backup>,
 }
 
 impl StoredHistory {
-    /// Checks everything that is needed to restore the moments from `since_ms` on. It goes on after a problem.
+    /// Verifies everything that is needed to restore any point in time since `since_ms`. Continues after a problem.
     pub async fn verify(&self, since_ms: u64) -> Verified {
         let mut verified = Verified::default();
         for stored in self.backups_since(since_ms) {
@@ -36,9 +36,10 @@ impl StoredHistory {
                     verified.backups += 1;
                     verified.digests_compared += u64::from(digest.is_some());
                     if digest.is_some_and(|digest| digest != backup.state().digest_without_secrets()) {
-                        verified
-                            .problems
-                            .push(format!("the archive leads to another state than {} has", stored.name));
+                        verified.problems.push(format!(
+                            "replaying the archive gives a different state from the one in {}",
+                            stored.name
+                        ));
                     }
                     Some(backup)
                 }

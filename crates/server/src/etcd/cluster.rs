@@ -95,7 +95,7 @@ impl Etcd {
         }
         Err(Status::of(
             Code::FailedPrecondition,
-            "no free number was found; choose one with `bramah member add`",
+            "no free replica number was found; choose one with `bramah member add`",
         ))
     }
 

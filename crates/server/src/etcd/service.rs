@@ -187,7 +187,8 @@ impl Etcd {
         let deadline = Instant::now() + VERSION_LIMIT;
         while !has_version() {
             if Instant::now() > deadline {
-                let why = "the cell has no keyspace before version 3: upgrade all replicas, and remove `hold_version`";
+                let why = "the cell has no keyspace before cell version 3: upgrade all replicas, and remove \
+                     `hold_version`";
                 return Err(Status::of(Code::FailedPrecondition, why));
             }
             sleep(Duration::from_millis(20)).await;

@@ -25,7 +25,7 @@ const COUNTED_BYTES: u64 = 16;
 const KEY_BYTES: u64 = 2 << 10;
 
 pub(super) const REPLY_TOO_LARGE: Status =
-    Status::of(Code::ResourceExhausted, "the call was done, but its response is too large to be sent");
+    Status::of(Code::ResourceExhausted, "the request was executed, but its response is too large to send");
 
 fn range(start: Bytes, end: Bytes) -> Result<KeyRange, Error> {
     if start.is_empty() { Err(Error::EmptyKey) } else { Ok(KeyRange { start, end }) }
@@ -193,7 +193,7 @@ fn response_within(
             Response::ResponseTxn(pb::TxnResponse { header, succeeded, responses })
         }
         Reply::Done | Reply::Lease(_) => {
-            return Err(Status::of(Code::Internal, "the reply is that of another call"));
+            return Err(Status::of(Code::Internal, "the response belongs to a different request"));
         }
     })
 }

@@ -229,14 +229,15 @@ impl Front {
         // Its own ACLs decide: an ACL that was removed a moment later still hides what is in the backup.
         if !backup.state().permissions(principal).may_read_everything() {
             let why = format!(
-                "{principal} may not make a backup, which contains everything that the ACLs hide: use the token of a \
-                 superuser, from `bramah token create --superuser`"
+                "{principal} may not make a backup, because it contains everything that the ACLs hide: \
+                 use a superuser token from `bramah token create --superuser`"
             );
             return Err(translate::failure(Code::PermissionDenied, why));
         }
         let permit = Arc::clone(&self.backups).try_acquire_owned().map_err(|_| {
             let why = format!(
-                "this replica is sending {MAX_BACKUPS} backups already: wait for them, or ask another replica"
+                "this replica is already sending {MAX_BACKUPS} backups: wait for them to finish, or ask \
+                 another replica"
             );
             translate::failure(Code::Overloaded, why)
         })?;

@@ -62,7 +62,7 @@ pub(super) async fn change(cell: &Cell, request: v1::ChangeMembersRequest) -> Re
 pub(super) fn translated(change: Option<Wire>) -> Result<Change, v1::Failure> {
     let change = change.ok_or_else(|| {
         translate::invalid(
-            "this version does not know the requested change; is the client newer than the cell?",
+            "this version does not know the requested membership change; is the client newer than the cell?",
         )
     })?;
     Ok(match change {

@@ -44,7 +44,7 @@ pub(crate) async fn open(
     let open = first
         .open
         .as_ref()
-        .ok_or_else(|| translate::invalid("the first message of a session's stream must be `open`"))?;
+        .ok_or_else(|| translate::invalid("the first message of a session stream must be `open`"))?;
     let secret = open.nonce[..].try_into().map_err(|_| translate::invalid(wants_nonce(open)))?;
     let credentials = Credentials { principal, secret };
     let id = match open.session {
@@ -153,12 +153,13 @@ impl Credentials<'_> {
         let unproved = |why: String| Err(translate::failure(Code::Unauthenticated, why));
         if !same_secret(&self.secret, &session.secret) {
             return unproved(format!(
-                "session {id} was opened with another nonce; send that one, or open another session"
+                "session {id} was opened with a different nonce; send that nonce, or open a new session"
             ));
         }
         if *self.principal != session.principal {
             return unproved(format!(
-                "session {id} was not opened by {}; send the token of the client that opened it, or open another session",
+                "session {id} was not opened by {}; send the token of the client that opened it, or open \
+                 a new session",
                 self.principal
             ));
         }

@@ -52,7 +52,8 @@ impl Front {
         // Writes would no longer wait for its cache, from which its client would go on reading.
         if self.cell.view().cached_subtrees().any(|(caching, _)| caching == id) {
             let why = format!(
-                "session {id} has a cache, so only its lease can end it: stop its client, or revoke its token"
+                "session {id} has a cache, so it can end only when its lease expires: stop its client, or \
+                 revoke its token"
             );
             return Err(translate::failure(Code::PermissionDenied, why));
         }

@@ -47,9 +47,9 @@ impl Digests {
 
 fn overloaded() -> Status {
     Status::resource_exhausted(format!(
-        "this replica is overloaded with requests for a digest of its state: it computes one at a time, and \
-         at most {MAX_CALLERS} callers can wait; try again in a few seconds, or ask for the status without the \
-         digest"
+        "this replica is overloaded with state digest requests: it computes one digest at a time, and at \
+         most {MAX_CALLERS} callers can wait; try again in a few seconds, or request the status without \
+         the digest"
     ))
 }
 

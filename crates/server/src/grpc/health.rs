@@ -60,7 +60,7 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         match self.status(&request.get_ref().service) {
-            ServingStatus::ServiceUnknown => Err(Status::not_found("ask with the empty service name")),
+            ServingStatus::ServiceUnknown => Err(Status::not_found("use the empty service name")),
             status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
         }
     }

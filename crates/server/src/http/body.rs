@@ -36,7 +36,7 @@ pub(super) async fn read(
         return Err(too_large(max_bytes));
     }
     if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-        let problem = Problem::invalid("`Content-Encoding` is not supported; send the body as it is");
+        let problem = Problem::invalid("`Content-Encoding` is not supported; send the body uncompressed");
         return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
     timeout(READ_LIMIT, collect(body, max_bytes, charge)).await.unwrap_or_else(|_| {

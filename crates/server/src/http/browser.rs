@@ -40,15 +40,15 @@ impl BrowserPolicy {
         if !is_own {
             return Err(Problem::new(
                 Code::PermissionDenied,
-                "a web page of another origin may not change this cell",
+                "a cross-origin web page may not change this cell",
             ));
         }
         // A site can point its own name at this replica (DNS rebinding). It has no token then, and cannot use HTTPS.
         match origin.and_then(|origin| origin.strip_prefix("http://")) {
             Some(address) if !has_token && !self.is_own_name(address) => Err(Problem::new(
                 Code::PermissionDenied,
-                "the name of this page is not that of a member, so it could belong to another site; open the page by \
-                 the address of a member or by HTTPS, or sign in with a token",
+                "the host name of this page is not that of a member, so it could belong to another site; \
+                 open the page by a member's address or over HTTPS, or sign in with a token",
             )),
             _ => Ok(()),
         }

@@ -165,7 +165,7 @@ impl Call {
         match self.front().execute(self.sender(), call).await.outcome {
             Some(Outcome::Failure(failure)) => Err(failure.into()),
             outcome => {
-                outcome.ok_or_else(|| Problem::new(Code::Internal, "the cell gave no outcome").uncertain())
+                outcome.ok_or_else(|| Problem::new(Code::Internal, "the cell returned no result").uncertain())
             }
         }
     }
@@ -183,8 +183,8 @@ impl Call {
 
     /// Refuses a request that would keep one of the last connections for long.
     pub(super) fn permit_waiting(&self) -> Result<()> {
-        let why = "this replica has too many HTTP/1.1 connections for another one that waits; use HTTP/2 or another \
-                   replica, or raise `max_connections`";
+        let why = "this replica has too many HTTP/1.1 connections to accept another waiting request; use HTTP/2 \
+             or another replica, or raise `max_connections`";
         if self.context.needs_connection(&self.head) { Err(Problem::new(Code::TooMany, why)) } else { Ok(()) }
     }
 
@@ -266,7 +266,7 @@ impl Call {
         let session = SESSION.read(self.headers(), SessionKey::parse)?;
         match (key, CALL.read(self.headers(), |text| number(text).filter(|number| *number > 0))?) {
             (Some(_), Some(_)) => {
-                Err(Problem::invalid("send either `Idempotency-Key` or `Bramah-Call`, and not both"))
+                Err(Problem::invalid("send either `Idempotency-Key` or `Bramah-Call`, not both"))
             }
             (_, None) if session.is_some() => Err(Problem::invalid(
                 "a write uses `Bramah-Session` only with `Bramah-Call`; to write under a lock, send \

@@ -139,7 +139,7 @@ impl Arriving {
             if beginning.len() == SHORT_BYTES {
                 return Err(Status::of(
                     Code::InvalidArgument,
-                    "a request of a stream can have at most 64 KiB",
+                    "a request in a stream can have at most 64 KiB",
                 ));
             }
             let Some(frame) = self.body.frame().await else {
@@ -191,7 +191,7 @@ impl Responses {
             let Some(piece) = self.pieces.next().await else { return Ok(None) };
             self.deframer.push(piece?);
             self.charge.resize(COPIES * self.deframer.buffered()).map_err(|error| {
-                Status::new(Code::ResourceExhausted, format_args!("the call was done, but {error}"))
+                Status::new(Code::ResourceExhausted, format_args!("the request was executed, but {error}"))
             })?;
             tokio::task::coop::consume_budget().await;
         }

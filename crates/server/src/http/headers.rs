@@ -21,7 +21,7 @@ pub(super) struct Header {
 
 pub(super) const TIMEOUT: Header = Header {
     name: "Bramah-Timeout",
-    about: "How long the cell may try, in milliseconds. The default is 10000, and the maximum 60000.",
+    about: "The request timeout in milliseconds. The default is 10000, and the maximum is 60000.",
     pattern: "^[0-9]{1,19}$",
     form: "a number of milliseconds",
     required: false,
@@ -29,7 +29,7 @@ pub(super) const TIMEOUT: Header = Header {
 
 pub(super) const IDEMPOTENCY_KEY: Header = Header {
     name: "Idempotency-Key",
-    about: "For ten minutes, a request with the same key, method and path gets the first answer again.",
+    about: "For ten minutes, a request with the same key, method and path receives the original response again.",
     pattern: "^[\\t -~]{1,255}$",
     form: "1 to 255 ASCII characters, such as a UUID",
     required: false,
@@ -37,15 +37,15 @@ pub(super) const IDEMPOTENCY_KEY: Header = Header {
 
 pub(super) const SESSION: Header = Header {
     name: "Bramah-Session",
-    about: "The field `session` from `POST /v1/sessions`.",
+    about: "The `session` field from `POST /v1/sessions`.",
     pattern: "^[0-9]{1,19}-[0-9a-fA-F]{32}$",
-    form: "the field `session` from `POST /v1/sessions`",
+    form: "the `session` field from `POST /v1/sessions`",
     required: false,
 };
 
 pub(super) const CALL: Header = Header {
     name: "Bramah-Call",
-    about: "The number of this write in a numbered session, from 1. A retry has the same number.",
+    about: "The sequence number of this write in a numbered session, starting at 1. A retry uses the same number.",
     pattern: "^[0-9]{1,19}$",
     form: "a number from 1",
     required: false,
@@ -53,9 +53,9 @@ pub(super) const CALL: Header = Header {
 
 pub(super) const CONFIRMED: Header = Header {
     name: "Bramah-Confirmed",
-    about: "The client has the answers to all writes up to this number. Default: to all before this one.",
+    about: "Acknowledges the responses to all writes up to this number. Default: all writes before this one.",
     pattern: "^[0-9]{1,19}$",
-    form: "a number below that in `Bramah-Call`",
+    form: "a number lower than the one in `Bramah-Call`",
     required: false,
 };
 
@@ -63,7 +63,7 @@ pub(super) const IF_MATCH: Header = Header {
     name: "If-Match",
     about: "The `ETag` that the node must have. A generation alone also matches a later node of the same name.",
     pattern: r#"^(W/)?"?[0-9]{1,19}(-[0-9]{1,19})?"?$"#,
-    form: "one generation, or one tag from the header `ETag`",
+    form: "one generation, or one tag from the `ETag` header",
     required: false,
 };
 
@@ -77,15 +77,15 @@ pub(super) const IF_NONE_MATCH: Header = Header {
 
 pub(super) const SEQUENCER: Header = Header {
     name: "Bramah-Sequencer",
-    about: "The write is done only while the lock of this sequencer is held. Escape it like a path.",
+    about: "The write is applied only while the lock of this sequencer is held. Escape it like a path.",
     pattern: "^/[!-~]*$",
-    form: "the `sequencer` from the answer that granted a lock",
+    form: "the `sequencer` from the response that granted a lock",
     required: false,
 };
 
 pub(super) const LAST_EVENT_ID: Header = Header {
     name: "Last-Event-ID",
-    about: "Continues after this event, at any replica.",
+    about: "Resumes after this event, on any replica.",
     pattern: "^([0-9]{1,19}(-[0-9]{1,19})?)?$",
     form: "the id of an event",
     required: false,
@@ -141,9 +141,7 @@ pub(super) fn required_tag(headers: &HeaderMap) -> Result<Option<(u64, Option<u6
 pub(super) fn required_generation(headers: &HeaderMap) -> Result<Option<u64>> {
     let matching = required_tag(headers)?.map(|(generation, _)| generation);
     match (matching, IF_NONE_MATCH.read(headers, |text| (text == "*").then_some(0))?) {
-        (Some(_), Some(_)) => {
-            Err(Problem::invalid("send either `If-Match` or `If-None-Match`, and not both"))
-        }
+        (Some(_), Some(_)) => Err(Problem::invalid("send either `If-Match` or `If-None-Match`, not both")),
         (matching, absent) => Ok(matching.or(absent)),
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn ready(front: &Front, is_corrupt: bool, head: &Parts, only: O
     checks.push(Check { name: "membership", problem: front.cell.absence() });
     checks.push(Check {
         name: "data-corruption",
-        problem: is_corrupt.then(|| "the alarm CORRUPT is raised".to_owned()),
+        problem: is_corrupt.then(|| "the CORRUPT alarm is raised".to_owned()),
     });
     let needs_read =
         only.is_none_or(|only| own_name(only) == READ) && !excluded(head).any(|name| own_name(name) == READ);
@@ -64,7 +64,7 @@ fn live_checks(cell: &Cell) -> Vec<Check> {
 fn blocked(idle: Duration) -> Option<String> {
     let seconds = idle.as_secs();
     (idle > ACTIVE_WITHIN)
-        .then(|| format!("its thread has been blocked for {seconds} s; start the replica again"))
+        .then(|| format!("its thread has been blocked for {seconds} s; restart the replica"))
 }
 
 /// The check that has this name here or in etcd.

@@ -61,10 +61,10 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
 fn in_path(name: &str) -> Value {
     let (description, schema) = match name {
         "path" => (
-            "The path of a node without its first slash. Do not escape its other slashes.",
+            "The node path without its leading slash. Do not escape the other slashes.",
             json!({ "type": "string" }),
         ),
-        "id" => ("The id of a session.", json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX })),
+        "id" => ("The session ID.", json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX })),
         _ => ("A DNS label.", json!({ "type": "string", "pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$" })),
     };
     json!({ "name": name, "in": "path", "required": true, "description": description, "schema": schema })

@@ -57,7 +57,8 @@ impl Pacing {
             return Ok(Turn { paced: None, delay: Duration::ZERO });
         }
         let delay = self.limiter.admit(client.clone(), 1, MAX_DELAY).map_err(|_| {
-            let why = "this client sends more than its share; slow down, or raise `http.client_rate` of the replica";
+            let why = "this client exceeds its request rate limit; slow down, or raise `http.client_rate` on \
+                 the replica";
             Problem::new(Code::Overloaded, why)
         })?;
         Ok(Turn { paced: Some((&self.limiter, client)), delay })

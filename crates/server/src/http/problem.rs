@@ -23,16 +23,16 @@ pub(super) struct Problem {
     failure: v1::Failure,
 }
 
-/// Why a request was not done, or may not have been done (RFC 9457).
+/// Why a request failed, or may have failed (RFC 9457).
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ProblemDetails {
     status: u16,
     title: &'static str,
     /// What happened, and what to do next.
     detail: String,
-    /// For programs, such as `not_found`. The command line and gRPC have the same codes.
+    /// A machine-readable error code, such as `not_found`. The command line and gRPC use the same codes.
     code: String,
-    /// False: certainly nothing was done.
+    /// Whether the request may have taken effect. If false, it certainly did not.
     may_have_been_done: bool,
     /// With `generation_mismatch`; 0 if the node does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,10 +40,10 @@ pub(super) struct ProblemDetails {
     /// With `value_mismatch` and `out_of_range`: the value of the counter.
     #[serde(skip_serializing_if = "Option::is_none")]
     current_value: Option<i64>,
-    /// When to try again.
+    /// How long to wait before retrying, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u32>,
-    /// The index of the refused operation of a transaction, from 0.
+    /// The zero-based index of the transaction operation that was rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     part: Option<u32>,
 }

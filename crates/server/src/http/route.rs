@@ -158,7 +158,7 @@ fn with_plain_switch(query: &str, name: &str) -> Option<String> {
     Some(form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish())
 }
 
-/// A query without parameters, or an answer without fields.
+/// A query without parameters, or a response without fields.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Empty {}
@@ -232,7 +232,7 @@ impl<T: DeserializeOwned + JsonSchema> Input for Json<T> {
 fn json_object(body: &[u8]) -> Result<&str> {
     let text = str::from_utf8(body).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| {
-        Problem::invalid("the body is not in UTF-8; save it as UTF-8, and not as UTF-16 or ANSI")
+        Problem::invalid("the body is not in UTF-8; save it as UTF-8, not as UTF-16 or ANSI")
     })?;
     // Editors on Windows begin a file with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');

@@ -126,7 +126,7 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
         {
             return Err(Problem::new(
                 Code::PermissionDenied,
-                "the rules of the cell do not allow you to monitor this replica",
+                "the cell's access rules do not allow you to monitor this replica",
             ));
         }
         Some(Target::Metrics) => {

@@ -31,7 +31,7 @@ const CHECK_CLOCK: Duration = Duration::from_secs(60);
 
 /// Why a replica refuses a caller without a proof.
 pub(crate) const STRANGER: &str =
-    "this replica refuses anonymous callers (`require_identity`): show a client certificate or a token";
+    "this replica refuses anonymous callers (`require_identity`): present a client certificate or a token";
 
 /// Gives a brief look at the state of this replica.
 type ReadState = Box<dyn Fn(&mut dyn FnMut(&State)) + Send + Sync>;
@@ -126,8 +126,7 @@ impl Authenticator {
         let Some(certificate) = certificate.filter(|_| self.policy.by_certificate) else {
             return Ok(Identity::anonymous());
         };
-        let refused =
-            |why: String| Arc::new(unauthenticated(format!("the certificate of the client: {why}")));
+        let refused = |why: String| Arc::new(unauthenticated(format!("the client certificate: {why}")));
         let info = CertificateInfo::of(certificate).ok_or_else(|| refused("it cannot be decoded".into()))?;
         let principal = info.user().map_or(Ok(Principal::anonymous()), Principal::named);
         let principal = principal.map_err(|refusal| refused(refusal.to_string()))?;
@@ -338,7 +337,7 @@ mod tests {
             (by_headers(&open, &[&good, &good]), "two `authorization` headers"),
             (by_headers(&open, &["Bearer"]), "must be `Bearer`"),
             (by_headers(&open, &["Bearer x"]), "damaged"),
-            (by_headers(&with(None), &[&good]), "no key for tokens"),
+            (by_headers(&with(None), &[&good]), "no token key"),
             (
                 by_headers(&with(TokenKey::new(&[2; 32]).ok()), &[&good]),
                 "not signed with the key of this cell",

@@ -18,7 +18,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(3_600);
 /// A replica's certificate is also for these names, so that commands work on its own machine.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Why an authority cannot be used, or cannot sign something.
+/// Why a certificate authority cannot be used, or cannot sign a certificate.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AuthorityError {
@@ -30,8 +30,8 @@ pub enum AuthorityError {
         /// The error.
         error: std::io::Error,
     },
-    /// The files do not contain the certificate of an authority and its key.
-    #[error("{certificate} and {key} are not the certificate of an authority and its key: {why}")]
+    /// The files do not contain a CA certificate and its key.
+    #[error("{certificate} and {key} are not a CA certificate and its key: {why}")]
     NoAuthority {
         /// The file with the certificate.
         certificate: String,
@@ -40,12 +40,13 @@ pub enum AuthorityError {
         /// What is wrong.
         why: String,
     },
-    /// A name cannot be in a certificate.
+    /// A name is not valid in a certificate.
     #[error("{0}")]
     Name(String),
     /// The authority has expired.
     #[error(
-        "the authority has expired: create a new one, and replace the old one at all replicas and clients"
+        "the certificate authority has expired: create a new one, and replace the old one on all replicas \
+         and clients"
     )]
     Expired,
     /// The certificate cannot be created.
@@ -58,7 +59,7 @@ pub enum AuthorityError {
 pub struct SignedCertificate {
     /// The certificate.
     pub certificate: String,
-    /// The key. Whoever has it can pretend to be the one in the certificate.
+    /// The private key. Anyone who has it can impersonate the certificate's subject.
     pub key: String,
 }
 
@@ -68,7 +69,7 @@ impl std::fmt::Debug for SignedCertificate {
     }
 }
 
-/// Signs the certificates of replicas and users.
+/// A certificate authority, which signs replica and user certificates.
 #[derive(Debug)]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -76,7 +77,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates an authority. The name is for people.
+    /// Creates a certificate authority with a human-readable name.
     ///
     /// # Errors
     /// [`AuthorityError::Certificate`].
@@ -90,11 +91,11 @@ impl Authority {
         Ok((Self { expires: params.not_after.into(), issuer: Issuer::new(params, key) }, signed))
     }
 
-    /// Reads an authority from the PEM files with its certificate and its key. While an authority is replaced, the file
-    /// also contains the certificate of the other one.
+    /// Reads a certificate authority from its PEM certificate and key files. During a CA rotation, the certificate file
+    /// also contains the certificate of the other authority.
     ///
     /// # Errors
-    /// If a file cannot be read, or they are not those of an authority.
+    /// If a file cannot be read, or the files are not a CA certificate and its key.
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, AuthorityError> {
         let read = |path: &Path| {
             let unreadable = |error| AuthorityError::Unreadable { path: path.display().to_string(), error };
@@ -109,12 +110,12 @@ impl Authority {
         };
         let (certificate, key) = (read(certificate)?, read(key)?);
         let key = KeyPair::from_pem(&key).map_err(|_| wrong("the key cannot be decoded"))?;
-        let mut why = "the certificate is not in PEM";
+        let mut why = "the certificate is not in PEM format";
         for pem in Pem::iter_from_buffer(certificate.as_bytes()) {
             let pem = pem.map_err(|_| wrong(why))?;
             why = match pem.parse_x509() {
                 Err(_) => "the certificate cannot be decoded",
-                Ok(parsed) if !parsed.is_ca() => "the certificate is one of a replica or a user",
+                Ok(parsed) if !parsed.is_ca() => "the certificate belongs to a replica or a user",
                 Ok(parsed) if parsed.public_key().raw != key.subject_public_key_info() => {
                     "the key belongs to another certificate"
                 }
@@ -128,10 +129,10 @@ impl Authority {
         Err(wrong(why))
     }
 
-    /// Signs a certificate for a replica of `cell`, which others reach by the names and addresses in `hosts`.
+    /// Signs a certificate for a replica of `cell` that is reachable at the host names and IP addresses in `hosts`.
     ///
     /// # Errors
-    /// If one of them cannot be in a certificate.
+    /// If one of the names is not valid in a certificate.
     pub fn sign_member(
         &self,
         cell: &str,
@@ -160,10 +161,10 @@ impl Authority {
         self.sign(params)
     }
 
-    /// Signs a certificate that proves who a user is: a principal, as ACLs name it.
+    /// Signs a client certificate that identifies a user as a principal, the name that ACLs use.
     ///
     /// # Errors
-    /// If the name cannot be that of a principal.
+    /// If the name is not a valid principal name.
     pub fn sign_user(&self, principal: &str, valid: Duration) -> Result<SignedCertificate, AuthorityError> {
         Principal::named(principal).map_err(|refusal| AuthorityError::Name(refusal.to_string()))?;
         let mut params = params(principal, valid);
@@ -171,7 +172,7 @@ impl Authority {
         self.sign(params)
     }
 
-    /// When the authority expires. Nothing that it signs is valid for longer.
+    /// When the authority expires. No certificate that it signs is valid beyond this time.
     pub fn expires(&self) -> SystemTime {
         self.expires
     }
@@ -247,7 +248,7 @@ mod tests {
         let (user_certificate, user_key) = (write("ann.pem", &user.certificate), write("ann.key", &user.key));
         for (certificate, key, why) in [
             (&certificate, &user_key, "belongs to another certificate"),
-            (&user_certificate, &user_key, "one of a replica or a user"),
+            (&user_certificate, &user_key, "belongs to a replica or a user"),
             (&key, &key, "the certificate cannot be decoded"),
             (&certificate, &certificate, "the key cannot be decoded"),
         ] {

@@ -10,24 +10,24 @@ use x509_parser::parse_x509_certificate;
 /// A certificate should be renewed this long before its end, or when a third of its time is left, if that is less.
 const RENEW_BEFORE: u64 = 14 * 86_400;
 
-/// The names in a certificate, and its end.
+/// The names and the validity period of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CertificateInfo {
-    /// The last common name of its subject; empty: none.
+    /// The last common name in the subject, or empty if there is none.
     pub common_name: String,
-    /// Its alternative names: e-mail addresses, DNS names, IP addresses and URIs.
+    /// The subject alternative names: e-mail addresses, DNS names, IP addresses and URIs.
     pub alternative_names: Vec<String>,
-    /// When it begins and ends, in seconds since 1970.
+    /// The start of the validity period, in seconds since 1970.
     pub begins: u64,
-    /// See `begins`.
+    /// The end of the validity period, in seconds since 1970.
     pub expires: u64,
-    /// Whether it belongs to an authority.
+    /// Whether this is a CA certificate.
     pub is_authority: bool,
 }
 
 impl CertificateInfo {
-    /// Decodes a certificate in DER. `None`: it is none.
+    /// Decodes a DER certificate. Returns `None` if the bytes are not a certificate.
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, parsed) = parse_x509_certificate(certificate).ok()?;
         // The last one is the most specific, as in `CN=Users/CN=alice`.
@@ -41,35 +41,35 @@ impl CertificateInfo {
         })
     }
 
-    /// Reads the first certificate in a PEM file, which is that of its owner.
+    /// Reads the first certificate in a PEM file, which is the leaf certificate.
     ///
     /// # Errors
-    /// If the file cannot be read, or contains none.
+    /// If the file cannot be read, or contains no certificate.
     pub fn read(file: &Path) -> Result<Self, TlsError> {
         Self::read_all(file).map(|mut all| all.swap_remove(0))
     }
 
-    /// Reads all certificates in a PEM file, of which there is at least one.
+    /// Reads all certificates in a PEM file. The result is never empty.
     ///
     /// # Errors
-    /// If the file cannot be read, or contains none.
+    /// If the file cannot be read, or contains no certificate.
     pub fn read_all(file: &Path) -> Result<Vec<Self>, TlsError> {
         let all = certificates(file, "certificates")?;
         let all: Option<Vec<Self>> = all.iter().map(|one| Self::of(one)).collect();
         all.ok_or_else(|| TlsError::NoCertificate { path: file.to_owned() })
     }
 
-    /// Whether it is valid at this time, in seconds since 1970.
+    /// Whether the certificate is valid at `now`, in seconds since 1970.
     pub fn is_valid(&self, now: u64) -> bool {
         (self.begins..self.expires).contains(&now)
     }
 
-    /// What is wrong with its time at this moment, such as `expires in 9 days`, and what to do about it.
+    /// Describes any problem with the validity period at `now`, such as `expires in 9 days`, and what to do about it.
     pub fn problem(&self, now: u64) -> Option<(String, &'static str)> {
         let left = self.expires.saturating_sub(now);
         let renew_before = RENEW_BEFORE.min(self.expires.saturating_sub(self.begins) / 3);
         if left == 0 {
-            Some(("has expired".into(), "renew it, because nobody accepts it any more"))
+            Some(("has expired".into(), "renew it, because it is no longer accepted"))
         } else if now < self.begins {
             Some(("is not valid yet".into(), "check the clock of this machine, or wait"))
         } else if left > renew_before {
@@ -77,11 +77,11 @@ impl CertificateInfo {
         } else {
             let (days, hours) = (left / 86_400, left / 3_600);
             let left = if days > 1 { format!("{days} days") } else { format!("{hours} hours") };
-            Some((format!("expires in {left}"), "renew it; the replica reads the new file by itself"))
+            Some((format!("expires in {left}"), "renew it; the replica reloads the file automatically"))
         }
     }
 
-    /// The name of the user: the common name or, without one, the first alternative name.
+    /// The user name: the common name or, if there is none, the first alternative name.
     pub fn user(&self) -> Option<&str> {
         let common = Some(self.common_name.as_str()).filter(|name| !name.is_empty());
         common.or_else(|| self.alternative_names.first().map(String::as_str))

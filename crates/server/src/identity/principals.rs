@@ -17,7 +17,7 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use thiserror::Error;
 
-/// Minimum length of a key in bytes.
+/// Minimum length of a token key in bytes.
 pub const MIN_TOKEN_KEY_BYTES: usize = 32;
 /// Maximum length of a key in bytes: a longer file contains something else.
 const MAX_KEY_BYTES: u64 = 4_096;
@@ -28,7 +28,7 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 1 + 8;
 const MAC_BYTES: usize = 32;
 
-/// The key that signs the tokens of a cell. Whoever has it can act as any principal.
+/// The key that signs a cell's tokens. Anyone who has it can act as any principal.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TokenKey(Arc<[u8]>);
 
@@ -41,15 +41,16 @@ impl fmt::Debug for TokenKey {
 /// Why a token is not valid, or cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// It is not a token.
+    /// The text is not a well-formed token.
     #[error("the token is damaged or has an unknown version: {0}; create a new one")]
     Malformed(&'static str),
-    /// It was signed with another key, or changed.
+    /// The token was signed with a different key, or was modified.
     #[error(
-        "the token was not signed with the key of this cell, or was changed; create one with the key file of the cell"
+        "the token was not signed with the key of this cell, or was modified; create one with the cell's \
+         key file"
     )]
     WrongKey,
-    /// It has expired.
+    /// The token has expired.
     #[error("the token of {principal} expired {ago_s} s ago; create a new one")]
     Expired {
         /// Its principal.
@@ -57,18 +58,19 @@ pub enum TokenError {
         /// How long ago it expired, in seconds.
         ago_s: u64,
     },
-    /// This replica has no key.
+    /// This replica has no token key.
     #[error(
-        "this replica has no key for tokens, so it cannot verify this one; start the replica with `token_key_file`, or send no token"
+        "this replica has no token key, so it cannot verify the token; start the replica with \
+         `token_key_file`, or send no token"
     )]
     NoKey,
-    /// The name cannot be that of a principal.
+    /// The name is not a valid principal name.
     #[error("{0}")]
     Name(String),
     /// The key is too short.
-    #[error("a key for tokens must have at least {MIN_TOKEN_KEY_BYTES} random bytes, but this one has {0}")]
+    #[error("a token key must have at least {MIN_TOKEN_KEY_BYTES} random bytes, but this one has {0}")]
     ShortKey(usize),
-    /// It was revoked.
+    /// The token was revoked.
     #[error("the token of {principal} was revoked; ask for a new one")]
     Revoked {
         /// Its principal.
@@ -79,7 +81,7 @@ pub enum TokenError {
 /// Why a key file cannot be used.
 #[derive(Debug, Error)]
 pub enum KeyFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("the key file {path} cannot be read: {error}")]
     Unreadable {
         /// The file.
@@ -87,7 +89,7 @@ pub enum KeyFileError {
         /// The error.
         error: std::io::Error,
     },
-    /// Other users can read or write it.
+    /// Other users can read or write the file.
     #[error(
         "other users can access the key file {path} (mode {mode:o}); run `chmod 600 {path}`, and create a new key if somebody may have read it"
     )]
@@ -97,7 +99,7 @@ pub enum KeyFileError {
         /// Its permissions.
         mode: u32,
     },
-    /// It does not contain a key.
+    /// The file does not contain a key.
     #[error("the key file {path} does not contain a key: {error}")]
     NoKey {
         /// The file.
@@ -105,7 +107,7 @@ pub enum KeyFileError {
         /// What is wrong.
         error: TokenError,
     },
-    /// It is too long for a key.
+    /// The file is too large to be a key.
     #[error("the key file {path} is larger than {MAX_KEY_BYTES} bytes; is it the right file?")]
     TooLong {
         /// The file.
@@ -114,10 +116,10 @@ pub enum KeyFileError {
 }
 
 impl TokenKey {
-    /// A key of at least [`MIN_TOKEN_KEY_BYTES`] random bytes.
+    /// Creates a key from at least [`MIN_TOKEN_KEY_BYTES`] random bytes.
     ///
     /// # Errors
-    /// If there are fewer.
+    /// If there are fewer bytes.
     pub fn new(bytes: &[u8]) -> Result<TokenKey, TokenError> {
         match bytes.len() >= MIN_TOKEN_KEY_BYTES {
             true => Ok(TokenKey(Arc::from(bytes))),
@@ -125,7 +127,7 @@ impl TokenKey {
         }
     }
 
-    /// Reads a key file, all bytes of which are the key.
+    /// Reads a key file. The entire contents of the file are the key.
     ///
     /// # Errors
     /// If the file cannot be read, if other users can read or write it, or if it does not contain a key.
@@ -144,19 +146,18 @@ impl TokenKey {
         TokenKey::new(&bytes).map_err(|error| KeyFileError::NoKey { path, error })
     }
 
-    /// Creates a token for a principal that is valid until `expires`, in seconds since 1970; `None`: as long
-    /// as the key.
+    /// Creates a token for a principal that is valid until `expires`, in seconds since 1970. With `None`, the token is
+    /// valid for as long as the key is.
     ///
     /// # Errors
-    /// If the name cannot be that of a principal.
+    /// If the name is not a valid principal name.
     pub fn create(&self, principal: &str, expires: Option<u64>) -> Result<String, TokenError> {
         let principal = named(principal)?;
         Ok(self.token_of(&principal, expires.unwrap_or(0)))
     }
 
-    /// Creates a token that allows everything, whatever the ACLs say, until `expires`, in seconds since 1970.
-    /// The operator of a cell needs it if an ACL has locked everybody out. Replicas of the first release
-    /// refuse it.
+    /// Creates a superuser token, which bypasses all ACLs and is valid until `expires`, in seconds since 1970. An
+    /// operator needs it if an ACL has locked everybody out. Replicas of the first release reject it.
     pub fn create_superuser(&self, expires: u64) -> String {
         // 0 would mean for ever.
         self.token_of(&Principal::superuser(), expires.max(1))
@@ -171,10 +172,10 @@ impl TokenKey {
         URL_SAFE_NO_PAD.encode([body, &mac].concat())
     }
 
-    /// The principal of a token, at the time `now` in seconds since 1970.
+    /// Verifies a token at the time `now`, in seconds since 1970, and returns its principal.
     ///
     /// # Errors
-    /// If it is damaged, was signed with another key, or has expired.
+    /// If the token is damaged, was signed with a different key, or has expired.
     pub fn verify(&self, token: &str, now: u64) -> Result<Principal, TokenError> {
         let bytes = decode(token)?;
         let (body, mac) = bytes.split_at(bytes.len() - MAC_BYTES);

@@ -13,11 +13,11 @@ use sha2::{Digest, Sha256};
 
 use super::principals::{TokenError, contents};
 
-/// The file that lists revoked tokens. Whoever may write files in `/acl` decides who has which rights, and may also
-/// revoke tokens.
+/// The file that lists revoked tokens. Anyone who may write files in `/acl` controls permissions, and may also revoke
+/// tokens.
 pub const REVOKED_TOKENS: &str = "/acl/revoked-tokens";
 
-/// Identifies a token without containing it.
+/// Identifies a token without revealing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TokenId(pub(crate) [u8; 16]);
 
@@ -31,7 +31,7 @@ impl FromStr for TokenId {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        let wrong = || TokenError::Malformed("the id of a token has 32 hexadecimal digits");
+        let wrong = || TokenError::Malformed("a token id has 32 hexadecimal digits");
         if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(wrong());
         }
@@ -40,23 +40,23 @@ impl FromStr for TokenId {
     }
 }
 
-/// What a token says of itself. Only a replica can tell whether it is genuine.
+/// The unverified claims of a token. Only a replica can tell whether the token is genuine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TokenInfo {
-    /// Its id, for revoking it.
+    /// The token ID, which is used to revoke it.
     pub id: TokenId,
-    /// Its principal.
+    /// The principal.
     pub principal: String,
-    /// When it expires, in seconds since 1970. `None`: never.
+    /// When the token expires, in seconds since 1970, or `None` if it never does.
     pub expires: Option<u64>,
 }
 
 impl TokenInfo {
-    /// Decodes a token.
+    /// Decodes a token without verifying it.
     ///
     /// # Errors
-    /// If it is damaged.
+    /// If the token is damaged.
     pub fn of(token: &str) -> Result<Self, TokenError> {
         let (bytes, expires, name) = contents(token.trim())?;
         let hash = Sha256::digest(&bytes);
@@ -66,8 +66,8 @@ impl TokenInfo {
     }
 }
 
-/// The contents of [`REVOKED_TOKENS`] with one more token, and without those that have expired by `now`, in seconds
-/// since 1970. `expires` is when the token does so by itself, and `comment` is for people.
+/// Returns the contents of [`REVOKED_TOKENS`] with this token added, and with the tokens that have expired by `now` (in
+/// seconds since 1970) removed. `expires` is the token's own expiry time, and `comment` is a human-readable note.
 pub fn revoke(
     file: impl AsRef<[u8]>,
     token: TokenId,

@@ -83,7 +83,7 @@ impl TokenKeys {
                 }
                 Err(error) if told != error.to_string() => {
                     told = error.to_string();
-                    tracing::warn!(%error, "the keys for tokens cannot be read; keeping the previous ones");
+                    tracing::warn!(%error, "the token keys cannot be read; keeping the previous ones");
                 }
                 Err(_) => {}
             }
@@ -93,7 +93,7 @@ impl TokenKeys {
     fn replace(&self, keys: Vec<TokenKey>) {
         let mut further = self.further.lock();
         if **further != *keys {
-            tracing::info!(keys = keys.len(), "using the new keys for tokens");
+            tracing::info!(keys = keys.len(), "using the new token keys");
             *further = keys.into();
         }
     }

@@ -71,12 +71,12 @@ impl EtcdCalls {
 
     pub(super) fn write(&self, text: &mut MetricsText) {
         let name = "grpc_server_started_total";
-        text.begin(name, Kind::Counter, "Calls of etcd's protocol that have begun");
+        text.begin(name, Kind::Counter, "Number of etcd API calls started");
         for (method, counts) in Method::ALL.iter().zip(&self.0) {
             text.sample(name, &labels(*method), counts.started.load(Relaxed));
         }
         let name = "grpc_server_handled_total";
-        text.begin(name, Kind::Counter, "Calls of etcd's protocol that have ended, by their status");
+        text.begin(name, Kind::Counter, "Number of etcd API calls completed, by status code");
         for (method, counts) in Method::ALL.iter().zip(&self.0) {
             for (code, count) in counts.handled.iter().map(|count| count.load(Relaxed)).enumerate() {
                 if count > 0 || ALWAYS_WRITTEN.contains(&Code::from(code as i32)) {

@@ -165,7 +165,7 @@ impl RequestCounts {
     /// as an increase.
     pub(super) fn write(&self, text: &mut MetricsText) {
         let name = "requests_total";
-        text.begin(name, Kind::Counter, "Requests of clients by kind and outcome");
+        text.begin(name, Kind::Counter, "Number of client requests by kind and outcome");
         for (kind, kind_name) in RequestKind::ALL {
             for (outcome, outcome_name) in RequestOutcome::ALL {
                 let count = self.counts[kind as usize][outcome as usize].load(Relaxed);
@@ -173,7 +173,7 @@ impl RequestCounts {
             }
         }
         let name = "request_duration_seconds";
-        text.begin(name, Kind::Histogram, "Time from the arrival of a request until its answer is ready");
+        text.begin(name, Kind::Histogram, "Time from the arrival of a request until its response is ready");
         for (kind, kind_name) in RequestKind::ALL {
             let values = self.durations[kind as usize].values();
             text.histogram(name, &[("kind", kind_name)], values.buckets(), values.count(), values.sum_us);

@@ -15,7 +15,8 @@ impl ServerOptions {
         let Some(tls) = &self.peers_tls else { return Ok(Arc::new(Tcp)) };
         if tls.authorities.is_none() {
             return Err(StartError::Config(
-                "replicas need the authority that signs their certificates to recognise each other: set `tls.ca`"
+                "replicas need the certificate authority that signs their certificates to authenticate \
+                 each other: set `tls.ca`"
                     .into(),
             ));
         }
@@ -53,28 +54,28 @@ impl ServerOptions {
         self.clients_tls.as_ref().is_some_and(|tls| tls.authorities.is_some())
     }
 
-    /// Warns of ports that others can reach and that accept plain text, if the replica listens on these addresses.
+    /// Returns a warning for each port that accepts plain text and is reachable from other machines, given these listen
+    /// addresses.
     ///
     /// # Errors
-    /// If there is one although TLS is required.
+    /// If there is such a port and TLS is required.
     pub fn check_plain_text(&self, clients: &str, peers: &str) -> Result<Vec<String>, StartError> {
-        let mut ports =
-            vec![("clients", clients, &self.clients_tls), ("other replicas", peers, &self.peers_tls)];
-        ports.extend(
-            self.etcd.listen.as_deref().map(|address| ("etcd's clients", address, &self.clients_tls)),
-        );
+        let mut ports = vec![("client", clients, &self.clients_tls), ("peer", peers, &self.peers_tls)];
+        ports.extend(self.etcd.listen.as_deref().map(|address| ("etcd client", address, &self.clients_tls)));
         let is_open = |tls: &Option<PortTls>| tls.is_none() || self.accept_plain_text;
         let open = ports.iter().filter(|(_, address, tls)| !is_loopback(address) && is_open(tls));
         let found: Vec<String> = open
             .map(|(who, address, _)| {
                 format!(
-                    "the port for {who}, {address}, accepts plain text, which others can read and change on the network"
+                    "the {who} port, {address}, accepts plain text, which others can read and change on \
+                     the network"
                 )
             })
             .collect();
         if self.require_tls && !found.is_empty() {
             return Err(StartError::Config(format!(
-                "TLS is required, but {}: set `tls.cert`, `tls.key` and `tls.ca`, and not `tls.accept_plain_text`",
+                "TLS is required, but {}: set `tls.cert`, `tls.key` and `tls.ca`, and do not set \
+                 `tls.accept_plain_text`",
                 found.join(", and ")
             )));
         }
@@ -130,7 +131,7 @@ mod tests {
         assert!(secure.check_plain_text(open.0, open.1).is_ok());
         for options in [&plain, &moving] {
             let error = options.check_plain_text(open.0, open.1).expect_err("plain text").to_string();
-            assert!(error.contains("port for clients, 0.0.0.0:1") && error.contains("10.0.0.1:2"), "{error}");
+            assert!(error.contains("client port, 0.0.0.0:1") && error.contains("10.0.0.1:2"), "{error}");
         }
         let tolerant = ServerOptions { require_tls: false, ..plain };
         let warnings = tolerant.check_plain_text(open.0, open.1).expect("it only warns");

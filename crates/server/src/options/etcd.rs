@@ -2,31 +2,31 @@
 
 use std::time::Duration;
 
-/// How a replica serves etcd's protocol. It always does so on the port for clients. Use the same limits of the history at
-/// all replicas, because those of the leader apply.
+/// Options for the etcd API, which a replica always serves on the client port. Use the same history limits on all
+/// replicas, because the leader's limits apply.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct EtcdOptions {
-    /// A further `host:port` to listen on, which serves the same as the port for clients.
+    /// An additional `host:port` to listen on, which serves the same protocols as the client port.
     pub listen: Option<String>,
-    /// How often an idle watch that asks for it hears of progress.
+    /// The interval between progress notifications on an idle watch that requests them.
     pub progress_interval: Duration,
     /// History older than this is compacted. The default, [`Duration::MAX`], sets no limit.
     pub history_age: Duration,
-    /// The oldest history is compacted when all of it takes more than this.
+    /// The oldest history is compacted when the total history exceeds this size.
     pub history_bytes: u64,
-    /// For how long a token of etcd's Auth is valid after its last use.
+    /// How long an etcd Auth token stays valid after its last use.
     pub token_lifetime: Duration,
-    /// How many leases a connection may grant or revoke each second while others use the replica, too. It may renew six
-    /// times as many. 0: any number.
+    /// How many leases a connection may grant or revoke per second while other clients are using the replica. It may
+    /// renew six times as many. 0 means no limit.
     pub lease_rate: u32,
-    /// Puts of keys with this prefix wait for each other, so that they share log entries.
+    /// Puts of keys with this prefix are batched, so that they share log entries.
     pub batch_prefix: Option<String>,
-    /// How long such a put waits at most.
+    /// The maximum time that such a put waits for its batch.
     pub batch_delay: Duration,
-    /// Maximum size of a request: at most 10 MiB, and 1.5 MiB before version 5 of the cell.
+    /// Maximum request size: at most 10 MiB, and 1.5 MiB before cell version 5.
     pub max_request_bytes: usize,
-    /// Maximum number of comparisons of a transaction, and of operations in each of its branches.
+    /// Maximum number of comparisons in a transaction, and of operations in each of its branches.
     pub max_txn_ops: usize,
 }
 

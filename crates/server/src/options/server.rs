@@ -10,51 +10,52 @@ use crate::audit::AuditOptions;
 use crate::backups::BackupSchedule;
 use crate::traces::TraceOptions;
 
-/// Options of a replica beside its [`ServerConfig`](crate::ServerConfig). The default is as in the first release.
+/// Replica options in addition to [`ServerConfig`](crate::ServerConfig). The defaults match the behaviour of the first
+/// release.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ServerOptions {
-    /// TLS for the port for clients. `None`: it is in plain text.
+    /// TLS for the client port. `None` means plain text.
     pub clients_tls: Option<PortTls>,
-    /// TLS between the replicas. `None`: their connections are in plain text.
+    /// TLS between replicas. `None` means plain text.
     pub peers_tls: Option<PortTls>,
-    /// The name that the certificates of all replicas of the cell contain, and no others. `None`:
-    /// `member.<cell>.bramah`.
+    /// The name that identifies a replica certificate of this cell. All replica certificates must contain it, and no
+    /// other certificate may. `None` means `member.<cell>.bramah`.
     pub member_name: Option<String>,
-    /// Also accept plain text at all ports, and connect in plain text to replicas that do not speak TLS. This is for
-    /// the time in which a cell moves to TLS.
+    /// Also accept plain text on all ports, and connect in plain text to replicas that do not use TLS. Use this while
+    /// migrating a cell to TLS.
     pub accept_plain_text: bool,
     /// Do not start if a port that other machines can reach accepts plain text.
     pub require_tls: bool,
-    /// A folder with further keys that verify tokens, one in each file. It may change while the replica runs.
+    /// A folder with additional token verification keys, one per file. It may change while the replica runs.
     pub token_keys: Option<PathBuf>,
-    /// Makes backups at intervals whenever this replica leads. Use the same schedule at all replicas. The status says
-    /// when the last one was made and what failed.
+    /// The backup schedule, which runs while this replica is the leader. Use the same schedule on all replicas. The
+    /// status reports the time of the last backup and any failure.
     pub backups: Option<BackupSchedule>,
-    /// Where to write the audit log: who changed what. `None`: nowhere.
+    /// Where to write the audit log, which records who changed what. `None` disables it.
     pub audit: Option<AuditOptions>,
-    /// Where to send the spans of traced calls. `None`: none are recorded.
+    /// Where to send the spans of traced calls. `None` disables tracing.
     pub traces: Option<TraceOptions>,
-    /// How many HTTP requests a second one client may make while others use the replica, too; 0 for no limit.
-    /// `None`: 1,000.
+    /// How many HTTP requests per second one client may make while other clients are using the replica. 0 means no
+    /// limit, and `None` means 1,000.
     pub http_client_rate: Option<u32>,
-    /// How etcd's protocol is served.
+    /// Options for the etcd API.
     pub etcd: EtcdOptions,
-    /// Refuse callers that show neither a certificate nor a token, except for health probes.
+    /// Refuse callers that present neither a certificate nor a token, except for health probes.
     pub require_identity: bool,
-    /// How many requests a second each of these principals, or users of etcd's Auth, may make at this replica. `*` stands
-    /// for all others except superusers, and `anonymous` for all callers without a name together.
+    /// Rate limits on this replica, in requests per second, for each of these principals or etcd Auth users. `*`
+    /// applies to all others except superusers. `anonymous` is one limit shared by all anonymous callers.
     pub principal_rates: Vec<(String, u32)>,
-    /// Reverse proxies whose header `X-Forwarded-For` gives the address of the client.
+    /// Reverse proxies whose `X-Forwarded-For` header is trusted to give the client address.
     pub trusted_proxies: Vec<IpAddr>,
 }
 
-/// TLS at one port.
+/// TLS settings for one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortTls {
-    /// The certificate of the replica.
+    /// The replica's certificate.
     pub certificate: CertificateFiles,
-    /// The PEM file with the authorities that sign the certificates of those who connect. Replicas need it to
-    /// recognise each other. `None`: clients show no certificates.
+    /// The PEM file with the certificate authorities that verify incoming connections. Replicas need it to authenticate
+    /// each other. With `None`, clients present no certificates.
     pub authorities: Option<PathBuf>,
 }

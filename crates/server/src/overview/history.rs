@@ -12,18 +12,18 @@ use super::round::Round;
 /// 15 minutes.
 const MAX_SAMPLES: usize = 900;
 
-/// One second of the whole cell. Latencies are in microseconds, and null if there were no requests.
+/// One second of activity in the whole cell. Latencies are in microseconds, and null if there were no requests.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Sample {
-    /// Milliseconds since 1970, by the clock of the replica that answers.
+    /// Milliseconds since 1970, by the clock of the responding replica.
     time_ms: u64,
     leader: Option<u64>,
     term: u64,
-    /// The replicas that answered.
+    /// The replicas that responded.
     up: Vec<u64>,
     writes_per_second: u64,
     reads_per_second: u64,
-    /// Requests that the cell could not answer, for example because it had no leader.
+    /// Requests that the cell could not serve, for example because it had no leader.
     failed_per_second: u64,
     write_p50_us: Option<u64>,
     write_p99_us: Option<u64>,

@@ -7,14 +7,14 @@ use serde::Serialize;
 
 use super::round::{Answer, Round};
 
-/// The cell, as the replica that answers saw it within the last second or two.
+/// The cell status, as seen by the responding replica within the last second or two.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct CellStatus {
     cell: String,
     cell_id: String,
-    /// The replica that answers.
+    /// The responding replica.
     served_by: u64,
-    /// When it asked the others, in milliseconds since 1970.
+    /// When that replica polled the others, in milliseconds since 1970.
     time_ms: u64,
     health: CellHealth,
     leader: Option<u64>,
@@ -22,7 +22,7 @@ pub(crate) struct CellStatus {
     revision: u64,
     nodes: u64,
     sessions: u64,
-    /// The worst comes first.
+    /// The problems, most severe first.
     problems: Vec<Finding>,
     replicas: Vec<Replica>,
     /// Null if no replica has `backup.to`.
@@ -42,7 +42,7 @@ struct KeyspaceSize {
 struct Backups {
     /// The age of the newest scheduled backup; null if there is none.
     age_ms: Option<u64>,
-    /// The archive of the log has all changes that are older; null before version 5 of the cell.
+    /// All changes older than this are in the log archive. Null before cell version 5.
     archive_lag_ms: Option<u64>,
 }
 
@@ -67,9 +67,9 @@ impl Backups {
 enum CellHealth {
     /// Nothing needs attention. There may be notices.
     Ok,
-    /// The cell serves clients, and has problems.
+    /// The cell is serving clients, but has problems.
     Degraded,
-    /// The replica that answers reaches no leader.
+    /// The responding replica cannot reach a leader.
     Unavailable,
 }
 
@@ -77,12 +77,12 @@ enum CellHealth {
 struct Finding {
     /// `notice`, `degraded` or `unavailable`.
     severity: &'static str,
-    /// The replica that it concerns; for a link, the one that is called.
+    /// The affected replica. For a link, this is the replica being connected to.
     replica: Option<u64>,
     what: String,
-    /// What else is known about the cause; may be empty.
+    /// More details about the cause. May be empty.
     detail: String,
-    /// What to do; empty if `what` says it.
+    /// What to do. Empty if `what` already says so.
     advice: &'static str,
 }
 
@@ -110,7 +110,7 @@ impl From<v1::Member> for Member {
 struct Replica {
     #[serde(flatten)]
     member: Member,
-    /// `leader`, `follower`, `candidate`, `learner`, `down`, or `unknown` for an older program.
+    /// `leader`, `follower`, `candidate`, `learner`, `down`, or `unknown` for an older binary.
     role: String,
     figures: Option<Figures>,
 }
@@ -119,27 +119,28 @@ struct Replica {
 struct Figures {
     version: String,
     applied_index: u64,
-    /// How many committed log entries it has not applied.
+    /// The number of committed log entries that the replica has not applied.
     lag: u64,
-    /// The usual duration of a sync on its disk.
+    /// The typical duration of a disk sync, in microseconds.
     sync_us: u64,
     log_bytes: u64,
     snapshot_bytes: u64,
     disk_free_bytes: u64,
     memory_bytes: u64,
     uptime_ms: u64,
-    /// The version of the rules that the cell works at, and the newest one that this program supports.
+    /// The current cell version. `newest_version` is the newest cell version that the replica's binary supports.
     cell_version: u32,
     newest_version: u32,
-    /// When the first of its certificates and authorities expires, in seconds since 1970; null without TLS.
+    /// The earliest expiry time of the replica's certificates and CA certificates, in seconds since 1970. Null without
+    /// TLS.
     certificate_expires: Option<u64>,
-    /// What an operator should know although it works.
+    /// Conditions that an operator should know about, although the replica works.
     warnings: Vec<ReplicaWarning>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
 struct ReplicaWarning {
-    /// As in the metric `bramah_warnings`.
+    /// The topic, as in the `bramah_warnings` metric.
     about: String,
     text: String,
 }

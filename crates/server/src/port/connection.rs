@@ -174,10 +174,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientConnection<S> {
         }
         let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(WRITE_LIMIT)));
         ready!(stalled.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "the client does not read what it asked for",
-        )))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading its responses")))
     }
 }
 
@@ -217,7 +214,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
             && let Phase::Served { pinged: Some(liveness), .. } = &mut this.phase
             && liveness.poll_gone(context).is_ready()
         {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client answers no ping")));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the client does not answer pings",
+            )));
         }
         read
     }

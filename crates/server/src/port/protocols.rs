@@ -95,12 +95,12 @@ impl Protocols {
             biased;
             () = client.memory.evicted() => {
                 let address = client.remote;
-                return tracing::warn!(%address, "closed a connection that held the memory that other clients need");
+                return tracing::warn!(%address, "closed a connection to free memory for other clients");
             }
             served = serving => served,
         };
         if let Err(error) = served {
-            tracing::debug!(%error, "the connection of a client has failed");
+            tracing::debug!(%error, "a client connection failed");
         }
     }
 }

@@ -134,6 +134,8 @@ fn refusal(is_grpc: bool, was_done: bool) -> Response {
     match (is_grpc, was_done) {
         (false, _) => no_memory(was_done),
         (true, false) => exhausted(NoMemory).into_http(),
-        (true, true) => Status::resource_exhausted(format!("the call was done, but {NoMemory}")).into_http(),
+        (true, true) => {
+            Status::resource_exhausted(format!("the request was executed, but {NoMemory}")).into_http()
+        }
     }
 }

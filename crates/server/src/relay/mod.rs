@@ -27,18 +27,18 @@ use crate::port;
 pub struct CellProxyConfig {
     /// Where to listen for clients, as `host:port`.
     pub listen: String,
-    /// The client addresses of some replicas. They name the others.
+    /// The client addresses of some replicas. The proxy discovers the others from them.
     pub addresses: Vec<String>,
-    /// Maximum number of connections of clients.
+    /// Maximum number of client connections.
     pub max_connections: usize,
-    /// The certificate to show to clients; `None`: they speak plain text.
+    /// The certificate to present to clients. `None` means plain text.
     pub certificate: Option<CertificateFiles>,
-    /// How to encrypt the connections to the replicas; `None`: not at all.
+    /// TLS settings for the connections to the replicas. `None` means plain text.
     pub cell_tls: Option<ConnectSettings>,
 }
 
 impl CellProxyConfig {
-    /// Plain text on both sides, and at most 20,000 connections.
+    /// Creates settings with plain text on both sides and at most 20,000 connections.
     pub fn new(listen: impl Into<String>, addresses: Vec<String>) -> Self {
         Self { listen: listen.into(), addresses, max_connections: 20_000, certificate: None, cell_tls: None }
     }
@@ -65,7 +65,7 @@ impl CellProxyConfig {
     }
 }
 
-/// A proxy for a cell that listens, and is ready to serve.
+/// A cell proxy that is listening and ready to serve.
 pub struct CellProxy {
     listener: Box<dyn Listener>,
     address: SocketAddr,
@@ -74,10 +74,10 @@ pub struct CellProxy {
 }
 
 impl CellProxy {
-    /// Begins to listen. The cell need not be reachable yet.
+    /// Starts listening. The cell need not be reachable yet.
     ///
     /// # Errors
-    /// If there is no address of a replica, or a file for TLS or the address to listen on cannot be used.
+    /// If no replica address is given, or a TLS file or the listen address cannot be used.
     pub async fn listen(config: CellProxyConfig) -> Result<CellProxy, StartError> {
         let reading = config.clone();
         let transports = tokio::task::spawn_blocking(move || reading.transports()).await;
@@ -85,10 +85,10 @@ impl CellProxy {
         Self::listen_on(config, &*to_clients, to_cell).await
     }
 
-    /// The same on other networks, to which the settings for TLS are not applied.
+    /// Like [`CellProxy::listen`], but on the given transports. The TLS settings are not applied to them.
     ///
     /// # Errors
-    /// As [`CellProxy::listen`].
+    /// See [`CellProxy::listen`].
     pub async fn listen_on(
         config: CellProxyConfig,
         to_clients: &dyn Transport,
@@ -103,12 +103,12 @@ impl CellProxy {
         Ok(CellProxy { listener, address, config, to_cell })
     }
 
-    /// Where it listens.
+    /// The listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves clients until `stop` completes. Then it ends their streams, and answers the single calls that are under way.
+    /// Serves clients until `stop` completes. Then ends their streams, and finishes the unary calls in progress.
     pub async fn serve(self, stop: impl Future<Output = ()> + Send + 'static) {
         let CellProxy { listener, config, to_cell, .. } = self;
         let stop = stop.boxed().shared();

@@ -99,7 +99,7 @@ impl Replicas {
                 }
             }
         }
-        Err(Status::unavailable(format!("the proxy reaches no replica ({})", errors.join("; "))))
+        Err(Status::unavailable(format!("the proxy cannot reach any replica ({})", errors.join("; "))))
     }
 
     fn in_turn(&self) -> Vec<Arc<Replica>> {
@@ -152,7 +152,10 @@ impl Replica {
 
     fn note_failure(&self) {
         if self.failed.lock().replace(Instant::now()).is_none_or(|before| before.elapsed() > PAUSE * 10) {
-            tracing::warn!(replica = self.address, "a replica does not answer the proxy, or knows no leader");
+            tracing::warn!(
+                replica = self.address,
+                "a replica does not respond to the proxy, or knows no leader"
+            );
         }
     }
 }

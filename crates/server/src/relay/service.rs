@@ -48,10 +48,10 @@ impl Service {
     fn admit(&self, headers: &MetadataMap) -> Result<MetadataMap, Status> {
         // A web page could send other media types to any address without asking.
         if !headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-            return Err(Status::invalid_argument("this proxy speaks only gRPC"));
+            return Err(Status::invalid_argument("this proxy supports only gRPC"));
         }
         if self.needs_token && !headers.contains_key("authorization") {
-            return Err(Status::unauthenticated("this proxy passes on only calls with a token"));
+            return Err(Status::unauthenticated("this proxy forwards only calls with a token"));
         }
         let mut passed = MetadataMap::new();
         for name in PASSED_ON {
@@ -80,7 +80,7 @@ impl Service {
         let first = timeout(OPEN_LIMIT, requests.message()).await.unwrap_or(Ok(None))?;
         let Some((nonce, first)) = first.and_then(|first| Some((first.open.as_ref()?.nonce.clone(), first)))
         else {
-            return Err(Status::invalid_argument("the first message of a session's stream must be `open`"));
+            return Err(Status::invalid_argument("the first message of a session stream must be `open`"));
         };
         let upstream = self.replicas.connect().await?;
         let (to_replica, outgoing) = mpsc::channel(1);

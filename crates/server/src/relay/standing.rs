@@ -88,7 +88,7 @@ async fn judge(address: &str, reports: &Reports, standing: watch::Sender<Standin
             let _ = reports.wait_for(|all| !is_behind(address, all)).await;
         });
         if timeout(BEHIND_LIMIT, &mut has_caught_up).await.is_err() {
-            tracing::warn!(replica = address, "a replica does not follow the leader; its sessions move");
+            tracing::warn!(replica = address, "a replica is not following the leader; moving its sessions");
             standing.send_replace(Standing::LeftBehind);
             has_caught_up.await;
         }

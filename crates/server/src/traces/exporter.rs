@@ -94,10 +94,7 @@ impl Exporter {
     async fn send_some(&mut self) -> bool {
         let ended = self.spans.take(MAX_SPANS);
         if ended.dropped > 0 {
-            tracing::warn!(
-                spans = ended.dropped,
-                "there were too many spans for the collector: some are lost"
-            );
+            tracing::warn!(spans = ended.dropped, "too many spans for the collector: some were dropped");
         }
         let count = ended.spans.len();
         if count > 0 {
@@ -117,7 +114,7 @@ impl Exporter {
                 Err(_) => {
                     // If its machine is gone, the connection would stay silent for many minutes.
                     self.collector = Grpc::new(self.connecting.connect_lazy());
-                    Status::deadline_exceeded(format!("no answer within {EXPORT_LIMIT:?}"))
+                    Status::deadline_exceeded(format!("no response within {EXPORT_LIMIT:?}"))
                 }
             };
             if !std::mem::replace(&mut self.is_failing, true) {
@@ -128,7 +125,7 @@ impl Exporter {
                 pause *= 2;
             }
         }
-        tracing::debug!(spans, "dropped spans that the collector did not take");
+        tracing::debug!(spans, "dropped spans that the collector did not accept");
     }
 
     async fn try_once(&mut self, request: ExportRequest) -> Result<ExportReply, Status> {

@@ -10,7 +10,7 @@ pub(crate) use exporter::{Exporter, Exporting};
 pub struct TraceOptions {
     /// `host:port` of an OpenTelemetry collector that accepts OTLP over gRPC, without TLS.
     pub endpoint: String,
-    /// Of the calls that come without a trace, trace one in this many; `None`: trace only the calls that clients
-    /// trace.
+    /// Sample one in this many of the calls that arrive without a trace context. With `None`, only calls that clients
+    /// trace are traced.
     pub one_in: Option<u64>,
 }

@@ -161,7 +161,7 @@ async fn a_folder_that_was_put_back_does_not_continue_the_archive() {
         let server = Server::start_with(copy.clone(), daily(target.clone())).await.expect("it starts");
         let address = server.client_address().to_string();
         let warns = async || {
-            status_of(&address).await.warnings.into_iter().find(|it| it.text.contains("were put back"))
+            status_of(&address).await.warnings.into_iter().find(|it| it.text.contains("were rolled back"))
         };
         eventually("it warns", warns).await;
         let client = connect(&[&server]).await;

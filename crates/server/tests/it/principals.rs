@@ -266,7 +266,7 @@ async fn a_session_is_taken_up_only_by_its_opener() {
     let (ann, _) = alone.new_session_as(&token("ann")).await;
     let wrong = v1::OpenSession { nonce: nonce(), ..ann.open.clone() };
     let cases = [
-        (token("ann"), wrong, "opened with another nonce"),
+        (token("ann"), wrong, "opened with a different nonce"),
         (token("ben"), ann.open.clone(), "was not opened by ben"),
         (String::new(), ann.open.clone(), "was not opened by anonymous"),
         // The opening itself, sent by another who knows its nonce.
@@ -276,7 +276,7 @@ async fn a_session_is_taken_up_only_by_its_opener() {
         let (_, head) = alone.stream_as(&token, open).await;
         let ended = head.ended.expect("refused");
         assert_eq!(ended.code(), Code::Unauthenticated, "{ended:?}");
-        assert!(ended.message.contains(why) && ended.message.contains("open another session"), "{ended:?}");
+        assert!(ended.message.contains(why) && ended.message.contains("open a new session"), "{ended:?}");
     }
     let short = v1::OpenSession { nonce: vec![1; 3].into(), ..ann.open.clone() };
     let (_, head) = alone.stream_as(&token("ann"), short).await;

@@ -18,33 +18,33 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(100);
 const MAX_RETRIES: usize = 4;
 
-/// Where in an object store the backups go, and who stores them.
+/// The location of the backups in an object store, and the credentials to access it.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct S3Bucket {
-    /// The name of the bucket.
+    /// The bucket name.
     pub name: String,
-    /// What the names of the objects begin with, before a slash; may be empty.
+    /// The prefix of all object names, which is followed by a slash. May be empty.
     pub prefix: String,
     /// The region, such as `eu-central-1`.
     pub region: String,
-    /// The URL of a store other than that of Amazon, such as `https://storage.example:9000`.
+    /// The URL of a store other than Amazon S3, such as `https://storage.example:9000`.
     pub endpoint: Option<String>,
-    /// The id of the access key.
+    /// The access key ID.
     pub access_key_id: String,
     /// The secret access key.
     pub secret_access_key: String,
-    /// The token that belongs to a temporary access key.
+    /// The session token of a temporary access key.
     pub session_token: Option<String>,
-    /// A credentials file of AWS, and the profile in it. It takes the place of the three fields above, and is read for
-    /// each request, so that another program can renew temporary keys.
+    /// An AWS credentials file and the profile to use. It replaces the three fields above. The file is read for each
+    /// request, so that another program can renew temporary keys.
     pub credentials_file: Option<(PathBuf, String)>,
-    /// A PEM file with the certificate authorities of the store, in place of those of the system.
+    /// A PEM file with the store's certificate authorities, used instead of those of the system.
     pub authorities: Option<PathBuf>,
 }
 
 impl S3Bucket {
-    /// A bucket of Amazon in the region us-east-1.
+    /// Describes an Amazon S3 bucket in the region us-east-1.
     pub fn new(name: &str, access_key_id: &str, secret_access_key: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -70,7 +70,7 @@ impl fmt::Debug for S3Bucket {
 impl S3Bucket {
     /// Checks the settings first, because the client panics if they do not make a valid request. Blocks.
     pub(super) fn builder(&self) -> io::Result<AmazonS3Builder> {
-        check_word("the name of the bucket", &self.name)?;
+        check_word("the bucket name", &self.name)?;
         check_word("the region", &self.region)?;
         let retry =
             RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
@@ -111,7 +111,7 @@ impl S3Bucket {
         let pem = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
         let authorities = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
         if authorities.is_empty() {
-            return Err(unusable("the file has no certificate in the format PEM".to_owned()));
+            return Err(unusable("the file contains no PEM certificate".to_owned()));
         }
         Ok(authorities.into_iter().fold(options, ClientOptions::with_root_certificate))
     }
@@ -125,15 +125,15 @@ fn check_word(what: &str, word: &str) -> io::Result<()> {
     let is_allowed = |char: char| char.is_ascii_alphanumeric() || ".-_:".contains(char);
     match !word.is_empty() && word.chars().all(is_allowed) {
         true => Ok(()),
-        false => {
-            Err(invalid(format!("{what} is {word:?}; it may have only letters, digits, dots and hyphens")))
-        }
+        false => Err(invalid(format!(
+            "{what} is {word:?}; it may contain only letters, digits and the characters . - _ :"
+        ))),
     }
 }
 
 fn check_endpoint(endpoint: &str) -> io::Result<()> {
     let wrong = |why: String| {
-        invalid(format!("the endpoint {endpoint:?} is not a URL: {why}; write https://HOST:PORT"))
+        invalid(format!("the endpoint {endpoint:?} is not a URL: {why}; use https://HOST:PORT"))
     };
     let url = reqwest::Url::parse(endpoint).map_err(|error| wrong(error.to_string()))?;
     endpoint.parse::<http::Uri>().map_err(|error| wrong(error.to_string()))?;
@@ -151,12 +151,12 @@ mod tests {
     fn settings_that_make_no_request_are_refused() {
         let good = S3Bucket::new("bucket", "id", "secret");
         for (bucket, why) in [
-            (S3Bucket { name: "my bucket".to_owned(), ..good.clone() }, "name of the bucket"),
+            (S3Bucket { name: "my bucket".to_owned(), ..good.clone() }, "bucket name"),
             (S3Bucket { region: "eu central".to_owned(), ..good.clone() }, "region"),
             (S3Bucket { endpoint: Some("http://127.0.0.1:240290".to_owned()), ..good.clone() }, "port"),
             (S3Bucket { endpoint: Some("store:9000".to_owned()), ..good.clone() }, "scheme"),
             (S3Bucket { session_token: Some("two\nlines".to_owned()), ..good.clone() }, "session token"),
-            (S3Bucket { authorities: Some("/dev/null".into()), ..good.clone() }, "no certificate"),
+            (S3Bucket { authorities: Some("/dev/null".into()), ..good.clone() }, "no PEM certificate"),
         ] {
             let error = bucket.builder().expect_err(why).to_string();
             assert!(error.contains(why), "{error}");

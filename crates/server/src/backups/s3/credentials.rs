@@ -44,7 +44,7 @@ fn checked(id: &str, secret: &str, token: Option<&str>) -> io::Result<Arc<AwsCre
             Ok(value.to_owned())
         }
         _ => Err(io::Error::other(format!(
-            "the {what} is empty, or has a blank or a character that is not ASCII"
+            "the {what} is empty, or contains a space or a non-ASCII character"
         ))),
     };
     Ok(Arc::new(AwsCredential {

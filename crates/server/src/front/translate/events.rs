@@ -12,7 +12,7 @@ use super::outcomes::kind;
 /// Translates what a watch asks for.
 pub(crate) fn interest(watch: &v1::Watch, cell: &str) -> Result<Interest, v1::Failure> {
     if watch.number == 0 {
-        return Err(invalid("the numbers of watches begin at 1"));
+        return Err(invalid("watch numbers start at 1"));
     }
     let path = Path::parse_in_cell(&watch.path, cell).map_err(|error| invalid(&error.to_string()))?;
     let kinds = match watch.kinds.is_empty() {
@@ -37,7 +37,8 @@ fn kinds(watch: &v1::Watch) -> Result<Kinds, v1::Failure> {
             Kind::LockLost => Kinds::LOCK_LOST,
             Kind::Unspecified => {
                 return Err(invalid(
-                    "this version does not know a kind of event that the watch asks for; is the client newer than the cell?",
+                    "this version does not know an event type that the watch requests; is the client \
+                     newer than the cell?",
                 ));
             }
         };

@@ -85,7 +85,7 @@ type Translated<T> = Result<T, v1::Failure>;
 /// Translates an operation, or says what is wrong with it. `cell` is the name of this cell.
 pub(crate) fn work(operation: Option<v1::Operation>, cell: &str) -> Translated<Work> {
     let operation = operation.and_then(|operation| operation.operation).ok_or_else(|| {
-        invalid("this version does not know the operation of the call; is the client newer than the cell?")
+        invalid("this version does not know the requested operation; is the client newer than the cell?")
     })?;
     let names = Names { cell };
     match names.read(operation)? {
@@ -180,9 +180,9 @@ impl Names<'_> {
     }
 
     fn set_acl(&self, o: v1::SetAcl) -> Translated<SetAcl> {
-        let names = o
-            .names
-            .ok_or_else(|| invalid("`names` is missing: set all three, with an empty name for everybody"))?;
+        let names = o.names.ok_or_else(|| {
+            invalid("`names` is missing: set all three ACL names; an empty name allows everybody")
+        })?;
         Ok(SetAcl { path: self.path(&o.path)?, names: acl_names(names), if_generation: o.if_generation })
     }
 
@@ -281,8 +281,8 @@ fn with_handles(operation: Operation) -> Translated<Command> {
 }
 
 fn verb(verb: Option<WireVerb>) -> Translated<Verb> {
-    let verb = verb
-        .ok_or_else(|| invalid("the operation on the handle is missing, or this version does not know it"))?;
+    let verb =
+        verb.ok_or_else(|| invalid("the handle operation is missing, or this version does not know it"))?;
     Ok(match verb {
         WireVerb::SetContents(o) => {
             no_path(&o.path, o.parents)?;
@@ -299,7 +299,7 @@ fn verb(verb: Option<WireVerb>) -> Translated<Verb> {
         WireVerb::SetAcl(o) => {
             no_path(&o.path, false)?;
             let names = o.names.ok_or_else(|| {
-                invalid("`names` is missing: set all three, with an empty name for everybody")
+                invalid("`names` is missing: set all three ACL names; an empty name allows everybody")
             })?;
             Verb::SetAcl { names: acl_names(names), if_generation: o.if_generation }
         }
@@ -311,9 +311,9 @@ fn verb(verb: Option<WireVerb>) -> Translated<Verb> {
 }
 
 fn read_on_handle(o: v1::ReadOnHandle) -> Translated<Read> {
-    let verb = o.verb.ok_or_else(|| {
-        invalid("the read operation on the handle is missing, or this version does not know it")
-    })?;
+    let verb = o
+        .verb
+        .ok_or_else(|| invalid("the handle read operation is missing, or this version does not know it"))?;
     let handle = HandleId(o.handle);
     let (path, node_read) = match verb {
         WireRead::Contents(o) => (o.path, NodeRead::Contents),
@@ -330,7 +330,7 @@ fn read_on_handle(o: v1::ReadOnHandle) -> Translated<Read> {
 fn no_path(path: &str, makes_nodes: bool) -> Translated<()> {
     match path.is_empty() && !makes_nodes {
         true => Ok(()),
-        false => Err(invalid("an operation on a handle has no path and creates nothing: leave both out")),
+        false => Err(invalid("a handle operation takes no path and creates nothing: omit both")),
     }
 }
 
@@ -370,7 +370,7 @@ fn comparison(counter: &v1::CounterCompares) -> Translated<Comparison> {
         WireComparison::AtLeast => Comparison::AtLeast,
         WireComparison::Greater => Comparison::Greater,
         WireComparison::Unspecified => {
-            return Err(invalid("this version does not know the comparison for the counter"));
+            return Err(invalid("this version does not know the counter comparison"));
         }
     })
 }

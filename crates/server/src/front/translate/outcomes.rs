@@ -53,7 +53,7 @@ fn answered(answer: Answer) -> Reply {
         Answer::AclSet { generation, revision } => Reply::AclSet(v1::AclSet { generation, revision }),
         Answer::SessionOpened { .. } | Answer::SessionEnded => Reply::Failure(failure(
             Code::Internal,
-            "the answer is about a session, but the request was not".to_owned(),
+            "the response is for a session, but the request was not".to_owned(),
         )),
     }
 }

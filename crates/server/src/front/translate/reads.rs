@@ -222,8 +222,8 @@ fn entry(entry: DirectoryEntry) -> v1::DirectoryEntry {
 
 fn gone(path: &Path, revision: u64) -> v1::Failure {
     let why = format!(
-        "this replica does not keep revision {revision} of {path}: the next page of a listing is available \
-         for 30 s, from the replica that gave the previous one; start the listing again"
+        "this replica does not keep revision {revision} of {path}: the next page of a listing is \
+         available for 30 s, from the replica that served the previous page; start the listing again"
     );
     failure(Code::RevisionGone, why)
 }

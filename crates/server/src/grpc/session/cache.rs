@@ -43,6 +43,6 @@ impl CacheStream {
 pub(super) fn reason_to_refuse(request: &v1::CacheRequest) -> Option<v1::Failure> {
     let is_too_large = request.evicted.len() + request.register.len() > MAX_PATHS_PER_CACHE_REQUEST
         || request.encoded_len() > MAX_CACHE_REQUEST_BYTES;
-    let why = "a message of a cache can have at most 1,024 paths and 256 KiB: send several messages";
+    let why = "a cache message can have at most 1,024 paths and 256 KiB: send several messages";
     is_too_large.then(|| translate::invalid(why))
 }

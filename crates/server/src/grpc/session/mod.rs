@@ -85,8 +85,8 @@ pub(super) async fn serve(
 ) -> Result<(impl Stream<Item = Result<v1::SessionReply, Status>> + Send, Option<SessionBegan>), Status> {
     let first = tokio::time::timeout(OPEN_LIMIT, requests.message())
         .await
-        .map_err(|_| Status::deadline_exceeded("the first message of a session's stream must be `open`"))??
-        .ok_or_else(|| Status::invalid_argument("the first message of a session's stream must be `open`"))?;
+        .map_err(|_| Status::deadline_exceeded("the first message of a session stream must be `open`"))??
+        .ok_or_else(|| Status::invalid_argument("the first message of a session stream must be `open`"))?;
     let (sender, receiver) = Outbox::new();
     let backlog = Arc::new(Backlog::charging(context.connection.memory.empty_charge()));
     let head = match begin(&context, identity, &first, sender, &backlog).await {
@@ -334,11 +334,12 @@ impl Session {
             return Some(why);
         }
         if !message.calls.is_empty() && waiting(&self.backlog.in_flight) > 2 * MAX_IN_FLIGHT {
-            return Some(translate::invalid("the client sends calls faster than it reads the answers"));
+            return Some(translate::invalid("the client sends calls faster than it reads the responses"));
         }
         if waiting(&self.backlog.watch_states) + message.watches.len() > MAX_WATCH_STATES {
             // A client that often resumed its watches may get here. It loses its stream, but not its session.
-            let why = "the client adds watches faster than it reads the answers; a session can have at most 10,000 watches";
+            let why = "the client adds watches faster than it reads the responses; a session can have at most \
+                 10,000 watches";
             let failure = translate::failure(Code::Overloaded, why.to_owned());
             return Some(v1::Failure { retry_after_ms: WATCHES_RETRY_AFTER_MS, ..failure });
         }
@@ -439,7 +440,7 @@ impl Session {
 
     fn admit(&self, number: u64) -> Result<(), v1::Failure> {
         if number == 0 {
-            return Err(translate::invalid("the numbers of calls begin at 1"));
+            return Err(translate::invalid("call numbers start at 1"));
         }
         let waiting = self.backlog.in_flight.load(Ordering::Relaxed);
         if waiting > MAX_IN_FLIGHT {
@@ -512,7 +513,8 @@ async fn read_long(
     // The semaphore is never closed.
     let Ok(Ok(turn)) = tokio::time::timeout_at(pending.deadline, Arc::clone(turns).acquire_owned()).await
     else {
-        let why = "the long reads before this one on the same stream took until its deadline; read their answers faster";
+        let why = "this read reached its deadline while it waited for earlier long reads on the same stream; \
+             read their responses faster";
         let failure = translate::failure(Code::DeadlineExceeded, why.to_owned());
         return Outgoing::Answers(vec![failed(arrival, call, arrival.elapsed(), failure)]);
     };

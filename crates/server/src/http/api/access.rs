@@ -19,7 +19,7 @@ pub(super) fn routes() -> Vec<Route> {
             .with(&[IF_MATCH])
             .with(EXACTLY_ONCE),
         Route::new("GET /v1/quotas/{path}", read_quota)
-            .named("read_quota", "Read the quota of a directory, and its use"),
+            .named("read_quota", "Read the quota and usage of a directory"),
         Route::new("PUT /v1/quotas/{path}", set_quota)
             .named("set_quota", "Set the quota of a directory")
             .with(EXACTLY_ONCE),
@@ -49,12 +49,12 @@ impl From<AclNames> for v1::AclNames {
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct AclSet {
-    /// The generation of the ACL names.
+    /// The ACL generation.
     pub(super) generation: u64,
     pub(super) revision: u64,
 }
 
-/// Limits for everything below a directory. What is missing or null has no limit.
+/// Limits for everything below a directory. A missing or null field means no limit.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Quota {

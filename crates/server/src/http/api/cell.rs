@@ -20,15 +20,15 @@ use crate::overview::{CellStatus, Member, Sample};
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET /v1/status", status)
-            .named("status", "Read how the cell is; this needs no leader")
+            .named("status", "Read the cell status; works without a leader")
             .public(),
         Route::new("GET /v1/history", history)
-            .named("history", "Read leaders, throughput and latency of the last 15 minutes")
+            .named("history", "Read the leaders, throughput and latency of the last 15 minutes")
             .public(),
         Route::new("GET /v1/members", list_members)
             .named("list_members", "List the members that this replica knows"),
         Route::new("POST /v1/members", change_members)
-            .named("change_members", "Change the members; a retry is safe"),
+            .named("change_members", "Change the membership; safe to retry"),
         Route::new("GET /v1/backup", backup)
             .named("backup", "Download a backup, for `bramah snapshot restore`"),
     ]
@@ -37,14 +37,14 @@ pub(super) fn routes() -> Vec<Route> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct HistoryOptions {
-    /// Only samples after this `time_ms`.
+    /// Return only samples after this `time_ms`.
     #[serde(default)]
     after_ms: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct History {
-    /// The oldest first, since the start of the replica that answers.
+    /// The samples, oldest first. None is older than the start of the responding replica.
     samples: Vec<Sample>,
 }
 
@@ -59,13 +59,13 @@ struct Members {
 pub(super) enum MemberChange {
     /// Adds a learner.
     Add(MemberAddresses),
-    /// Gives learners a vote, once they have caught up.
+    /// Promotes learners to voters once they have caught up.
     Promote(Vec<u64>),
-    /// Makes voters learners.
+    /// Demotes voters to learners.
     Demote(Vec<u64>),
     /// Removes members permanently.
     Remove(Vec<u64>),
-    /// Gives the vote of a member to another replica, and removes the member.
+    /// Transfers a member's vote to another replica, and removes the member.
     Replace { old: u64, new: MemberAddresses },
     /// Changes the addresses of a member.
     SetAddress(MemberAddresses),

@@ -29,13 +29,13 @@ pub(super) fn routes() -> Vec<Route> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct IncrementOptions {
-    /// What to add; it may be negative. Default: 1.
+    /// The amount to add, which may be negative. Default: 1.
     by: Option<i64>,
-    /// Refuse a result below this.
+    /// Reject a result below this value.
     floor: Option<i64>,
-    /// Refuse a result above this.
+    /// Reject a result above this value.
     ceiling: Option<i64>,
-    /// Create a missing counter, and the directories above it.
+    /// Create the counter and its parent directories if they are missing.
     #[serde(default = "yes")]
     create: bool,
 }
@@ -45,9 +45,9 @@ struct IncrementOptions {
 struct ResetOptions {
     /// The new value.
     value: i64,
-    /// The value that the counter must have now.
+    /// Set the counter only if it currently has this value.
     expect: Option<i64>,
-    /// Create a missing counter, and the directories above it.
+    /// Create the counter and its parent directories if they are missing.
     #[serde(default = "yes")]
     create: bool,
 }
@@ -55,7 +55,7 @@ struct ResetOptions {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct CounterValue {
     value: i64,
-    /// The same as text, because many JSON readers round numbers from 2^53 on.
+    /// The value as a string, because many JSON parsers round integers of 2^53 and above.
     value_text: String,
 }
 
@@ -69,7 +69,7 @@ impl From<i64> for CounterValue {
 pub(super) struct Counter {
     #[serde(flatten)]
     value: CounterValue,
-    /// The revision that last changed it.
+    /// The revision at which the counter last changed.
     revision: u64,
 }
 

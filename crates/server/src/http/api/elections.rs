@@ -25,43 +25,43 @@ use crate::metrics::RequestKind;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/elections/{path}", campaign)
-            .named("campaign", "Become the leader, and publish the body as its value")
+            .named("campaign", "Campaign for leadership, and publish the body as the leader's value")
             .with(&[SESSION.required()]),
         Route::new("DELETE /v1/elections/{path}", release)
             .urgent()
             .named("resign", "Resign, or stop campaigning")
             .with(&[SESSION.required()]),
         Route::new("GET /v1/elections/{path}", observe)
-            .named("observe", "Read who leads, or wait for a change"),
+            .named("observe", "Read the current leader, or wait for a change"),
     ]
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct CampaignOptions {
-    /// How long to wait for the leadership.
+    /// How long to wait for leadership, in milliseconds.
     #[schemars(range(max = 60_000))]
     wait_ms: u32,
-    /// Stay a candidate when the time is over, so that the next request continues to wait.
+    /// Remain a candidate after the wait times out, so that the next request continues to wait.
     keep_place: bool,
-    /// If the session expires while it leads, nobody leads for this long; at most 60000.
+    /// If the leader's session expires, there is no leader for this many milliseconds. At most 60000.
     lock_delay_ms: u32,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct Leadership {
-    /// Greater than all terms before, as long as the file exists.
+    /// Greater than all earlier terms, as long as the election file exists.
     term: u64,
-    /// Proves the leadership to others.
+    /// A fencing token that proves the leadership to others.
     sequencer: String,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct ObserveOptions {
-    /// The term that the caller knows; 0 for no leader.
+    /// The last term that the caller has seen, or 0 for no leader.
     term: u64,
-    /// How long to wait while that is still true.
+    /// How long to wait for the term to change, in milliseconds.
     #[schemars(range(max = 60_000))]
     wait_ms: u32,
 }
@@ -74,7 +74,7 @@ struct Election {
 #[derive(Serialize, JsonSchema)]
 struct Elected {
     term: u64,
-    /// Null if it is not text. The file of the election has the bytes after its first line.
+    /// The leader's value, or null if it is not text. The election file contains the raw bytes after its first line.
     value: Option<String>,
     session: u64,
 }
@@ -84,7 +84,7 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
     if value.len() > max_bytes {
         return Err(Problem::new(
             Code::TooLarge,
-            format!("the value of a leader can have at most {max_bytes} bytes"),
+            format!("a leader's value can have at most {max_bytes} bytes"),
         ));
     }
     let CampaignOptions { wait_ms, keep_place, lock_delay_ms } = options;
@@ -103,7 +103,7 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
         Ok(Outcome::Txn(done)) if done.held => Ok(Json(leadership)),
         Ok(_) => Err(Problem::new(
             Code::LockNotHeld,
-            "the session has lost the leadership again; repeat the request",
+            "the session has already lost the leadership; repeat the request",
         )),
         // The session holds the lock, and a retry publishes the value.
         Err(problem) if problem.is_temporary() => Err(problem.uncertain()),

@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CreateOptions {
-    /// Create missing directories above the node.
+    /// Create missing parent directories.
     #[serde(default = "yes")]
     pub(super) parents: bool,
 }
@@ -38,10 +38,10 @@ pub(super) struct CreateOptions {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct WriteOptions {
-    /// Create missing directories above the file.
+    /// Create missing parent directories.
     #[serde(default = "yes")]
     parents: bool,
-    /// The file belongs to the session in `Bramah-Session`, and is deleted when that ends.
+    /// The file belongs to the session in `Bramah-Session`, and is deleted when that session ends.
     #[serde(default)]
     ephemeral: bool,
 }
@@ -49,7 +49,7 @@ struct WriteOptions {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Written {
     generation: u64,
-    /// The revision of the cell with this change.
+    /// The cell revision that includes this change.
     revision: u64,
     created: bool,
 }

@@ -61,7 +61,7 @@ impl<'a> Handles<'a> {
         let session = call.session().await?;
         if session.is_numbered() {
             return Err(Problem::invalid(
-                "a numbered session is only for writes; open one without `numbered` for this",
+                "a numbered session is only for writes; for this request, open a session without `numbered`",
             ));
         }
         let (deadline, state) = (call.deadline() + wait, call.cell().view());
@@ -88,7 +88,7 @@ impl<'a> Handles<'a> {
         if Instant::now() > self.deadline {
             return Err(self.failed(Problem::new(
                 Code::DeadlineExceeded,
-                "the request was not finished in time; send it again",
+                "the request did not finish in time; send it again",
             )));
         }
         let lease_ms = self.call.renew(self.session).await.map_err(|problem| self.failed(problem))?;
@@ -157,8 +157,8 @@ impl<'a> Handles<'a> {
 
     async fn send(&mut self, operation: Operation, number: u64) -> Result<()> {
         if self.is_overtaken() {
-            let why = "this request was delayed, and a later one of the session may have overtaken it; send it again if it \
-                       is still wanted";
+            let why = "this request was delayed, and a later request of the session may have overtaken it; send \
+                 it again if it is still needed";
             return Err(self.failed(Problem::new(Code::Unavailable, why)));
         }
         let numbered = Deduplication::Number { session: self.session.id, number, confirmed: number - 1 };

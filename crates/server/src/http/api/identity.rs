@@ -17,12 +17,11 @@ use crate::identity::revocation::{self, REVOKED_TOKENS, TokenInfo};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET /v1/identity", identity).named("identity", "Read who the caller is"),
+        Route::new("GET /v1/identity", identity).named("identity", "Read the caller's identity"),
         Route::new("POST /v1/sign-in", sign_in)
-            .named("sign_in", "Store the token of the header `Authorization` in a cookie"),
-        Route::new("POST /v1/sign-out", sign_out).named("sign_out", "Remove that cookie").public(),
-        Route::new("POST /v1/tokens/revoke", revoke)
-            .named("revoke_token", "Make all replicas refuse a token"),
+            .named("sign_in", "Store the token from the `Authorization` header in a cookie"),
+        Route::new("POST /v1/sign-out", sign_out).named("sign_out", "Remove the token cookie").public(),
+        Route::new("POST /v1/tokens/revoke", revoke).named("revoke_token", "Revoke a token on all replicas"),
     ]
 }
 
@@ -30,16 +29,16 @@ pub(super) fn routes() -> Vec<Route> {
 struct Identity {
     /// Null for an anonymous caller.
     principal: Option<String>,
-    /// What proves it: `token` or `certificate`.
+    /// How the caller was authenticated: `token` or `certificate`.
     by: Option<&'static str>,
-    /// Whether the cell has a key for tokens.
+    /// Whether the cell has a token key.
     accepts_tokens: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Revocation {
-    /// The token, or its id.
+    /// The token, or its ID.
     token: String,
 }
 
@@ -64,7 +63,7 @@ async fn identity(call: Call, _: Empty, (): ()) -> Result<Json<Identity>> {
 
 async fn sign_in(call: Call, query: Empty, (): ()) -> Result<WithCookie<Json<Identity>>> {
     let missing =
-        || Problem::new(Code::Unauthenticated, "send the token in the header `Authorization: Bearer TOKEN`");
+        || Problem::new(Code::Unauthenticated, "send the token in an `Authorization: Bearer TOKEN` header");
     let token = http_token(call.headers())?.ok_or_else(missing)?;
     let cookie = call.context.browsers.cookie(call.headers(), Some(token));
     Ok(WithCookie(cookie, identity(call, query, ()).await?))

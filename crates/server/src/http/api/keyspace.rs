@@ -24,8 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET /v1/keyspace", figures)
             .named("keyspace", "Read the revisions and the size of the keyspace"),
-        Route::new("GET /v1/keyspace/keys", list)
-            .named("list_keys", "List the keys that begin with a prefix"),
+        Route::new("GET /v1/keyspace/keys", list).named("list_keys", "List the keys with a prefix"),
         Route::new("GET /v1/keyspace/key", read)
             .named("read_key", "Read the value, the lease and the latest versions of a key"),
     ]
@@ -39,11 +38,11 @@ struct KeyspaceFigures {
     keys: u64,
     /// The size of the keys, their history and the leases.
     bytes: u64,
-    /// The part of that size that a compaction can free.
+    /// The part of that size that compaction can free.
     history_bytes: u64,
     quota_bytes: u64,
     leases: u64,
-    /// Whether etcd's Auth is enabled.
+    /// Whether etcd Auth is enabled.
     auth_enabled: bool,
 }
 
@@ -63,14 +62,14 @@ struct KeysOptions {
 #[derive(Serialize, JsonSchema)]
 struct KeyPage {
     keys: Vec<ListedKey>,
-    /// There is a further page.
+    /// Whether there is another page.
     more: bool,
     revision: i64,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct ListedKey {
-    /// With `\xNN` for each byte that cannot be printed, and `\\` for a backslash.
+    /// The key, with `\xNN` for each non-printable byte and `\\` for a backslash.
     key: String,
     #[serde(flatten)]
     facts: KeyVersion,
@@ -80,11 +79,11 @@ struct ListedKey {
 struct KeyVersion {
     create_revision: i64,
     mod_revision: i64,
-    /// How often the key was put since it was created.
+    /// The number of puts since the key was created.
     version: i64,
-    /// The size of the value.
+    /// The value size in bytes.
     length: usize,
-    /// The id of its lease, in hexadecimal.
+    /// The lease ID, in hexadecimal.
     lease: Option<String>,
 }
 
@@ -105,7 +104,7 @@ impl From<&Version> for KeyVersion {
 struct KeyOptions {
     /// `\xNN` stands for any byte, and `\\` for a backslash.
     key: String,
-    /// Read what the key was at this revision.
+    /// Read the key as of this revision.
     revision: Option<u64>,
 }
 
@@ -113,13 +112,13 @@ struct KeyOptions {
 struct Key {
     #[serde(flatten)]
     facts: KeyVersion,
-    /// For people: at most the first 64 KiB, with `\xNN` for each byte that cannot be printed.
+    /// The value for display: at most the first 64 KiB, with `\xNN` for each non-printable byte.
     value: String,
-    /// `value` lacks the end.
+    /// Whether `value` is truncated.
     truncated: bool,
-    /// For how many seconds its lease is granted; null if it has none, or that has ended.
+    /// The granted TTL of the key's lease, in seconds. Null if the key has no lease, or the lease has ended.
     lease_ttl: Option<i64>,
-    /// This version and those before it, back to the creation of the key or the compaction; at most 20.
+    /// This version and earlier ones, back to the key's creation or the last compaction. At most 20.
     versions: Vec<KeyVersion>,
 }
 
@@ -213,7 +212,8 @@ fn refused(error: Error) -> Problem {
         Error::FutureRevision => Problem::invalid("the keyspace has not reached this revision"),
         _ => Problem::new(
             Code::PermissionDenied,
-            "these keys need a role of etcd's Auth while that is enabled, and otherwise the ACL `etcd`",
+            "access to these keys requires an etcd Auth role while Auth is enabled, and otherwise the ACL \
+             `etcd`",
         ),
     }
 }

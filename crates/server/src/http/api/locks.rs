@@ -29,14 +29,14 @@ const LONGEST_WAIT: Duration = Duration::from_secs(58);
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/locks/{path}", lock)
-            .named("acquire", "Acquire the lock of a node, which is created if it is missing")
+            .named("acquire", "Acquire a node's lock, creating the node if it is missing")
             .with(&[SESSION.required()]),
         Route::new("DELETE /v1/locks/{path}", release)
             .urgent()
             .named("release", "Release a lock, or stop waiting for it")
             .with(&[SESSION.required()]),
         Route::new("GET /v1/locks/{path}", list)
-            .named("list_locks", "List the locks of a node and of those below it"),
+            .named("list_locks", "List the locks of a node and its descendants"),
         Route::new("POST /v1/sequencers/check", check)
             .named("check_sequencer", "Check that a lock is still held"),
     ]
@@ -45,31 +45,32 @@ pub(super) fn routes() -> Vec<Route> {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct AcquireOptions {
-    /// How long to wait for the lock.
+    /// How long to wait for the lock, in milliseconds.
     #[schemars(range(max = 60_000))]
     pub(super) wait_ms: u32,
-    /// Stay in the queue when the time is over, so that the next request continues to wait.
+    /// Stay in the queue after the wait times out, so that the next request continues to wait.
     pub(super) keep_place: bool,
-    /// If the session expires while it holds the lock, nobody gets the lock for this long; at most 60000.
+    /// The lock-delay in milliseconds: if the holder's session expires, nobody can acquire the lock for this long. At
+    /// most 60000.
     pub(super) lock_delay_ms: u32,
-    /// Share the lock with others that share it.
+    /// Acquire the lock in shared mode.
     pub(super) shared: bool,
-    /// If the file is created now, delete it once nobody holds or waits for its lock.
+    /// If this request creates the file, delete it once nobody holds or waits for its lock.
     pub(super) ephemeral: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct Acquired {
-    /// Proves to others that the session holds the lock.
+    /// A fencing token that proves to others that the session holds the lock.
     sequencer: String,
-    /// Grows each time that the free lock is acquired, as long as its node exists.
+    /// Increases each time the lock goes from free to held, as long as its node exists.
     generation: u64,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReleaseOptions {
-    /// Release only the lock of this sequencer, so that a request that arrives late cannot release a later one.
+    /// Release the lock only if it has this sequencer, so that a delayed request cannot release a later acquisition.
     pub(super) sequencer: Option<String>,
 }
 
@@ -98,7 +99,7 @@ struct ListOptions {
 #[derive(Serialize, JsonSchema)]
 struct LockPage {
     locks: Vec<Lock>,
-    /// There is a further page.
+    /// Whether there is another page.
     more: bool,
 }
 
@@ -121,7 +122,7 @@ struct LockParty {
     session: u64,
     client: String,
     principal: String,
-    /// How long it has held the lock or waited.
+    /// How long the session has held or waited for the lock, in milliseconds.
     for_ms: u64,
     shared: bool,
 }
@@ -165,10 +166,7 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
                 let _ = handles.close_if_unchanged(id).await;
                 return Err(Problem::new(
                     Code::LockHeld,
-                    format!(
-                        "the lock of {} is not free; `wait_ms` says how long to wait for it",
-                        handle.path
-                    ),
+                    format!("the lock of {} is not free; set `wait_ms` to wait for it", handle.path),
                 ));
             }
             Place::Apart => {
@@ -189,7 +187,10 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
             Place::Waiting { .. } if options.keep_place || is_onlooker => {
                 return Err(Problem::new(
                     Code::LockHeld,
-                    format!("the session still waits for the lock of {}; repeat the request", handle.path),
+                    format!(
+                        "the session is still waiting for the lock of {}; repeat the request",
+                        handle.path
+                    ),
                 )
                 .uncertain());
             }
@@ -230,7 +231,8 @@ fn usable(handles: &Handles<'_>, id: HandleId) -> Result<Handle> {
         None => Err(Problem::new(
             Code::LockNotHeld,
             format!(
-                "the session no longer waits for the lock of {path}: another request gave it up, or its ACL changed"
+                "the session is no longer waiting for the lock of {path}: another request cancelled the \
+                 wait, or the node's ACL changed"
             ),
         )),
     }

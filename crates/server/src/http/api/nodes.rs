@@ -39,8 +39,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET /v1/nodes/{path}", stat).named("stat", "Read the metadata of a node"),
         Route::new("GET /v1/directories/{path}", list).named("list_directory", "List a directory"),
-        Route::new("GET /v1/tree/{path}", tree)
-            .named("read_tree", "List a directory and everything below it"),
+        Route::new("GET /v1/tree/{path}", tree).named("read_tree", "List a directory recursively"),
         Route::new("PUT /v1/directories/{path}", create)
             .named("create_directory", "Create a directory")
             .with(&[SEQUENCER])
@@ -108,7 +107,7 @@ impl From<v1::Stat> for Stat {
     }
 }
 
-/// The metadata of a node, and the rights of the caller.
+/// The metadata of a node, and the caller's permissions.
 #[derive(Serialize, JsonSchema)]
 struct Node {
     #[serde(flatten)]
@@ -125,9 +124,10 @@ struct ListOptions {
     after: String,
     /// Maximum number of entries. A page never has more than 1000.
     limit: Option<u32>,
-    /// The revision of the previous page, so that all pages show the same state. Its replica keeps it for 30 s.
+    /// The revision of the previous page, so that all pages show the same state. The replica that served that page
+    /// keeps the revision for 30 s.
     revision: Option<u64>,
-    /// Include the contents of files. Each page then shows the newest state, and ends at 1 MiB of contents.
+    /// Include file contents. Each page then shows the latest state, and is limited to 1 MiB of contents.
     #[serde(default)]
     contents: bool,
 }
@@ -135,12 +135,12 @@ struct ListOptions {
 #[derive(Serialize, JsonSchema)]
 struct DirectoryPage {
     entries: Vec<DirectoryEntry>,
-    /// There is a further page.
+    /// Whether there is another page.
     more: bool,
     revision: u64,
 }
 
-/// A node in a directory. `locked` and the value of a counter may be newer than the revision of the page.
+/// A directory entry. `locked` and a counter's value may be newer than the revision of the page.
 #[derive(Serialize, JsonSchema)]
 struct DirectoryEntry {
     name: String,
@@ -150,10 +150,10 @@ struct DirectoryEntry {
     locked: bool,
     #[serde(flatten)]
     counter: Option<CounterValue>,
-    /// With `contents=true`: those of a file, if they are UTF-8.
+    /// With `contents=true`: the file contents, if they are UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     contents: Option<String>,
-    /// With `contents=true`: those of a file that are not UTF-8.
+    /// With `contents=true`: the file contents in base64, if they are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     contents_base64: Option<String>,
 }
@@ -167,9 +167,9 @@ struct TreeOptions {
 
 #[derive(Serialize, JsonSchema)]
 struct Tree {
-    /// Each directory is followed by what is below it, if the caller may read it.
+    /// Each directory is followed by its descendants, if the caller may read it.
     nodes: Vec<TreeNode>,
-    /// The list ends at 1000 nodes, and there are more: read the directories page by page.
+    /// Whether the list was truncated at 1000 nodes. If so, list the directories page by page.
     more: bool,
     revision: u64,
 }

@@ -13,18 +13,18 @@ use crate::http::route::{Json, Route};
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET /v1/prometheus/targets", targets)
-            .named("prometheus_targets", "List instances for `http_sd_configs` of Prometheus"),
+            .named("prometheus_targets", "List instances for Prometheus `http_sd_configs`"),
     ]
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct TargetOptions {
-    /// Only instances of this service. Default: of all that the caller may read.
+    /// Only instances of this service. Default: all services that the caller may read.
     service: Option<String>,
     /// Only instances with this tag.
     tag: Option<String>,
-    /// Leave out instances whose health is critical.
+    /// Omit instances whose health is critical.
     #[serde(default)]
     healthy: bool,
 }
@@ -33,7 +33,8 @@ struct TargetOptions {
 #[derive(Serialize, JsonSchema)]
 struct TargetGroup {
     targets: Vec<String>,
-    /// `__meta_bramah_` with `service`, `instance`, `health`, `zone`, `tags` and `metadata_NAME`.
+    /// The labels `service`, `instance`, `health`, `zone`, `tags` and `metadata_NAME`, each prefixed with
+    /// `__meta_bramah_`.
     labels: BTreeMap<String, String>,
 }
 

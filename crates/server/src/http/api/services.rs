@@ -25,7 +25,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT /v1/services/{service}/{instance}", register)
             .named(
                 "register",
-                "Register an instance: for as long as the session lives, or permanently without one",
+                "Register an instance for the lifetime of the session, or permanently without a session",
             )
             .with(&[SESSION, IDEMPOTENCY_KEY]),
         Route::new("DELETE /v1/services/{service}/{instance}", deregister)
@@ -42,7 +42,7 @@ pub(super) struct Instance {
     /// An IP address or a host name.
     address: String,
     port: u16,
-    /// Its share of the calls. Default: 1.
+    /// The load-balancing weight. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     weight: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -90,7 +90,7 @@ struct Services {
     services: Vec<Service>,
 }
 
-/// A service, and how many of its instances have each health.
+/// A service, with the number of instances in each health state.
 #[derive(Serialize, JsonSchema)]
 struct Service {
     name: String,
@@ -102,7 +102,7 @@ struct Service {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct LookUpOptions {
-    /// Leave out instances whose health is critical.
+    /// Omit instances whose health is critical.
     #[serde(default)]
     healthy: bool,
     /// Only instances with this tag.
@@ -114,16 +114,16 @@ struct LookUpOptions {
 #[derive(Serialize, JsonSchema)]
 struct Instances {
     instances: Vec<Registered>,
-    /// A watch of `/services/SERVICE` can begin after this.
+    /// The revision after which a watch of `/services/SERVICE` can start.
     revision: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Registered {
     pub(super) id: String,
-    /// It ends with the session that registered it.
+    /// Whether the instance is removed when the session that registered it ends.
     ephemeral: bool,
-    /// The revision at which it was last changed.
+    /// The revision at which the instance last changed.
     revision: u64,
     #[serde(flatten)]
     #[schemars(with = "Instance")]
@@ -203,8 +203,8 @@ async fn register(call: Call, _: Empty, Json(instance): Json<Instance>) -> Resul
     let has_session = call.headers().contains_key(SESSION.name);
     if has_session && instance.check.is_some() {
         return Err(Problem::invalid(
-            "nobody would run the `check` of an instance with a session: leave it out and send `health` yourself, or \
-             register the instance without a session",
+            "`check` is not run for an instance that has a session: omit it and send `health` yourself, \
+             or register the instance without a session",
         ));
     }
     let instance = serde_json::to_value(instance).and_then(serde_json::from_value::<registry::Instance>);
@@ -241,7 +241,8 @@ async fn register_permanently(call: &Call, path: Path, contents: Bytes) -> Resul
         refuse_ephemeral(file)?;
         let is_newer = file.stat.as_ref().is_some_and(|stat| stat.modified_revision > call.arrival.revision);
         if is_newer && call.arrival.is_long_ago() {
-            let why = "this request was delayed, and the instance has changed since; send it again if it is still wanted";
+            let why = "this request was delayed, and the instance has changed since; send it again if it is \
+                 still needed";
             return Err(Problem::new(Code::Unavailable, why));
         }
         Ok(contents.clone())
@@ -255,8 +256,7 @@ async fn deregister(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
         let delete = v1::Delete { path: path.as_str().to_owned(), if_generation: None };
         return call.write(Operation::Delete(delete)).await.map(|_| Json(Empty {}));
     }
-    let why =
-        "the session has not registered this instance; leave out `Bramah-Session` to remove that of another";
+    let why = "the session has not registered this instance; omit `Bramah-Session` to remove it anyway";
     if ephemeral::delete(&call, path).await? {
         Ok(Json(Empty {}))
     } else {

@@ -21,10 +21,10 @@ use crate::http::route::{Empty, Json, Route};
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/sessions", open).named("open_session", "Open a session"),
-        Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, the oldest first"),
+        Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, oldest first"),
         Route::new("GET /v1/sessions/{id}", show).named("show_session", "Show what any session holds"),
         Route::new("DELETE /v1/sessions/{id}", expire)
-            .named("expire_session", "End any session as if its lease had run out"),
+            .named("expire_session", "End any session as if its lease had expired"),
         Route::new("POST /v1/session/keep-alive", keep_alive)
             .urgent()
             .named("keep_alive", "Renew the lease of a session")
@@ -39,21 +39,21 @@ pub(super) fn routes() -> Vec<Route> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct OpenOptions {
-    /// How long the session lives without a keep-alive: 1000 to 60000. Default: 12000.
+    /// How long the session lives without a keep-alive, in milliseconds: 1000 to 60000. Default: 12000.
     lease_ms: Option<u32>,
-    /// A name for people to read.
+    /// A human-readable client name.
     #[serde(default)]
     client: String,
-    /// The session is for writes with `Bramah-Call`, instead of locks, elections and services.
+    /// Use the session for writes with `Bramah-Call`, instead of for locks, elections and services.
     #[serde(default)]
     numbered: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct OpenedSession {
-    /// The value for the header `Bramah-Session`. Keep it secret.
+    /// The value for the `Bramah-Session` header. Keep it secret.
     session: String,
-    /// The number by which lists show the session.
+    /// The session ID, as shown in listings.
     id: u64,
     /// The session lives at least this long after the request was sent.
     lease_ms: u32,
@@ -63,14 +63,14 @@ struct OpenedSession {
 struct Lease {
     /// The session lives at least this long after the request was sent.
     lease_ms: u32,
-    /// The sequencers of the locks that it holds. One that is missing here is lost.
+    /// The sequencers of the locks that the session holds. A lock that is not listed here has been lost.
     locks: Vec<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ListOptions {
-    /// The last id on the previous page.
+    /// The last ID on the previous page.
     #[serde(default)]
     after: u64,
     /// Maximum number of sessions: 100 by default, and never more than 1000.
@@ -80,7 +80,7 @@ struct ListOptions {
 #[derive(Serialize, JsonSchema)]
 struct SessionPage {
     sessions: Vec<Session>,
-    /// There is a further page.
+    /// Whether there is another page.
     more: bool,
 }
 
@@ -91,9 +91,9 @@ struct Session {
     principal: String,
     lease_ms: u32,
     handles: u64,
-    /// How many locks it holds.
+    /// The number of locks that the session holds.
     holding: u64,
-    /// How many locks it waits for.
+    /// The number of locks that the session is waiting for.
     waiting: u64,
     open_for_ms: u64,
 }
@@ -105,11 +105,12 @@ struct SessionDetails {
     principal: String,
     lease_ms: u32,
     open_for_ms: u64,
-    /// Where its client last came to this replica from. Null if it never did, or if the caller may not end the session.
+    /// The address from which the client last contacted this replica. Null if it never did, or if the caller may not
+    /// end the session.
     address: Option<String>,
-    /// The first 1000 on nodes that the caller may read, those with a lock first.
+    /// The first 1000 handles on nodes that the caller may read. Handles with a lock come first.
     handles: Vec<OpenHandle>,
-    /// It has further handles.
+    /// Whether the session has more handles.
     more: bool,
 }
 
@@ -133,7 +134,7 @@ async fn expire(call: Call, _: Empty, (): ()) -> Result<Json<SessionDetails>> {
 }
 
 fn id_in_path(call: &Call) -> Result<SessionId> {
-    number(&call.path[1..]).map(SessionId).ok_or_else(|| Problem::invalid("the id of a session is a number"))
+    number(&call.path[1..]).map(SessionId).ok_or_else(|| Problem::invalid("a session id must be a number"))
 }
 
 fn details(call: &Call, details: sessions::SessionDetails) -> SessionDetails {

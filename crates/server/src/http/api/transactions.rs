@@ -22,12 +22,12 @@ use crate::http::route::{Empty, Json, Route};
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/transactions", commit)
-            .named("commit", "Make several changes in one step")
+            .named("commit", "Make several changes atomically")
             .with(EXACTLY_ONCE),
     ]
 }
 
-/// If all guards hold, the operations in `then` are done, and otherwise those in `else`: either all or none.
+/// If all guards hold, the operations in `then` are applied, otherwise those in `else`. They are applied atomically.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Transaction {
@@ -51,7 +51,7 @@ enum Guard {
     Generation { path: String, is: u64 },
     /// The lock of this sequencer is still held.
     Held(String),
-    /// The counter compares with the value in this way.
+    /// The counter satisfies this comparison with the value.
     Counter { path: String, is: Comparison, value: i64 },
 }
 
@@ -66,7 +66,7 @@ enum Comparison {
     Greater,
 }
 
-/// The fields mean the same as in the route of each operation. Contents are text.
+/// The fields have the same meaning as in each operation's own route. Contents are text.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[serde(rename_all = "snake_case")]
@@ -112,7 +112,7 @@ enum TransactionOperation {
 struct Committed {
     /// Whether all guards held.
     held: bool,
-    /// One for each operation that was done.
+    /// One result for each operation that was applied.
     results: Vec<OperationResult>,
 }
 
@@ -142,7 +142,7 @@ async fn commit(call: Call, _: Empty, Json(transaction): Json<Transaction>) -> R
 pub(super) fn parse_sequencer(text: &str) -> Result<v1::Sequencer> {
     let wrong = || {
         Problem::invalid(
-            "a sequencer looks like /jobs/backup#x12.3; take it from the answer that granted the lock",
+            "a sequencer looks like /jobs/backup#x12.3; take it from the response that granted the lock",
         )
     };
     bramah_wire::sequencer::parse(text).ok_or_else(wrong)

@@ -36,7 +36,7 @@ const EVENTS_AT_ONCE: usize = 128;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET /v1/watch/{path}", begin)
-            .named("watch", "Follow the changes of a node, which need not exist")
+            .named("watch", "Watch a node, which need not exist")
             .with(&[LAST_EVENT_ID]),
     ]
 }
@@ -47,10 +47,10 @@ struct WatchOptions {
     /// Include everything below the node.
     #[serde(default)]
     recursive: bool,
-    /// Include the changes of locks.
+    /// Include lock events.
     #[serde(default)]
     locks: bool,
-    /// Begin with the changes after this revision. Default: with future changes.
+    /// Start with the changes after this revision. Default: only future changes.
     after: Option<u64>,
 }
 
@@ -63,7 +63,7 @@ struct Event {
     event: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<NodeKind>,
-    /// That of the contents, the ACL names or the lock.
+    /// The generation of the contents, the ACL names or the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     generation: Option<u64>,
     #[serde(flatten)]

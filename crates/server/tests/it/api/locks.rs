@@ -30,7 +30,7 @@ async fn long_polls_get_the_lock_in_their_order() {
             page["sessions"].as_array().expect("sessions").iter().find(|one| one["client"] == "third");
         assert_eq!(listed.expect("it is listed")["handles"], 0);
     }
-    second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waits");
+    second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waiting");
     let polling = tokio::spawn(third.ask("POST /v1/locks/l?wait_ms=60000"));
     until_waiters(&api, 2).await;
     let release = format!("DELETE /v1/locks/l?sequencer={}", held["sequencer"].as_str().expect("text"))

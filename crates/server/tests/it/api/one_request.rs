@@ -82,8 +82,8 @@ async fn a_retried_long_poll_keeps_its_place_when_its_first_copy_ends() {
     api.until("GET /v1/locks/l", |page| page["locks"][0]["waiters"][0]["for_ms"].as_u64() > Some(500)).await;
     let retry = tokio::spawn(waiter.ask("POST /v1/locks/l?wait_ms=60000"));
     let second = api.session().await;
-    second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waits");
-    first.await.unwrap().fails(409, "still waits");
+    second.ask("POST /v1/locks/l?keep_place=true").await.fails(409, "still waiting");
+    first.await.unwrap().fails(409, "still waiting");
     holder.ask("DELETE /v1/locks/l").await.ok();
     assert_eq!(retry.await.unwrap().ok()["generation"], 2);
 }
@@ -93,7 +93,7 @@ async fn prometheus_gets_the_instances_and_a_check_that_nobody_runs_is_refused()
     let (_replica, api) = newest().await;
     let checked =
         br#"{"address":"::1","port":80,"tags":["a"],"metadata":{"k-8":"v"},"check":{"kind":"tcp"}}"#;
-    api.session().await.send("PUT /v1/services/web/one", checked).await.fails(400, "nobody would run");
+    api.session().await.send("PUT /v1/services/web/one", checked).await.fails(400, "`check` is not run");
     let once = api.with("Idempotency-Key: 1");
     once.send("PUT /v1/services/web/one", checked).await.ok();
     let targets = api.ask("GET /v1/prometheus/targets?tag=a").await.ok();
