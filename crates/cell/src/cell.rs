@@ -65,13 +65,13 @@ struct Inner {
 
 /// Writing.
 impl Cell {
-    /// Has the leader, wherever it is, execute these requests together and in their order. `done` receives an
-    /// outcome for each request, or the reason why there are none.
+    /// Submits requests to the leader, which executes them together and in order. `done` receives an outcome
+    /// for each request, or an error.
     pub fn submit(&self, requests: Requests, deadline: Instant, done: Done) {
         self.inner.replica.intake.submit(requests.submission(deadline, done));
     }
 
-    /// Has the leader execute one request.
+    /// Submits one request to the leader.
     ///
     /// # Errors
     /// See [`ProposeError`]. [`ProposeError::may_have_been_done`] says whether the request may have been executed.
@@ -105,20 +105,20 @@ impl Cell {
         self.inner.replica.barrier(sessions_alive, deadline).await
     }
 
-    /// Reads the current state of this replica. `look` must be short, because no log entry is applied
-    /// meanwhile.
+    /// Reads this replica's current state. `look` must return quickly, because no log entry is applied while
+    /// it runs.
     pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
         self.inner.replica.machine.read(look)
     }
 
-    /// A copy of the current state of this replica. It costs a few pointers, and log entries are applied
-    /// while it is read.
+    /// Returns a copy of this replica's current state. The copy costs a few pointers, and reading it does not
+    /// block the application of log entries.
     pub fn view(&self) -> State {
         self.inner.replica.view()
     }
 
-    /// Runs a long read of the current state away from async tasks. It runs to its end even if nobody waits
-    /// for it any more.
+    /// Runs a long read of the current state outside the async tasks. The read runs to completion even if the
+    /// caller stops waiting.
     ///
     /// # Errors
     /// [`ProposeError::Stopping`].
@@ -158,8 +158,8 @@ impl Cell {
 
 /// Sessions and events.
 impl Cell {
-    /// Has the leader renew the leases of sessions whose clients this replica has heard from. Afterwards the state
-    /// of this replica contains everything that was acknowledged before the call, as after
+    /// Asks the leader to renew the leases of sessions whose clients this replica has heard from. Afterwards
+    /// the state of this replica contains everything that was acknowledged before the call, as after
     /// [`Cell::read_barrier`].
     ///
     /// # Errors
@@ -172,14 +172,14 @@ impl Cell {
         self.inner.replica.barrier(sessions, deadline).await.map(LeaseRenewal::from)
     }
 
-    /// Notes that the client of a session, which sends nothing but KeepAlives, has the answers to all its
-    /// commands up to this number. The state will forget them (guarantee S-6).
+    /// Records that a session's client, which sends only KeepAlives, has received the responses to all its
+    /// commands up to this number. The state will then discard them (guarantee S-6).
     pub fn note_confirmed(&self, session: SessionId, number: u64) {
         self.inner.confirmations.note(session, number);
     }
 
-    /// Connects the cache of a session with the leader. `deliver` receives the leader's messages until the link is
-    /// dropped. It runs on the thread of consensus, so it must not block.
+    /// Connects a session's cache to the leader. `deliver` receives the leader's messages until the link is
+    /// dropped. It runs on the consensus thread, so it must not block.
     pub fn link_cache(&self, session: SessionId, deliver: impl Fn(CacheReply) + Send + 'static) -> CacheLink {
         self.inner.caches.link(session, Box::new(deliver))
     }
@@ -190,13 +190,13 @@ impl Cell {
         machine.hub().stream(machine.applied_index())
     }
 
-    /// Follows the events for one session: those that its watches want, and those about its handles. They
-    /// arrive only while [`Cell::dispatch_events`] runs.
+    /// Subscribes to the events for one session: those that match its watches, and those about its handles.
+    /// They arrive only while [`Cell::dispatch_events`] runs.
     pub fn follow(&self, session: SessionId) -> Follower {
         self.inner.replica.machine.hub().follow(session)
     }
 
-    /// Whether somebody [follows](Cell::follow) a session at this replica, as each of its streams does.
+    /// Whether a session has a [subscriber](Cell::follow) at this replica. Each session stream is one.
     pub fn is_followed(&self, session: SessionId) -> bool {
         self.inner.replica.machine.hub().has_follower(session)
     }
@@ -212,19 +212,19 @@ impl Cell {
 
 /// The keyspace.
 impl Cell {
-    /// Follows the changes of the keyspace, and the replies to the calls that this replica submits. Only the first
-    /// caller gets a feed.
+    /// Subscribes to keyspace changes, and to the replies to the calls that this replica submits. Only the
+    /// first caller gets a feed.
     pub fn follow_keyspace(&self) -> Option<KeyspaceFeed> {
         self.inner.replica.machine.follow_keyspace()
     }
 
-    /// Follows the entries that take long to apply. Whoever ends leases must wait for them.
+    /// Tracks the log entries that take long to apply. Code that expires leases must wait for them.
     pub fn long_entries(&self) -> LongEntries {
         self.inner.replica.machine.long_entries()
     }
 
-    /// An estimate of the time of the cell, which the state has only as of its last entry. It is for display: it runs
-    /// on while there is no leader, and the time of the cell does not.
+    /// Estimates the current cell time; the state only has the time of its last entry. Use this for display
+    /// only: the estimate keeps advancing while there is no leader, but the cell time does not.
     pub fn estimated_time_ms(&self) -> u64 {
         self.inner.replica.machine.estimated_time_ms()
     }
@@ -242,18 +242,18 @@ impl Cell {
         self.inner.replica.id()
     }
 
-    /// Where this replica listens for the other replicas.
+    /// The address of this replica's peer port.
     pub fn peer_address(&self) -> SocketAddr {
         self.inner.peer_address
     }
 
-    /// The number that distinguishes this cell from others.
+    /// The cell ID, which distinguishes this cell from others with the same name.
     pub fn id(&self) -> u64 {
         self.inner.replica.network.cell_id
     }
 
-    /// Asks another voter to take over leadership, and waits a few seconds at most until it has. Does nothing if this
-    /// replica does not lead. [`Cell::leadership`] shows the result.
+    /// Asks another voter to take over leadership, and waits up to a few seconds for the transfer. Does
+    /// nothing if this replica is not the leader. [`Cell::leadership`] shows the result.
     pub async fn transfer_leadership(&self, successor: ReplicaId) {
         let replica = &self.inner.replica;
         // After a transfer that failed, the cell needs an election.
@@ -263,7 +263,7 @@ impl Cell {
         }
     }
 
-    /// Follows who leads.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.replica.leadership.clone()
     }
@@ -273,28 +273,29 @@ impl Cell {
         self.inner.replica.members()
     }
 
-    /// Follows the members, as [`Cell::members`] returns them.
+    /// Subscribes to changes of the member list that [`Cell::members`] returns.
     pub fn follow_members(&self) -> watch::Receiver<Members> {
         self.inner.replica.members.subscribe()
     }
 
-    /// Has the leader, wherever it is, change the members. Returns when a majority has confirmed the change.
-    /// Gives up before the deadline if this replica has known no leader for 2 s.
+    /// Submits a membership change to the leader. Returns when a majority has confirmed the change. Gives up
+    /// before the deadline if this replica has known no leader for 2 s.
     ///
     /// # Errors
-    /// See [`ChangeError`]. [`ChangeError::may_have_been_done`] says whether the change may have been made, even in
-    /// part. It is always safe to ask for the same change again.
+    /// See [`ChangeError`]. [`ChangeError::may_have_been_done`] says whether the change may have been made,
+    /// even partly. It is always safe to ask for the same change again.
     pub async fn change_members(&self, change: Change, deadline: Instant) -> Result<(), ChangeError> {
         let Inner { replica, reconfiguration, .. } = &*self.inner;
         membership::change_members(replica, reconfiguration, change, deadline).await
     }
 
-    /// The requests of other members for a report about this replica. Only the newest receiver gets them.
+    /// Receives other members' requests for a report about this replica. Only the most recent receiver gets
+    /// them.
     pub fn report_requests(&self) -> mpsc::Receiver<oneshot::Sender<Bytes>> {
         self.inner.reports.requests()
     }
 
-    /// Asks another member for what it answers to [`Cell::report_requests`].
+    /// Requests a report from another member, which answers through [`Cell::report_requests`].
     pub async fn report_of(&self, id: ReplicaId, _member: &Member, deadline: Instant) -> PeerReport {
         Reports::of(&self.inner.replica.network, id, deadline).await
     }
@@ -309,7 +310,8 @@ impl Cell {
         self.inner.replica.network.links.local.gossip.namesake()
     }
 
-    /// Runs a task that the replica cannot do without. If it panics, the replica [ends](Cell::failed) and names it.
+    /// Runs a task that is essential to the replica. If the task panics, the replica [fails](Cell::failed)
+    /// and reports the task's name.
     pub fn supervise<T: Future<Output = ()>>(
         &self,
         name: &'static str,
@@ -323,7 +325,7 @@ impl Cell {
         self.inner.replica.elections.why_no_leader()
     }
 
-    /// The times and sizes with which this replica runs.
+    /// This replica's timeouts and size limits.
     pub fn tuning(&self) -> &Tuning {
         &self.inner.replica.config.tuning
     }
@@ -366,7 +368,7 @@ impl Cell {
         }
     }
 
-    /// Makes the state of this replica differ from the one that it should have. For tests.
+    /// Corrupts this replica's state. For tests.
     #[cfg(feature = "simulation")]
     pub fn alter_state(&self, change: impl FnOnce(&mut State)) {
         self.inner.replica.machine.alter(change);

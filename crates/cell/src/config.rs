@@ -16,11 +16,11 @@ use crate::storage::log::LogOptions;
 /// The parts of the outside world that a replica uses. A simulation replaces them.
 #[derive(Clone)]
 pub struct World {
-    /// Files.
+    /// File access.
     pub disk: Arc<dyn Disk>,
-    /// Connections.
+    /// Network connections.
     pub transport: Arc<dyn Transport>,
-    /// The time of day, which a new cell's time starts from.
+    /// The wall-clock time, which a new cell's time starts from.
     pub clock: WallClock,
 }
 
@@ -46,21 +46,22 @@ pub struct CellConfig {
     /// replicas; `members` may be empty then. The replica waits until somebody adds it to the cell under its
     /// number.
     pub join: Vec<String>,
-    /// Where to listen for the other replicas.
+    /// The listen address of the peer port.
     pub peers_listen: String,
-    /// Times and sizes.
+    /// Timeouts and size limits.
     pub tuning: Tuning,
 }
 
-/// Times and sizes. The timeouts of elections are minimums: they grow with the round trips of each link.
+/// Timeouts and size limits. The election timeouts are minimums: they grow with the round-trip time of each
+/// link.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     /// How often the leader sends heartbeats.
     pub heartbeat: Duration,
-    /// A follower votes for nobody else for this long after a heartbeat.
+    /// After a heartbeat, a follower refuses to vote for another replica for this long.
     pub election_min: Duration,
-    /// The first follower stands for election after a silence halfway between `election_min` and this. A leader stops
-    /// claiming to lead when no majority has answered for this long.
+    /// The first follower starts an election after a silence halfway between `election_min` and this value. A
+    /// leader steps down when no majority has responded for this long.
     pub election_max: Duration,
     /// A snapshot is written after this many bytes of log, or after as many as the last snapshot takes, if
     /// that is more.
@@ -80,19 +81,19 @@ pub struct Tuning {
     /// How long a replica of a new cell waits for members that don't answer before a majority starts the cell
     /// without them. It waits six times as long for the member with the lowest number.
     pub founding_wait: Duration,
-    /// How often the leader has the digests of the replicas' states compared; zero for never.
+    /// How often the leader compares the replicas' state digests; zero disables the comparison.
     pub digest_interval: Duration,
-    /// A leader hands over its role when its log has waited this long for the disk; zero for never.
+    /// A leader hands over leadership when its log has waited this long for the disk; zero disables this.
     pub slow_disk: Duration,
-    /// The newest version of the cell that this replica says it supports. A version older than the program's
-    /// own keeps the whole cell at that version, so that the previous program can still be put back.
+    /// The newest cell version that this replica advertises. A version older than the binary's own holds the
+    /// whole cell at that version, so that a rollback to the previous binary remains possible.
     pub newest_version: u32,
     /// How many recent events this replica keeps in memory for watches that begin in the past (guarantee
     /// E-3).
     pub events_kept: usize,
     /// How many bytes those events may take, by estimate.
     pub events_kept_bytes: usize,
-    /// The log's segments and caches.
+    /// The log's segment and cache settings.
     pub log: LogOptions,
 }
 
@@ -130,20 +131,20 @@ impl CellConfig {
         let problem = |text: String| Err(StartError::Config(text));
         if self.cell.is_empty() || self.cell.len() > 255 || self.cell.contains('/') {
             return problem(format!(
-                "the name of the cell, {:?}, must have 1 to 255 bytes and no '/'",
+                "the cell name {:?} must be 1 to 255 bytes long and must not contain '/'",
                 self.cell
             ));
         }
         if self.replica == 0 {
-            return problem("the number of a replica must be greater than 0".to_owned());
+            return problem("a replica number must be greater than 0".to_owned());
         }
         let mut seen = std::collections::BTreeSet::new();
         if let Some((twice, _)) = self.members.iter().find(|(id, _)| !seen.insert(*id)) {
-            return problem(format!("the list of members contains replica {twice} twice"));
+            return problem(format!("the member list contains replica {twice} twice"));
         }
         if !seen.contains(&self.replica) && self.join.is_empty() {
             return problem(format!(
-                "the list of members {seen:?} does not contain this replica, {}",
+                "the member list {seen:?} does not contain this replica, {}",
                 self.replica
             ));
         }
@@ -163,13 +164,14 @@ impl CellConfig {
             || self.tuning.election_min <= self.tuning.heartbeat * 2
         {
             return problem(format!(
-                "the election timeouts, {:?} to {:?}, must be a range above twice the heartbeat of {:?}",
+                "the election timeouts, {:?} to {:?}, must be a range above twice the heartbeat interval of \
+                 {:?}",
                 self.tuning.election_min, self.tuning.election_max, self.tuning.heartbeat
             ));
         }
         if !(OLDEST_VERSION..=NEWEST_VERSION).contains(&self.tuning.newest_version) {
             return problem(format!(
-                "this program cannot keep the cell at version {}: it supports versions {OLDEST_VERSION} to {NEWEST_VERSION}",
+                "this binary cannot keep the cell at version {}: it supports versions {OLDEST_VERSION} to {NEWEST_VERSION}",
                 self.tuning.newest_version
             ));
         }

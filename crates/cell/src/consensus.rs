@@ -12,9 +12,9 @@ pub type ReplicaId = u64;
 /// A member of the cell and its addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// `host:port` for the other replicas.
+    /// The peer address, as `host:port`.
     pub peer_address: String,
-    /// `host:port` for clients.
+    /// The client address, as `host:port`.
     pub client_address: String,
 }
 

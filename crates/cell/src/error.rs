@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a request has no outcome, or why a read could not be made current.
+/// Why a request has no outcome, or why a read barrier failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ProposeError {
     /// Too many requests are waiting already.
-    #[error("overloaded: {waiting} requests wait at this replica; try again in {retry_after_ms} ms")]
+    #[error("overloaded: {waiting} requests are waiting at this replica; try again in {retry_after_ms} ms")]
     Overloaded {
         /// Requests that wait or are in progress.
         waiting: usize,
@@ -17,7 +17,7 @@ pub enum ProposeError {
     },
     /// The requests would not fit in one log entry.
     #[error(
-        "the requests of one message take {bytes} bytes, more than the {limit} that fit into a log entry; send fewer at once"
+        "the requests in one message total {bytes} bytes, more than the {limit} that fit into a log entry; send fewer at once"
     )]
     TooLarge {
         /// The size of the requests.
@@ -27,12 +27,12 @@ pub enum ProposeError {
     },
     /// The leader's disk is full.
     #[error(
-        "no space: the disk of the leader has {free} bytes free and needs {needed}: free some; reads continue, and writes resume by themselves once there is space"
+        "no space: the leader's disk has {free} bytes free and needs {needed}: free some space. Reads continue, and writes resume automatically once there is space"
     )]
     NoSpace {
         /// Free bytes on the leader's disk.
         free: u64,
-        /// What it needs before it takes writes again.
+        /// The free bytes that the leader needs before it accepts writes again.
         needed: u64,
     },
     /// No leader was found in time. Nothing was done.
@@ -45,7 +45,7 @@ pub enum ProposeError {
         /// The members and their addresses.
         members: String,
     },
-    /// The replica that was asked does not lead. Nothing was done.
+    /// The replica that was asked is not the leader. Nothing was done.
     #[error("this replica is not the leader")]
     NotLeader,
     /// The deadline passed while the request was in progress.
@@ -60,14 +60,14 @@ pub enum ProposeError {
     },
     /// The leader was lost while a request without an identity was in progress.
     #[error(
-        "the leader was lost while the request was under way; use an idempotency key or a session, so that requests can be retried safely"
+        "the leader was lost while the request was in progress; use an idempotency key or a session, so that requests can be retried safely"
     )]
     LeaderLost,
-    /// An earlier attempt may have done it. This is how the last attempt ended.
-    #[error("an earlier try whose answer was lost may have done it; the last one failed: {0}")]
+    /// An earlier attempt may have succeeded. Contains the error of the last attempt.
+    #[error("an earlier attempt may have succeeded, but its response was lost; the last attempt failed: {0}")]
     Uncertain(#[serde(deserialize_with = "never_sent")] Box<ProposeError>),
     /// Requests from another replica that can't be decoded. Nothing was done.
-    #[error("the requests cannot be read: {why}; do all replicas run the same version?")]
+    #[error("the requests cannot be decoded: {why}; do all replicas run the same version?")]
     Unreadable {
         /// What is wrong with them.
         why: String,
@@ -135,7 +135,7 @@ pub enum StartError {
     Engine(String),
     /// No member of the cell that this replica is to join was found.
     #[error(
-        "no replica of the cell answers at {asked} within {waited:.1?}: use --join with the peers' addresses of running replicas, and --cell with the name of the cell"
+        "no replica of the cell answers at {asked} within {waited:.1?}: use --join with the peer addresses of running replicas, and --cell with the cell name"
     )]
     NobodyToJoin {
         /// The addresses that were asked.
@@ -159,14 +159,14 @@ pub enum StartError {
         /// The replica's number.
         replica: u64,
     },
-    /// The folder was prepared for a new cell with other members than the settings now name.
+    /// The folder was prepared for a new cell with a different member list than the current settings have.
     #[error(
-        "the data folder {0} was created for a new cell with another list of members, and that cell has not started yet; start the replica with that list, or move the folder away to start again with this one"
+        "the data folder {0} was created for a new cell with a different member list, and that cell has not started yet; start the replica with that list, or move the folder away to start again with this one"
     )]
     OtherFounders(String),
     /// The folder is empty, and no setting says that the cell is new.
     #[error(
-        "the data folder {0} does not contain a cell yet. For a new cell, start every member with --bootstrap and the same list of members; for a new replica of an existing cell, use --join; for a replica that lost its folder, use --replace, and the others repair it"
+        "the data folder {0} does not contain a cell yet. For a new cell, start every member with --bootstrap and the same member list; for a new replica of an existing cell, use --join; for a replica that lost its folder, use --replace, so that the others repair it"
     )]
     NotBootstrapped(String),
 }

@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 /// How many events may wait for the front. Beyond this they are dropped, and the front reads them from the history.
 const MAX_EVENTS: usize = 100_000;
 
-/// What has happened in the keyspace since the front last asked.
+/// The keyspace changes and replies since the front end last asked.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct KeyspaceNews {
-    /// The results of the calls of this replica, by number.
+    /// The results of this replica's calls, by call number.
     pub replies: Vec<(u64, Result<Applied, Error>)>,
-    /// The changes of keys up to `revision`, in their order.
+    /// The key changes up to `revision`, in order.
     pub events: Vec<KeyEvent>,
     /// Whether changes before `events` are missing, because there were too many, or a snapshot or an import replaced them.
     pub has_gap: bool,
@@ -42,12 +42,12 @@ struct News {
 }
 
 impl KeyspaceFeed {
-    /// The number by which the calls of this replica name their sender.
+    /// The sender ID that this replica's calls carry.
     pub fn sender(&self) -> u64 {
         self.0.sender
     }
 
-    /// Waits for news. The state of the replica already shows them. Cancel-safe.
+    /// Waits for changes or replies. The replica's state already reflects them. Cancel-safe.
     pub async fn next(&mut self) -> KeyspaceNews {
         loop {
             if let Some(news) = self.0.news.lock().waiting.take() {

@@ -1,11 +1,11 @@
-//! How the replicas of a cell agree on one state. [`Cell`] is one running replica: hand it requests, read its
-//! state, follow its events and who leads.
+//! Replicates the state of a cell. [`Cell`] is one running replica: it accepts requests, serves reads of its
+//! state, and reports events and leadership changes.
 //!
-//! The consensus algorithm is Raft, by the library openraft. This crate adds what surrounds it: the log and
-//! the snapshots on disk, the connections between replicas, batches, forwarding to the leader, read indexes,
-//! session leases, the caches of clients, events, changes of the members, and checks of disks and states.
+//! The consensus algorithm is Raft, implemented by the openraft library. This crate adds the on-disk log and
+//! snapshots, peer connections, batching, forwarding to the leader, read indexes, session leases, client
+//! cache invalidation, events, membership changes, disk health checks and state comparison.
 //!
-//! The crate knows no protocol for clients, and never lets the time of day decide anything.
+//! The crate implements no client protocol, and bases no decision on wall-clock time.
 //!
 //! Each module uses only modules that are declared above it, so the crate can be read from top to bottom.
 

@@ -230,7 +230,7 @@ impl Replica {
         let replica = Arc::clone(self);
         // In a task of its own, because the calling task ends with the others.
         tokio::spawn(async move {
-            tracing::error!(why, "this replica no longer takes part");
+            tracing::error!(why, "this replica no longer takes part in the cell");
             let _ = replica.ended_because.set(why);
             replica.stop.send_replace(true);
             let owner = Arc::clone(&replica);
@@ -254,17 +254,15 @@ impl Replica {
     pub(crate) async fn end_with_the_log(self: Arc<Self>) {
         let why = self.log.broken().await;
         self.end(format!(
-            "the log cannot be written any more: {why}. Check the disk, then start the replica again"
+            "the log can no longer be written: {why}. Check the disk, then restart the replica"
         ));
     }
 
     /// Runs a task, and ends this replica if it panics. A replica without it would look healthy and not work.
     pub(crate) async fn supervise(self: Arc<Self>, name: &'static str, task: impl Future<Output = ()>) {
         if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-            tracing::error!(task = name, "a task has panicked, so this replica ends");
-            self.end(format!(
-                "the task for {name} has panicked. Start the replica again, and report this bug"
-            ));
+            tracing::error!(task = name, "a task has panicked, so this replica is stopping");
+            self.end(format!("the task for {name} has panicked. Restart the replica, and report this bug"));
         }
     }
 

@@ -1,5 +1,5 @@
-//! Spans of traced calls: what a replica did for a call, and when. They wait in a bounded queue until an exporter
-//! takes them.
+//! Spans of traced calls: what a replica did for a call, and when. Finished spans wait in a bounded queue
+//! until an exporter takes them.
 //!
 //! A recorder that is off does nothing, and calls that are not traced allocate nothing.
 
@@ -19,7 +19,7 @@ pub const MAX_WAITING_SPANS: usize = 8_192;
 pub enum SpanKind {
     /// Work within a replica.
     Internal,
-    /// The answer to a client, or to another replica.
+    /// Handling a request from a client or another replica.
     Server,
     /// A call to another replica.
     Client,
@@ -28,9 +28,9 @@ pub enum SpanKind {
 /// The value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpanValue {
-    /// A text.
+    /// A string.
     Text(String),
-    /// A whole number.
+    /// An integer.
     Number(u64),
 }
 
@@ -39,9 +39,9 @@ pub enum SpanValue {
 pub struct Span {
     /// The trace, and the span itself.
     pub context: TraceContext,
-    /// The span for which it was done; `None`: the trace begins here.
+    /// The parent span; `None` for the root of a trace.
     pub parent: Option<[u8; 8]>,
-    /// What was done.
+    /// The operation name.
     pub name: &'static str,
     /// Which side of a call it is.
     pub kind: SpanKind,
@@ -49,9 +49,9 @@ pub struct Span {
     pub began: Instant,
     /// When it ended.
     pub ended: Instant,
-    /// Details.
+    /// The span's attributes.
     pub attributes: Vec<(&'static str, SpanValue)>,
-    /// The code of the error with which it ended.
+    /// The error code, if the operation failed.
     pub error: Option<&'static str>,
 }
 
@@ -86,7 +86,8 @@ pub struct EndedSpans {
 }
 
 impl SpanRecorder {
-    /// A recorder that is on. Of the calls that come without a trace, it also traces one in `one_in`.
+    /// Creates an enabled recorder. It also samples one in `one_in` of the calls that arrive without a trace
+    /// context.
     pub fn new(one_in: Option<u64>) -> Self {
         Self(Some(Arc::new(Recorder {
             ended: Mutex::default(),
@@ -117,7 +118,7 @@ impl SpanRecorder {
         }
     }
 
-    /// Begins a span for another one. `None` if the trace is not recorded.
+    /// Begins a child span. `None` if the trace is not recorded.
     pub fn begin(&self, parent: &TraceContext, name: &'static str, kind: SpanKind) -> Option<OpenSpan> {
         let recorder = self.0.as_ref().filter(|_| parent.is_sampled())?;
         let context = parent.at_span(recorder.span_number());
@@ -167,12 +168,12 @@ impl OpenSpan {
         Self { recorder, span }
     }
 
-    /// The context for what is done within this span.
+    /// The trace context for child spans.
     pub fn context(&self) -> TraceContext {
         self.span.context
     }
 
-    /// Says what is done, once that is known.
+    /// Sets the operation name, once it is known.
     pub fn rename(&mut self, name: &'static str) {
         self.span.name = name;
     }
@@ -182,12 +183,12 @@ impl OpenSpan {
         self.span.attributes.push((name, value));
     }
 
-    /// Notes the code of an error.
+    /// Records an error code.
     pub fn fail(&mut self, code: &'static str) {
         self.span.error = Some(code);
     }
 
-    /// Ends it with other times than those at which it was begun and is dropped.
+    /// Ends the span with explicit start and end times.
     pub fn end_with(mut self, began: Instant, ended: Instant) {
         self.span.began = began;
         self.record(ended);

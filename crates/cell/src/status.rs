@@ -11,11 +11,11 @@ use crate::raft::Leadership;
 pub struct Status {
     /// The cell's name.
     pub cell: String,
-    /// The number that distinguishes this cell from others with the same name.
+    /// The cell ID, which distinguishes this cell from others with the same name.
     pub cell_id: u64,
     /// This replica's number.
     pub replica: ReplicaId,
-    /// Who leads, and this replica's role.
+    /// The current leader, and this replica's role.
     pub leadership: Leadership,
     /// Index of the last entry in the log.
     pub last_log_index: u64,
@@ -25,9 +25,9 @@ pub struct Status {
     pub applied_index: u64,
     /// Index of the last entry in the newest snapshot.
     pub snapshot_index: u64,
-    /// Index of the last entry that the log no longer has.
+    /// Index of the last entry that was purged from the log.
     pub purged_index: u64,
-    /// The version that the cell works at, according to the entries applied here.
+    /// The cell version, according to the entries applied on this replica.
     pub version: u32,
     /// The newest version that this replica supports.
     pub newest_version: u32,
@@ -52,7 +52,7 @@ pub struct Status {
     /// The sets of voters whose majorities decide, according to the newest membership entry in the log.
     /// During a joint change (Raft §6) there are two sets, and a majority of each is needed.
     pub voter_sets: Vec<BTreeSet<ReplicaId>>,
-    /// Empty when the replica is well; otherwise what is wrong, or what stopped openraft.
+    /// Empty when the replica is healthy; otherwise what is wrong, or what stopped openraft.
     pub trouble: String,
 }
 

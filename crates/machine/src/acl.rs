@@ -16,7 +16,7 @@ const SUPERUSER: &str = "#superuser";
 /// Maximum length of a principal's name in bytes.
 pub const MAX_PRINCIPAL_BYTES: usize = 256;
 
-/// Who a caller is, as its connection proved. The empty name is that of anonymous callers.
+/// A caller's authenticated name. Anonymous callers have the empty name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Principal(Arc<str>);
 
@@ -26,7 +26,7 @@ impl Principal {
         Principal(Arc::from(name))
     }
 
-    /// The principal of callers that did not prove who they are.
+    /// The principal of unauthenticated callers.
     pub fn anonymous() -> Principal {
         Principal::default()
     }
@@ -53,8 +53,8 @@ impl fmt::Display for Principal {
     }
 }
 
-/// The ACLs of a node. Each is the name of a file in `/acl` that lists principals, one a line. An empty name allows
-/// everybody.
+/// The ACLs of a node. Each is the name of a file in `/acl` that lists principals, one per line. An empty
+/// name allows everybody.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclNames {
     /// Who may read and watch the node.

@@ -39,7 +39,7 @@ pub(crate) fn for_each_name(contents: &[u8], mut take: impl FnMut(&str)) {
     }
 }
 
-/// The lines of a text that people may write with any editor, without blanks around them and without empty ones.
+/// Splits text from any editor into lines, trims surrounding whitespace, and skips empty lines.
 pub fn text_lines(contents: &[u8]) -> Vec<String> {
     let text = text(contents);
     text.split(LINE_ENDS).map(bare).filter(|line| !line.is_empty()).map(str::to_owned).collect()

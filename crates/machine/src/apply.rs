@@ -12,12 +12,12 @@ use crate::{
     kept, planted,
 };
 
-/// When a log entry was made, which holds for all commands in it.
+/// The time and term of a log entry, which apply to all commands in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// The time of the leader, in milliseconds since the Unix epoch.
+    /// The leader's time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// The term of the leader.
+    /// The leader's term.
     pub term: u64,
 }
 

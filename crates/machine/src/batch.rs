@@ -19,8 +19,8 @@ use crate::{Command, Conditions, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Re
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// Maximum number of requests in a batch.
 pub const MAX_BATCH_REQUESTS: usize = 4096;
-/// Maximum size of an encoded request in bytes: the largest contents, the longest path, and the other fields. A
-/// call of the keyspace may have [`MAX_LARGE_CALL_BYTES`].
+/// Maximum size of an encoded request in bytes: the largest contents, the longest path, and the other fields.
+/// A keyspace call may have [`MAX_LARGE_CALL_BYTES`].
 pub const MAX_REQUEST_BYTES: usize = MAX_CONTENTS_BYTES + 16 * 1024;
 
 const VERSION: u8 = 2;
@@ -29,7 +29,7 @@ const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
 const CONDITIONS_FOLLOW: u8 = 0xc0;
 
-/// Maximum size of a batch with this many requests. The largest calls of the keyspace have a batch of their own.
+/// Maximum size of a batch with this many requests. The largest keyspace calls have a batch of their own.
 pub fn max_batch_bytes(requests: usize) -> usize {
     if requests == 1 { HEADER_BYTES + LENGTH_BYTES + MAX_LARGE_CALL_BYTES } else { MAX_BATCH_BYTES }
 }
@@ -37,7 +37,7 @@ pub fn max_batch_bytes(requests: usize) -> usize {
 /// Requests that are applied together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The time of the leader, in milliseconds since the Unix epoch.
+    /// The leader's time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The requests, in the order in which they are applied.
     pub requests: Vec<Request>,
@@ -75,16 +75,16 @@ impl From<Batch> for LogEntry {
 /// Why bytes are not a batch, a request or a list of outcomes, or cannot be encoded as one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BatchError {
-    /// This program does not know the version.
+    /// This binary does not know the version.
     #[error(
-        "the batch has format version {found}, but this program reads versions {VERSION} and {STAMPED_VERSION}; run the newer program"
+        "the batch has format version {found}, but this binary reads versions {VERSION} and {STAMPED_VERSION}; run the newer binary"
     )]
     UnknownVersion {
         /// The version found.
         found: u8,
     },
     /// The bytes end too early.
-    #[error("the batch ends in the middle of request {index}; it was cut short")]
+    #[error("the batch ends in the middle of request {index}; it was truncated")]
     Truncated {
         /// The index of the request, from 0.
         index: usize,
@@ -106,35 +106,35 @@ pub enum BatchError {
         requests: usize,
     },
     /// The request is too large for any batch.
-    #[error("the request has {bytes} bytes; the maximum is {MAX_REQUEST_BYTES}, so send less at once")]
+    #[error("the request has {bytes} bytes; the maximum is {MAX_REQUEST_BYTES}, so send a smaller request")]
     RequestTooLarge {
         /// The size of the request.
         bytes: usize,
     },
     /// A request cannot be decoded.
-    #[error("request {index} cannot be decoded ({why}); it was damaged, or written by a newer program")]
+    #[error("request {index} cannot be decoded ({why}); it was damaged, or written by a newer binary")]
     BadRequest {
         /// The index of the request, from 0.
         index: usize,
-        /// The error of the decoder.
+        /// The decoder's error.
         why: String,
     },
     /// A list of outcomes cannot be decoded.
-    #[error("a list of outcomes cannot be decoded ({why}); it was damaged, or written by a newer program")]
+    #[error("a list of outcomes cannot be decoded ({why}); it was damaged, or written by a newer binary")]
     BadOutcomes {
-        /// The error of the decoder.
+        /// The decoder's error.
         why: String,
     },
     /// A value cannot be encoded.
-    #[error("a request or outcome cannot be encoded ({why}); this is a bug in the program")]
+    #[error("a request or outcome cannot be encoded ({why}); this is a bug in Bramah")]
     Encoding {
-        /// The error of the encoder.
+        /// The encoder's error.
         why: String,
     },
-    /// A request raises the rules to a version that this program does not know. A replica that continued
+    /// A request raises the rules to a version that this binary does not know. A replica that continued
     /// without them would reach another state than the others.
     #[error(
-        "request {index} raises the rules of the cell to version {found}, but this program supports only versions up to {NEWEST_VERSION}; run the newer program"
+        "request {index} raises the cell version to {found}, but this binary supports only versions up to {NEWEST_VERSION}; run the newer binary"
     )]
     UnknownRules {
         /// The index of the request, from 0.
@@ -176,7 +176,8 @@ impl Batch {
         count.map_or(0, |count| u32::from_le_bytes(*count) as usize)
     }
 
-    /// The time of day at which the leader proposed an encoded batch, if it [says so](BatchBuilder::finish_at).
+    /// The wall-clock time at which the leader proposed an encoded batch, if the batch [records
+    /// it](BatchBuilder::finish_at).
     pub fn wall_time_ms(encoded: &[u8]) -> Option<u64> {
         Some(u64::from_le_bytes(*encoded.strip_prefix(&[STAMPED_VERSION])?.last_chunk()?))
     }
@@ -277,13 +278,14 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// The finished batch, with the time of the leader in milliseconds since the Unix epoch.
+    /// The finished batch, with the leader's time in milliseconds since the Unix epoch.
     pub fn finish(self, time_ms: u64) -> Bytes {
         self.finish_as(VERSION, time_ms)
     }
 
-    /// The same, and with the time of day. It has no effect on the state, and only serves to find a moment in the
-    /// log. Programs before [`HISTORY_VERSION`](crate::HISTORY_VERSION) cannot read such a batch.
+    /// The same, and with the wall-clock time. It has no effect on the state, and only serves to find a
+    /// moment in the log. Programs before [`HISTORY_VERSION`](crate::HISTORY_VERSION) cannot read such a
+    /// batch.
     pub fn finish_at(mut self, time_ms: u64, wall_time_ms: u64) -> Bytes {
         // The buffer must not double for this.
         self.buffer.reserve_exact(8);
@@ -336,7 +338,7 @@ pub fn decode_outcomes(encoded: &[u8]) -> Result<Vec<Outcome>, BatchError> {
     let bad = |why: String| BatchError::BadOutcomes { why };
     match postcard::take_from_bytes(encoded) {
         Ok((outcomes, [])) => Ok(outcomes),
-        Ok((_, rest)) => Err(bad(format!("{} bytes follow the last", rest.len()))),
+        Ok((_, rest)) => Err(bad(format!("{} bytes follow the last outcome", rest.len()))),
         Err(error) => Err(bad(error.to_string())),
     }
 }

@@ -15,8 +15,9 @@ pub const TOKEN_REVOKED: &str = "the token was revoked; ask for a new one";
 /// How long the last step on a subject is remembered: longer than any request lasts.
 const STEP_RETENTION_MS: u64 = 130_000;
 
-/// What must hold for a request to be executed. Only a cell at [`HISTORY_VERSION`](crate::HISTORY_VERSION) or later can
-/// read a request that has any. A copy of a request that was executed gets the first answer regardless.
+/// What must hold for a request to be executed. Only a cell at [`HISTORY_VERSION`](crate::HISTORY_VERSION) or
+/// later can read a request that has any. A duplicate of an executed request gets the original response
+/// regardless of the conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Conditions {

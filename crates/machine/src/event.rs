@@ -120,8 +120,8 @@ impl Change {
         }
     }
 
-    /// The session that receives the event without watching the node: its handle changed without a call of
-    /// its own. The results of calls are in their answers.
+    /// The session that receives the event without watching the node, because its handle changed without a
+    /// call of its own. The results of its own calls arrive in their responses.
     pub fn told_to(&self) -> Option<SessionId> {
         match *self {
             Change::LockAcquired { waited: false, .. } | Change::LockReleased { .. } => None,

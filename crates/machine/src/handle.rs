@@ -26,7 +26,7 @@ pub(crate) const HANDLE_LIMIT: SharedLimit =
 pub const MAX_HANDLE_NAMES_BYTES: u64 = 256 * 1024 * 1024;
 pub(crate) const NAME_LIMIT: DynamicLimit = DynamicLimit { most: MAX_HANDLE_NAMES_BYTES, share: 4 * 1024 };
 
-/// What a handle may be used for. Anything else is refused without another look at the ACLs.
+/// What a handle may be used for. Any other use is refused without checking the ACLs again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mode {
     /// Read the node.
@@ -62,11 +62,12 @@ pub struct Handle {
     /// If the session dies while the handle holds its lock, nobody else gets the lock for this many milliseconds
     /// (guarantee L-5).
     pub lock_delay_ms: u32,
-    /// If it is set, everything through the handle fails once this is no longer valid (guarantee L-4).
+    /// If set, every operation through the handle fails once this sequencer is no longer valid (guarantee
+    /// L-4).
     pub sequencer: Option<Sequencer>,
     /// Whether it holds the lock of its node, or waits for it.
     pub place: Place,
-    /// When it was opened, in the time of the cell.
+    /// When it was opened, in cell time.
     pub opened_ms: u64,
 }
 

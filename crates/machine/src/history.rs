@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// One line of states, from the founding, restore or recovery of a cell to its end. Two cells can have the same name
-/// and even the same id, but never the same history.
+/// The sequence of states from a cell's founding, restore or recovery to its end. Two cells can have the same
+/// name and even the same ID, but never the same history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct History {

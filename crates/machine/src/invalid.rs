@@ -51,9 +51,9 @@ pub enum Invalid {
     /// The floor is above the ceiling.
     #[error("the floor {floor} is above the ceiling {ceiling}; no value fits")]
     FloorAboveCeiling {
-        /// Minimum of the result.
+        /// The minimum allowed result.
         floor: i64,
-        /// Maximum of the result.
+        /// The maximum allowed result.
         ceiling: i64,
     },
     /// A handle is to be opened without any right.
@@ -103,7 +103,7 @@ pub enum Invalid {
         /// Their number.
         parts: u64,
     },
-    /// This program does not support a version of the rules.
+    /// This binary does not support a version of the rules.
     #[error("this program knows the cell's rules up to version {known}, not {to}; run the newer program")]
     UnknownRules {
         /// The newest version that it supports.
@@ -122,12 +122,12 @@ pub enum Invalid {
         /// The ACL that lists nobody.
         acl: String,
     },
-    /// The version of the cell has no caching.
+    /// The cell version does not support caching.
     #[error(
         "caching needs version {CACHING_VERSION} of the cell, which works at version {version}; upgrade all replicas, or read without a cache"
     )]
     NoCaching {
-        /// The version of the cell.
+        /// The cell version.
         version: u32,
     },
     /// A session has declared as many subtrees as it may.

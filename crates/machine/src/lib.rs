@@ -1,7 +1,7 @@
-//! The replicated state of a cell: a tree of nodes, sessions, locks, the answers that retries need, and etcd's
-//! [`keyspace`].
+//! The replicated state of a cell: a tree of nodes, sessions, locks, the responses kept for retries, and
+//! etcd's [`keyspace`].
 //!
-//! The crate is deterministic. A [`Batch`] of requests with the leader's time goes in; answers and events
+//! The crate is deterministic. A [`Batch`] of requests with the leader's time goes in; outcomes and events
 //! come out. It has no I/O, clock, thread, randomness or async, so every replica that applies the same
 //! batches reaches the same [`State`], with the same [`State::digest`].
 

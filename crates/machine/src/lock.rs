@@ -28,8 +28,8 @@ pub struct Lock {
     pub(crate) holders: OrdMap<HandleKey, u64>,
     /// The queue, in its order.
     pub(crate) waiters: OrdMap<u64, Waiter>,
-    /// The time of the cell at which the lock-delay ends, and before which nobody gets the lock (guarantee L-5). 0 if
-    /// there is none.
+    /// The cell time at which the lock-delay ends. Nobody gets the lock before then (guarantee L-5). 0 if
+    /// there is no lock-delay.
     pub free_at_ms: u64,
 }
 
@@ -42,7 +42,7 @@ pub struct Waiter {
     pub handle: HandleId,
     /// Whether it would share the lock.
     pub shared: bool,
-    /// The time of the cell since which it waits.
+    /// The cell time at which it began to wait.
     pub since_ms: u64,
 }
 
@@ -52,12 +52,12 @@ impl Lock {
         Lock { path, shared: false, holders: OrdMap::new(), waiters: OrdMap::new(), free_at_ms: 0 }
     }
 
-    /// The sessions and handles that hold it, each with the time of the cell since which it does.
+    /// The sessions and handles that hold the lock, each with the cell time at which it acquired the lock.
     pub fn holders(&self) -> impl Iterator<Item = (SessionId, HandleId, u64)> {
         self.holders.iter().map(|((session, handle), since)| (*session, *handle, *since))
     }
 
-    /// The queue, in the order in which the lock is given out.
+    /// The queue, in the order in which the lock is granted.
     pub fn waiters(&self) -> impl Iterator<Item = &Waiter> {
         self.waiters.values()
     }

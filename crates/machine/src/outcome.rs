@@ -19,7 +19,7 @@ const MAX_WHY_BYTES: usize = 1024;
 /// therefore part of the durable format: add new ones at the end, and never reorder them (docs/formats.md).
 pub type Outcome = Result<Answer, Refusal>;
 
-/// The answer to a command that was done.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// The session is open.
@@ -46,15 +46,15 @@ pub enum Answer {
         /// The revision of the change.
         revision: u64,
     },
-    /// The counter was changed. For the renewal of a lease of the keyspace, the value is its time to live, or 0 if it has
-    /// ended, and the revision is that of the keyspace.
+    /// The counter was changed. For a keyspace lease renewal, the value is the lease's time to live, or 0 if
+    /// it has expired, and the revision is the keyspace revision.
     Counter {
         /// Its value.
         value: i64,
         /// The revision of the change.
         revision: u64,
     },
-    /// The command was done, and has no further result.
+    /// The command succeeded and has no further result.
     Done,
     /// The handle is open.
     NodeOpened {
@@ -79,7 +79,7 @@ pub enum Answer {
     },
     /// The handle neither holds the lock nor waits for it.
     LockApart,
-    /// The transaction was done.
+    /// The transaction was executed.
     Txn {
         /// Whether all guards held, so that the operations of `then` were done.
         held: bool,
@@ -145,11 +145,11 @@ pub enum Refusal {
     NotEmpty {
         /// The directory.
         path: Path,
-        /// The number of children; 0: the caller may not know it.
+        /// The number of children; 0 if it is hidden from the caller.
         children: u64,
     },
     /// The content generation of the node, or the ACL generation for `SetAcl`, is not the expected one.
-    #[error("{path} {}; read it again before you decide", generation_shown(*current))]
+    #[error("{path} {}; read it again before you retry", generation_shown(*current))]
     GenerationMismatch {
         /// The node.
         path: Path,
@@ -158,7 +158,7 @@ pub enum Refusal {
     },
     /// The value of the counter is not the expected one.
     #[error(
-        "the counter {path} has the value {current}, not the expected one; read it again before you decide"
+        "the counter {path} has the value {current}, not the expected one; read it again before you retry"
     )]
     ValueMismatch {
         /// The counter.
@@ -167,7 +167,9 @@ pub enum Refusal {
         current: i64,
     },
     /// The counter would exceed a limit.
-    #[error("adding {delta} to the counter {path}, which has the value {current}, would {limit}; add less")]
+    #[error(
+        "adding {delta} to the counter {path}, which has the value {current}, would {limit}; use a smaller delta"
+    )]
     OutOfRange {
         /// The counter.
         path: Path,
@@ -197,10 +199,10 @@ pub enum Refusal {
         /// The session.
         session: SessionId,
     },
-    /// This is a late copy of a command: the client has confirmed its answer, so the first copy was done long
-    /// ago.
+    /// A stale duplicate of a command: the client has already confirmed the response, so the original was
+    /// executed long ago.
     #[error(
-        "command {number} of session {session} is a late copy: the client has already confirmed the answers up to {confirmed}; use the answer to the first copy"
+        "command {number} of session {session} is a stale duplicate: the client has already confirmed the responses up to {confirmed}; use the response to the original command"
     )]
     StaleDuplicate {
         /// The session.
@@ -210,8 +212,8 @@ pub enum Refusal {
         /// The client has confirmed the answers to all commands up to this number.
         confirmed: u64,
     },
-    /// The number of the command is too far ahead of the confirmed ones. The command was not done, and the
-    /// state did not record it.
+    /// The number of the command is too far ahead of the confirmed ones. The command was not executed, and
+    /// the state did not record it.
     #[error(
         "session {session} can't run command {number} while it has confirmed answers only up to {confirmed}; confirm answers, then send it again"
     )]
@@ -223,7 +225,7 @@ pub enum Refusal {
         /// The client has confirmed the answers to all commands up to this number.
         confirmed: u64,
     },
-    /// The cell keeps too many answers for its sessions. The command was not done, and the state did not
+    /// The cell keeps too many answers for its sessions. The command was not executed, and the state did not
     /// record it.
     #[error(
         "the cell keeps {kept} unconfirmed answers for its sessions, the most it can; send the command again later"
@@ -232,8 +234,8 @@ pub enum Refusal {
         /// The number of kept answers.
         kept: u64,
     },
-    /// The table of idempotency keys is full, or that of keys for opening sessions. The command was not done,
-    /// and the state did not record it.
+    /// The table of idempotency keys, or the table of keys for opening sessions, is full. The command was not
+    /// executed, and the state did not record it.
     #[error(
         "the cell remembers the keys of {kept} commands of this kind, the most it can; send the command again in {retry_after_ms} ms"
     )]
@@ -243,7 +245,7 @@ pub enum Refusal {
         /// When the oldest key expires, in milliseconds from now.
         retry_after_ms: u64,
     },
-    /// There are too many sessions. The command was not done, and the state did not record it.
+    /// There are too many sessions. The command was not executed, and the state did not record it.
     #[error("the cell has {sessions} sessions, the most it can; end some, or try again later")]
     TooManySessions {
         /// The number of sessions.
@@ -251,7 +253,7 @@ pub enum Refusal {
     },
     /// The leader that saw the lease run out has been replaced (guarantee S-8).
     #[error(
-        "the leader of term {term} cannot expire session {session}, because term {newer} has begun; the new leader does that"
+        "the leader of term {term} cannot expire session {session}, because term {newer} has begun; only the new leader can"
     )]
     Deposed {
         /// The session, which continues.
@@ -339,7 +341,7 @@ pub enum Refusal {
         /// The sequencer.
         sequencer: Sequencer,
     },
-    /// The queue of the lock is full. The command was not done, and the state did not record it.
+    /// The queue of the lock is full. The command was not executed, and the state did not record it.
     #[error("{waiters} handles wait for the lock {path}, which is the maximum; try again later")]
     TooManyWaiters {
         /// The node.
@@ -347,7 +349,7 @@ pub enum Refusal {
         /// The number of waiting handles.
         waiters: u64,
     },
-    /// There are too many handles. The command was not done, and the state did not record it.
+    /// There are too many handles. The command was not executed, and the state did not record it.
     #[error("{} {handles} handles open, the most it can; close some first", whose.map_or("the cell has".to_owned(), |session| format!("session {session} has")))]
     TooManyHandles {
         /// The number of handles.
@@ -357,7 +359,7 @@ pub enum Refusal {
     },
     /// An operation of a transaction was refused, so none of its operations took effect.
     #[error(
-        "operation {} of the transaction was refused, so nothing was done: {why}",
+        "operation {} of the transaction was refused, so nothing was changed: {why}",
         u64::from(*part) + 1
     )]
     TxnRefused {
@@ -379,7 +381,7 @@ pub enum Refusal {
         directory: Path,
         /// The limited quantity.
         what: QuotaKind,
-        /// How much there would be after the change; 0: the caller may not know it.
+        /// The usage after the change; 0 if it is hidden from the caller.
         would_be: u64,
         /// The limit.
         allowed: u64,
@@ -389,8 +391,8 @@ pub enum Refusal {
     #[error("{0}")]
     Invalid(Invalid),
     /// The commands before this one in the same log entry already used all the time that an entry may take.
-    /// The command was not done, and the state did not record it.
-    #[error("the cell had too much to do in one step, so the command was not done; send it again")]
+    /// The command was not executed, and the state did not record it.
+    #[error("the log entry had reached its work limit, so the command was not executed; send it again")]
     EntryFull,
 }
 
@@ -405,7 +407,7 @@ impl Refusal {
         Refusal::InvalidArgument { why }
     }
 
-    /// Whether a retry with the same identity may still be done: the command was refused for lack of space,
+    /// Whether a retry with the same identity may still succeed: the command was refused for lack of space,
     /// and the state did not record it.
     pub fn is_overload(&self) -> bool {
         match self {

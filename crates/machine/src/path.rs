@@ -102,7 +102,7 @@ pub enum InvalidPath {
     },
     /// The first component is `ls`, but a name within a cell is required.
     #[error(
-        "names under /ls begin with the name of a cell, so {text:?} cannot be a node inside a cell; choose another first component"
+        "names under /ls begin with a cell name, so {text:?} cannot be a node inside a cell; choose another first component"
     )]
     Reserved {
         /// The name, shortened.

@@ -21,8 +21,8 @@ const KEYSPACE: u32 = 23;
 const SET_TOKEN_KEY: u32 = 9;
 
 impl State {
-    /// Removes the secrets of all sessions, and the key of etcd's tokens, so that nobody who reads this copy of the
-    /// state can pose as a client. The copy must not be used to continue the cell.
+    /// Removes all session secrets and the signing key for etcd tokens, so that nobody who reads this copy of
+    /// the state can impersonate a client. The copy must not be used to continue the cell.
     pub fn remove_secrets(&mut self) {
         let sessions = self.sessions.sessions.iter();
         let without = |session: &Session| Session { secret: [0; SECRET_BYTES], ..session.clone() };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Path;
 
-/// A lock as it was acquired. The holder shows this to those it works with.
+/// Proof that a lock was acquired. The holder presents it to other services as a fencing token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequencer {
     /// The locked node.

@@ -14,7 +14,7 @@ use crate::{Answer, Invalid, Outcome, Refusal, SessionId};
 
 /// Length of the secret of a session in bytes.
 pub const SECRET_BYTES: usize = 16;
-/// Maximum number of sessions in a cell up to version 3 of the rules; see [`max_sessions`].
+/// Maximum number of sessions in a cell up to cell version 3; see [`max_sessions`].
 pub const MAX_SESSIONS: usize = 100_000;
 /// Maximum number of unconfirmed answers that are kept for one session.
 pub const MAX_KEPT_PER_SESSION: u32 = 4096;
@@ -53,7 +53,7 @@ pub(crate) fn session_limit(version: u32) -> SharedLimit {
 /// Up to this many confirmed numbers are looked up one by one.
 const FEW_NUMBERS: u64 = 8;
 
-/// The sender of a command, and which of the sender's commands it is.
+/// Identifies the sender of a command, and the command among those of that sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Identity {
     /// An anonymous sender without a key. The state cannot recognise a retry, so nothing retries such a
@@ -69,12 +69,12 @@ pub enum Identity {
         confirmed: u64,
     },
     /// The key of a caller without a session (1 to 128 bytes). The answer is kept for
-    /// [`KEY_RETENTION_MS`](crate::KEY_RETENTION_MS). All callers share one set of keys, so a front that
+    /// [`KEY_RETENTION_MS`](crate::KEY_RETENTION_MS). All callers share one set of keys, so a front end that
     /// generates keys must give them a prefix that callers cannot choose. The keys of
     /// [`OpenSession`](crate::OpenSession) are separate, and are kept for
     /// [`SESSION_NONCE_RETENTION_MS`](crate::SESSION_NONCE_RETENTION_MS).
     Key(Vec<u8>),
-    /// A caller without a session that proved who it is, and perhaps has a key as above.
+    /// An authenticated caller without a session, optionally with a key as above.
     Known {
         /// The principal.
         principal: Principal,
@@ -93,8 +93,8 @@ impl Identity {
         }
     }
 
-    /// Whether the state can distinguish a copy of the command from a new one (guarantee S-6). If not, a
-    /// command whose answer was lost must not be sent again, because it could be done twice.
+    /// Whether the state can distinguish a duplicate of the command from a new one (guarantee S-6). If not, a
+    /// command whose response was lost must not be sent again, because it could be executed twice.
     pub fn recognises_copies(&self) -> bool {
         // Without a wildcard, so that a new variant does not compile until it is listed here.
         match self {
@@ -119,8 +119,8 @@ pub struct Session {
     pub opened_ms: u64,
     /// The client has received the answers to all commands up to this number.
     pub confirmed: u64,
-    /// The principal that opened the session. Handles are opened and commands done in its name (guarantee
-    ///
+    /// The principal that opened the session. Handles are opened and commands are executed on its behalf
+    /// (guarantee A-2).
     pub principal: Principal,
     /// The number of open handles.
     pub handles: u64,

@@ -60,18 +60,18 @@ const VERSION: u32 = 3;
 /// it.
 const FIRST_VERSION: u32 = 2;
 
-/// Why bytes are not a snapshot.
+/// Why a snapshot cannot be read.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
     /// They could not be read, or end too early.
     #[error("the snapshot cannot be read: {0}; use another copy")]
     Io(#[from] io::Error),
     /// They do not begin like a snapshot.
-    #[error("this is not a snapshot of the state of a cell; check the file name")]
+    #[error("this is not a snapshot of a cell's state; check the file name")]
     NotASnapshot,
-    /// This program does not know the version.
+    /// This binary does not know the version.
     #[error(
-        "the snapshot has format version {found}, but this program reads versions {FIRST_VERSION} to {VERSION}; run the newer program"
+        "the snapshot has format version {found}, but this binary reads versions {FIRST_VERSION} to {VERSION}; run the newer binary"
     )]
     UnknownVersion {
         /// The version found.
@@ -103,9 +103,9 @@ pub enum SnapshotError {
         /// The violated invariant.
         broken: String,
     },
-    /// The state uses rules that this program does not know.
+    /// The state uses rules that this binary does not know.
     #[error(
-        "the snapshot uses version {found} of the rules, but this program supports only versions up to {NEWEST_VERSION}; run the newer program"
+        "the snapshot uses cell version {found}, but this binary supports only versions up to {NEWEST_VERSION}; run the newer binary"
     )]
     UnknownRules {
         /// The version found.

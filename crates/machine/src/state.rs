@@ -30,8 +30,9 @@ pub(crate) const FEW_STEPS: usize = 4;
 
 /// Everything on which the replicas of a cell agree.
 ///
-/// A clone copies pointers, and does not change any more: it is a view for reads and snapshots. While a view exists, a
-/// change copies the few map nodes on its way. Otherwise it works in place.
+/// Cloning copies only pointers, and a clone is not affected by later changes, so it serves as a view for
+/// reads and snapshots. While a view exists, a change copies the few map nodes on its path. Otherwise changes
+/// are made in place.
 #[derive(Clone, Debug)]
 pub struct State {
     pub(crate) tree: Tree,
@@ -116,7 +117,7 @@ impl State {
         self.tree.revisions.newest
     }
 
-    /// The time of the cell in milliseconds since the Unix epoch, as the leaders stamped it.
+    /// The cell time in milliseconds since the Unix epoch, as the leaders stamped it.
     pub fn time_ms(&self) -> u64 {
         self.time_ms
     }
@@ -126,7 +127,7 @@ impl State {
         self.highest_term
     }
 
-    /// The version of the rules that apply. Commands do the same at all replicas that have the same version. It begins
+    /// The cell version. Commands have the same effect on all replicas that have the same version. It begins
     /// at [`OLDEST_VERSION`], and only [`RaiseVersion`](crate::RaiseVersion) raises it.
     pub fn version(&self) -> u32 {
         self.version

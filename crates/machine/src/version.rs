@@ -5,11 +5,12 @@
 //! rule from the [`RaiseVersion`](crate::RaiseVersion) entry on, which the leader proposes once every member
 //! supports the new version. `docs/adding.md` says how to change a rule.
 
-/// The oldest version of the rules that this program supports, with which every cell begins.
+/// The oldest version of the rules that this binary supports, with which every cell begins.
 pub const OLDEST_VERSION: u32 = 1;
-/// The newest version of the rules that this program supports.
+/// The newest version of the rules that this binary supports.
 pub const NEWEST_VERSION: u32 = 5;
 /// From this version on, sessions can cache.
 pub(crate) const CACHING_VERSION: u32 = 4;
-/// From this version on, a cell knows its [`History`](crate::History), and log entries have the time of day.
+/// From this version on, a cell knows its [`History`](crate::History), and log entries record the wall-clock
+/// time.
 pub const HISTORY_VERSION: u32 = 5;

@@ -1,9 +1,9 @@
-//! How often something took how long.
+//! Histograms of durations.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The upper bounds of the buckets that Prometheus is told, in microseconds. Each is also the end of a range.
+/// The upper bounds of the buckets exported to Prometheus, in microseconds. Each is also the end of a range.
 pub const BUCKETS: [u64; 14] = [
     250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     10_000_000,
@@ -28,19 +28,18 @@ const fn ends() -> [u64; RANGES] {
     ends
 }
 
-/// The range that contains a duration, which may be its end.
+/// The index of the range that contains a duration. A range includes its upper bound.
 pub fn range_of(duration: Duration) -> usize {
     let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     ENDS.partition_point(|end| *end < micros)
 }
 
-/// The end of a range. What took longer than all ends counts as the last one.
+/// The upper bound of a range. The overflow range reports the highest bound.
 pub fn end_of(range: usize) -> Duration {
     Duration::from_micros(ENDS[range.min(RANGES - 1)])
 }
 
-/// The duration that `part` (0 to 1) of the durations did not exceed, from the count of each range. `None` if nothing
-/// was counted.
+/// The quantile `part` (0 to 1), computed from the count of each range. `None` if nothing was recorded.
 pub fn quantile(counts: &[u64], part: f64) -> Option<Duration> {
     let total = counts.iter().copied().fold(0, u64::saturating_add);
     let wanted = (total as f64 * part.clamp(0.0, 1.0)).ceil().max(1.0) as u64;
@@ -66,14 +65,14 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts a duration.
+    /// Records a duration.
     pub fn record(&self, duration: Duration) {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.counts[range_of(duration)].fetch_add(1, Relaxed);
         self.micros.fetch_add(micros, Relaxed);
     }
 
-    /// What it contains now. Durations that are recorded at the same time may be missing in part.
+    /// The current values. Durations that are recorded concurrently may be only partly included.
     pub fn values(&self) -> HistogramValues {
         HistogramValues {
             counts: std::array::from_fn(|range| self.counts[range].load(Relaxed)),
@@ -98,7 +97,7 @@ impl Default for HistogramValues {
 }
 
 impl HistogramValues {
-    /// The number of all durations.
+    /// The total number of durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
@@ -115,7 +114,7 @@ impl HistogramValues {
         })
     }
 
-    /// Adds the number of durations in each range to `sums`, which has no zeros at its end.
+    /// Adds the number of durations in each range to `sums`, which has no trailing zeros.
     pub fn add_to(&self, sums: &mut Vec<u64>) {
         let used = self.counts.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1);
         sums.resize(sums.len().max(used), 0);

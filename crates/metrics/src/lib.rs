@@ -1,6 +1,6 @@
-//! Histograms that many threads can fill, and the text format in which Prometheus reads metrics.
+//! Thread-safe histograms and a writer for the Prometheus text format.
 //!
-//! Recording a duration takes three additions to atomic numbers, and no lock or allocation.
+//! Recording a duration takes three atomic additions, and no lock or allocation.
 
 mod histogram;
 mod text;

@@ -1,4 +1,4 @@
-//! Writes metrics in the text format of Prometheus, version 0.0.4.
+//! Writes metrics in the Prometheus text format, version 0.0.4.
 
 use std::fmt::{Display, Write};
 
@@ -9,11 +9,11 @@ pub enum Kind {
     Counter,
     /// A number that goes up and down.
     Gauge,
-    /// Durations by their length.
+    /// A distribution of durations.
     Histogram,
 }
 
-/// The text of all metrics of a program. Their names have the same prefix.
+/// The metrics of a process in the Prometheus text format. All names share a prefix.
 #[derive(Debug)]
 pub struct MetricsText {
     prefix: &'static str,
@@ -24,12 +24,12 @@ impl MetricsText {
     /// The media type of the text.
     pub const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
-    /// Begins without any metric.
+    /// Creates an empty text.
     pub fn new(prefix: &'static str) -> MetricsText {
         MetricsText { prefix, text: String::new() }
     }
 
-    /// Begins a metric. Its samples must follow. `help` has no full stop at its end.
+    /// Begins a metric. Its samples must follow. `help` must not end with a full stop.
     pub fn begin(&mut self, name: &str, kind: Kind, help: &str) {
         let kind = match kind {
             Kind::Counter => "counter",
@@ -41,19 +41,19 @@ impl MetricsText {
         let _ = writeln!(self.text, "# HELP {prefix}{name} {help}.\n# TYPE {prefix}{name} {kind}");
     }
 
-    /// A sample of the metric that was begun last.
+    /// Adds a sample to the current metric.
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.write(name, "", labels, None, value);
     }
 
-    /// A metric with one sample, and without labels.
+    /// Adds a metric with one sample and no labels.
     pub fn single(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
         self.begin(name, kind, help);
         self.sample(name, &[], value);
     }
 
-    /// A histogram of the metric that was begun last. `buckets` has the upper bound of each in microseconds, and
-    /// the number of durations in it; `count` also counts those that are longer than all bounds.
+    /// Adds a histogram to the current metric. `buckets` has each upper bound in microseconds, and
+    /// the number of durations in that bucket; `count` also counts those that are longer than all bounds.
     pub fn histogram(
         &mut self,
         name: &str,

@@ -6,22 +6,22 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The operating system refused to read it.
+    /// The operating system failed to read the file.
     #[error("the backup cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// It is something else.
+    /// The file is not a backup.
     #[error(
-        "this is not a backup: give a file that `bramah snapshot save` or a scheduled backup wrote, not one from a \
-         data folder"
+        "this is not a backup: use a file written by `bramah snapshot save` or by a scheduled backup, not a \
+         file from a data folder"
     )]
     NotABackup,
-    /// A part is missing.
+    /// The file is truncated.
     #[error("the backup is incomplete: it ends after {bytes} bytes; use another copy, or an older backup")]
     CutShort {
-        /// How long it is.
+        /// The file length in bytes.
         bytes: u64,
     },
-    /// Something in it was changed.
+    /// The file contents are corrupt.
     #[error("the backup is damaged after byte {offset}: {what}; use another copy, or an older backup")]
     Damaged {
         /// All bytes before this one are intact.
@@ -29,18 +29,18 @@ pub enum BackupError {
         /// What is wrong.
         what: &'static str,
     },
-    /// A newer program wrote it.
+    /// A newer release wrote the file.
     #[error(
-        "the backup has format {found}, but this program supports formats up to {known}; use the version of the \
-         program that wrote it, or a later one"
+        "the backup has format {found}, but this binary supports formats up to {known}; use the Bramah \
+         release that wrote it, or a later one"
     )]
     Version {
         /// The format that was found.
         found: u32,
-        /// The newest format that this program knows.
+        /// The newest format that this binary knows.
         known: u32,
     },
-    /// The file is intact, but this program can't use the state.
+    /// The file is intact, but this binary can't use the state.
     #[error(transparent)]
     State(#[from] bramah_machine::SnapshotError),
 }

@@ -18,8 +18,8 @@ const LEAST_FREE_BYTES: u64 = 512 << 20;
 /// From this age on, an unfinished file was left by a process that has died.
 const LEFT_BEHIND: Duration = Duration::from_secs(24 * 3_600);
 
-/// A backup that is being written. Dropping it before it is finished removes what was written, and a file that
-/// had the name before stays as it was.
+/// A backup that is being written. Dropping it before it is finished removes the partial file. An existing
+/// file with the target name is left unchanged.
 #[derive(Debug)]
 pub struct BackupFile {
     path: PathBuf,
@@ -31,24 +31,24 @@ pub struct BackupFile {
 }
 
 impl BackupFile {
-    /// Creates the file under another name, for its owner only.
+    /// Creates the file under a temporary name, accessible only to its owner.
     ///
     /// # Errors
-    /// Also if the name belongs to something other than a file.
+    /// If the file cannot be created, or the path exists and is not a file.
     pub fn create(path: &Path) -> io::Result<Self> {
         if std::fs::metadata(path).is_ok_and(|known| !known.is_file()) {
-            let text = format!("{} exists and is not a file; give the name of a file", path.display());
+            let text = format!("{} exists and is not a file; specify a file name", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
         let name = path.file_name().ok_or_else(|| {
-            let text = format!("{} is not the name of a file", path.display());
+            let text = format!("{} is not a file name", path.display());
             io::Error::new(io::ErrorKind::InvalidInput, text)
         })?;
         Self::remove_left_behind(folder_of(path), &format!("{}.", name.to_string_lossy()));
         Self::begin(path)
     }
 
-    /// Writes a file that is no backup, such as a segment of the archive, with the same care.
+    /// Writes a file that is not a backup, such as an archive segment, with the same safeguards.
     ///
     /// # Errors
     /// If the disk is nearly full, or the operating system refuses an operation.
@@ -70,7 +70,8 @@ impl BackupFile {
         Ok(Self { path: path.to_owned(), partial, file, length: 0, synced: 0, placed: false })
     }
 
-    /// Reads the file again to check it, and gives it its name. Both survive a power failure.
+    /// Reads the file back to verify it, and renames it to its final name. The contents and the name survive
+    /// a power failure.
     ///
     /// # Errors
     /// If it is not a complete backup, or the operating system refuses an operation.
@@ -89,12 +90,12 @@ impl BackupFile {
         synced.map_err(|error| named("sync", folder, error))
     }
 
-    /// Whether a name is that of a file which was not finished.
+    /// Whether a file name belongs to an unfinished file.
     pub fn is_partial(name: &str) -> bool {
         name.ends_with(PARTIAL)
     }
 
-    /// Removes unfinished files that nobody will finish, if their names begin like this.
+    /// Removes abandoned unfinished files whose names have this prefix.
     pub fn remove_left_behind(folder: &Path, begin: &str) {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             let name = entry.file_name();
@@ -156,7 +157,7 @@ fn check_space(free: u64, all: u64, folder: &Path) -> io::Result<()> {
         return Ok(());
     }
     let text = format!(
-        "the disk of {} is nearly full, and a replica on it needs the rest: free some space, or use another disk",
+        "the disk of {} is nearly full, and a replica on it needs the remaining space: free some space, or use another disk",
         folder.display()
     );
     Err(io::Error::new(io::ErrorKind::StorageFull, text))

@@ -19,15 +19,12 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub(super) const LACKS_A_LINE: BackupError = damaged("the head lacks a line");
+    pub(super) const LACKS_A_LINE: BackupError = damaged("a header line is missing");
 
     pub(super) fn encode(magic: &[u8; 8], lines: &[(&str, &dyn Display)]) -> io::Result<Vec<u8>> {
         let text: String = lines.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
         if text.lines().count() != lines.len() {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                "the name of the cell has several lines",
-            ));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the cell name contains a line break"));
         }
         let mut bytes = vec![0; START_BYTES];
         bytes[..8].copy_from_slice(magic);
@@ -52,19 +49,19 @@ impl Head {
         let number = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
         let (found, expected, length) = (number(8), number(12), number(16));
         if length > MAX_TEXT_BYTES {
-            return Err(damaged("the head does not match its checksum"));
+            return Err(damaged("the header does not match its checksum"));
         }
         input.by_ref().take(length.into()).read_to_end(&mut bytes)?;
         if bytes.len() < START_BYTES + length as usize {
             return Err(BackupError::CutShort { bytes: bytes.len() as u64 });
         }
         if checksum(&bytes) != expected {
-            return Err(damaged("the head does not match its checksum"));
+            return Err(damaged("the header does not match its checksum"));
         }
         if found != VERSION {
             return Err(BackupError::Version { found, known: VERSION });
         }
-        let text = str::from_utf8(&bytes[START_BYTES..]).map_err(|_| damaged("the head is not text"))?;
+        let text = str::from_utf8(&bytes[START_BYTES..]).map_err(|_| damaged("the header is not text"))?;
         Ok(Self { text: text.to_owned(), bytes })
     }
 

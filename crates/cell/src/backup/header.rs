@@ -10,13 +10,13 @@ use crate::consensus::ReplicaId;
 
 const MAGIC: &[u8; 8] = b"brambak\n";
 
-/// What a backup is.
+/// The backup's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupHeader {
     /// The name of the cell.
     pub cell: String,
-    /// The number that distinguishes the cell from others with the same name.
+    /// The cell ID, which distinguishes the cell from others with the same name.
     pub cell_id: u64,
     /// The replica that made the backup.
     pub replica: ReplicaId,
@@ -28,19 +28,19 @@ pub struct BackupHeader {
     pub term: u64,
     /// When the backup was made, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The version at which the cell worked.
+    /// The cell version.
     pub version: u32,
     /// How many nodes the tree has.
     pub nodes: u64,
-    /// The version of the program that made the backup.
+    /// The Bramah release that made the backup.
     pub program: String,
-    /// The id of the cell's [history](bramah_machine::History); 0 before version 5 of the cell.
+    /// The id of the cell's [history](bramah_machine::History); 0 before cell version 5.
     pub history: u64,
     /// Whether that history began without any data.
     pub began_empty: bool,
     /// How many keys the keyspace has.
     pub keys: u64,
-    /// The revision of the keyspace; 0 if the program that made the backup did not say.
+    /// The keyspace revision; 0 if the release that made the backup did not record it.
     pub keyspace_revision: i64,
 }
 
@@ -82,7 +82,7 @@ impl BackupHeader {
         )
     }
 
-    /// Reads and checks only the head of a backup. Blocks.
+    /// Reads and checks only the backup header. Blocks.
     ///
     /// # Errors
     /// If the input does not begin like a backup.

@@ -1,5 +1,5 @@
-//! Backups: the whole state of a cell at one revision, in a file from which a new cell can begin. The
-//! *archive* has the log entries between them, in [segments](Segment).
+//! Backups: the whole state of a cell at one revision, in a file from which a new cell can be restored. The
+//! *archive* holds the log entries between backups, in [segments](Segment).
 //!
 //! `docs/formats.md` shows the bytes.
 
@@ -30,7 +30,8 @@ pub use self::replay::{Changes, Replay, ReplayError, Until};
 pub use self::segment::Segment;
 use self::write::ChunkWriter;
 
-/// The state of a cell at one revision, and what it is. Log entries are applied while it is written.
+/// The state of a cell at one revision, with its metadata. Writing it does not block the application of log
+/// entries.
 #[derive(Clone)]
 pub struct Backup {
     header: BackupHeader,
@@ -48,7 +49,7 @@ impl Backup {
         Self { header, state }
     }
 
-    /// What the backup is.
+    /// The backup's metadata.
     pub fn header(&self) -> &BackupHeader {
         &self.header
     }
@@ -58,10 +59,10 @@ impl Backup {
         &self.state
     }
 
-    /// Writes the whole file, without the secrets of sessions. Blocks.
+    /// Writes the whole file, without session secrets. Blocks.
     ///
     /// # Errors
-    /// Those of `output`.
+    /// Any error from `output`.
     pub fn write(mut self, mut output: impl Write) -> io::Result<()> {
         self.state.remove_secrets();
         let head = self.header.encode()?;
@@ -75,7 +76,7 @@ impl Backup {
     /// Reads and checks a whole file. Blocks. This takes as much memory as a replica with this state.
     ///
     /// # Errors
-    /// If it is not a complete backup, or needs a newer program.
+    /// If it is not a complete backup, or needs a newer binary.
     pub fn read(mut input: impl Read) -> Result<Self, BackupError> {
         let (header, head) = BackupHeader::read(&mut input)?;
         let mut body = ChunkReader::after(&head, &mut input);

@@ -2,11 +2,11 @@
 
 use bramah_wire::v1::PeerBackups;
 
-/// How far the backups and the archive of a cell have come. Times are in milliseconds since 1970, and 0 is unknown.
+/// The progress of a cell's backups and archive. Times are in milliseconds since 1970; 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupProgress {
-    /// The archive needs no log entry up to this one any more.
+    /// The archive no longer needs log entries up to this index.
     pub archived_index: u64,
     /// The archive has everything that was committed before this time.
     pub archived_ms: u64,

@@ -57,7 +57,7 @@ impl<R: Read> ChunkReader<R> {
     /// Checks that the body was read to its end, and that the file ends there, too.
     pub(super) fn expect_end(mut self) -> Result<(), BackupError> {
         if self.read < self.chunk.len() || (!self.ended && self.next_chunk()?) {
-            return Err(self.damaged("there is more after the state"));
+            return Err(self.damaged("unexpected data follows the state"));
         }
         Ok(())
     }
@@ -95,12 +95,12 @@ impl<R: Read> ChunkReader<R> {
         self.fill(&mut end[CHUNK_HEAD_BYTES..])?;
         let (expected, _) = encode_end(self.body_bytes, self.chunks, self.checksum);
         if end != expected {
-            return Err(self.damaged("the end does not match what comes before it"));
+            return Err(self.damaged("the trailer does not match the preceding data"));
         }
         self.intact = self.position;
         match self.fill(&mut [0]) {
             Err(BackupError::CutShort { .. }) => Ok(()),
-            Ok(()) => Err(self.damaged("something follows its end")),
+            Ok(()) => Err(self.damaged("unexpected data follows the trailer")),
             Err(error) => Err(error),
         }
     }

@@ -9,14 +9,14 @@ use super::Backup;
 use super::header::{BackupHeader, utc_text};
 use super::segment::{Entry, Segment, revisions};
 
-/// A moment in a history.
+/// The target of a point-in-time restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Until {
     /// As late as possible.
     #[default]
     End,
-    /// This time of day, in milliseconds since 1970, by the clock of the leader.
+    /// This wall-clock time, in milliseconds since 1970, by the leader's clock.
     Time(u64),
     /// The last moment at which the tree had this revision.
     Revision(u64),
@@ -27,7 +27,7 @@ pub enum Until {
 }
 
 impl Until {
-    /// Whether a backup is not from after this moment.
+    /// Whether a backup was made at or before this point.
     pub fn admits(self, header: &BackupHeader) -> bool {
         match self {
             Until::End => true,
@@ -59,7 +59,7 @@ impl fmt::Display for Until {
     }
 }
 
-/// Why a segment does not continue a state.
+/// Why a segment cannot be applied to a state.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
@@ -71,22 +71,22 @@ pub enum ReplayError {
         /// The entry that the state needs.
         next: u64,
     },
-    /// This program cannot apply an entry.
+    /// This binary cannot apply an entry.
     #[error("log entry {index}: {source}")]
     Entry {
         /// The entry.
         index: u64,
-        /// Why.
+        /// The cause.
         source: BatchError,
     },
-    /// The entries lead to another state than they did in the cell.
+    /// Replaying the entries produced a different state than it did in the cell.
     #[error("after log entry {index}, the revisions are {found:?}, but in the cell they were {expected:?}")]
     Differs {
         /// The entry.
         index: u64,
-        /// The revisions of the tree and of the keyspace here.
+        /// The tree and keyspace revisions after the replay.
         found: (u64, i64),
-        /// Those in the cell.
+        /// The revisions that the cell had.
         expected: (u64, i64),
     },
 }
@@ -95,15 +95,15 @@ pub enum ReplayError {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Changes {
-    /// The time of day, in milliseconds since 1970.
+    /// The wall-clock time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// In the tree.
+    /// The changes in the tree.
     pub nodes: Vec<Event>,
-    /// In the keyspace.
+    /// The changes in the keyspace.
     pub keys: Vec<KeyEvent>,
 }
 
-/// A state on its way through the archive.
+/// Replays archived log entries on the state of a backup.
 #[derive(Debug)]
 pub struct Replay {
     backup: Backup,
@@ -124,7 +124,7 @@ impl Replay {
         self.backup.header.index
     }
 
-    /// The time of day of the last change, or of the backup.
+    /// The wall-clock time of the last change, or of the backup.
     pub fn time_ms(&self) -> u64 {
         self.backup.header.time_ms
     }
@@ -134,7 +134,7 @@ impl Replay {
         self.has_stopped
     }
 
-    /// Whether this is a state of the chosen moment, even if no further entry follows.
+    /// Whether the state has reached the target, even if no further entry follows.
     pub fn has_arrived(&self) -> bool {
         self.has_stopped
             || match self.until {
@@ -146,10 +146,11 @@ impl Replay {
             }
     }
 
-    /// Applies those entries of a segment that are new and not too late, and reports their changes. Blocks.
+    /// Applies the entries of a segment that are new and not past the target, and reports their changes.
+    /// Blocks.
     ///
     /// # Errors
-    /// The replay must not be used any more then.
+    /// After an error, the replay must not be used again.
     pub fn apply(&mut self, segment: &Segment, mut seen: impl FnMut(Changes)) -> Result<(), ReplayError> {
         let (history, next) = (self.backup.header.history, self.index() + 1);
         if segment.history != history || !(segment.first()..=segment.last()).contains(&next) {
@@ -199,7 +200,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The state as it is now.
+    /// Converts the current state to a backup.
     pub fn into_backup(self) -> Backup {
         let Backup { header, state } = self.backup;
         Backup { header: header.describing(&state), state }

@@ -96,12 +96,12 @@ impl Segment {
         self.revisions.is_some()
     }
 
-    /// The time of day of its last entry that has one, in milliseconds since 1970.
+    /// The wall-clock time of its last entry that has one, in milliseconds since 1970.
     pub fn time_ms(&self) -> Option<u64> {
         self.entries.iter().rev().find_map(|entry| Batch::wall_time_ms(&entry.batch))
     }
 
-    /// The whole file.
+    /// Encodes the segment as a complete file.
     ///
     /// # Errors
     /// None are expected.
@@ -141,7 +141,7 @@ impl Segment {
         let (history, first, last) = lines().ok_or(Head::LACKS_A_LINE)?;
         let count = last.checked_add(1).and_then(|next| next.checked_sub(first)).filter(|count| *count > 0);
         let entries = entries_in(body.into()).filter(|entries| Some(entries.len() as u64) == count);
-        let what = "its entries are not those that its head names";
+        let what = "its entries do not match its header";
         let entries = entries.ok_or(BackupError::Damaged { offset: head.bytes.len() as u64, what })?;
         Ok(Self {
             history,

@@ -11,17 +11,17 @@ use parking_lot::Mutex;
 use super::queue::{Receiver, Sender, queue, size_of_message};
 use crate::consensus::ReplicaId;
 
-/// What the leader counts of caches. At other replicas, the first two are 0.
+/// The leader's statistics on client caches. The first two are 0 on other replicas.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct CacheCounts {
     /// Paths that sessions may have cached, counted once for each session.
     pub paths: u64,
-    /// Requests that wait until caches have dropped what they change.
+    /// Requests that are waiting for caches to invalidate the paths that they change.
     pub held_requests: u64,
     /// How often a session was told to drop a path.
     pub invalidations: u64,
-    /// How often the lease of a cache ended before its session had answered an invalidation, or a new leader.
+    /// How often a cache lease expired before its session had acknowledged an invalidation or a new leader.
     pub leases_awaited: u64,
 }
 
@@ -148,8 +148,8 @@ fn size_of_request(request: &CacheRequest) -> usize {
     size_of_message(request.evicted.iter().chain(&request.register))
 }
 
-/// Connects the cache of a session with the leader, for as long as one stream of the session lasts. Messages may be lost
-/// in both directions; the protocol notices that.
+/// Connects a session's cache to the leader for the lifetime of one session stream. Messages may be lost in
+/// both directions; the protocol detects the loss.
 pub struct CacheLink {
     links: Arc<CacheLinks>,
     number: u64,

@@ -39,7 +39,7 @@ impl Relay {
                 biased;
                 _ = leadership.wait_for(is_other) => {}
                 ended = self.carry(id, first) => {
-                    tracing::debug!(leader = id, ?ended, "the stream of caches to the leader ended");
+                    tracing::debug!(leader = id, ?ended, "the cache stream to the leader ended");
                 }
             }
             self.links.reset_epochs_with(id);

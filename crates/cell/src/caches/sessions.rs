@@ -430,7 +430,7 @@ impl CachingSessions {
             tracing::info!(
                 caches = silent,
                 session = last,
-                "caches did not answer before their leases ended"
+                "caches did not respond before their leases expired"
             );
             self.leases_awaited += silent as u64;
         }

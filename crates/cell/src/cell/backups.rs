@@ -8,8 +8,8 @@ use crate::consensus::ReplicaId;
 use crate::raft::AppliedState;
 
 impl Cell {
-    /// The current state of this replica as a backup, made at this time of day. It costs a few pointers, and log
-    /// entries are applied while it is written.
+    /// Returns this replica's current state as a backup with this wall-clock timestamp. It costs a few
+    /// pointers, and writing it does not block the application of log entries.
     pub fn backup(&self) -> Backup {
         let replica = &self.inner.replica;
         let AppliedState { state, last, .. } = replica.machine.view();
@@ -44,18 +44,18 @@ impl Cell {
         !self.inner.replica.log.is_purged(index + 1)
     }
 
-    /// Reports how far the backups have come, to the other members, too. From the first call on, this replica keeps
-    /// up to 1 GiB of log that the archive lacks.
+    /// Reports backup progress to this replica and the other members. After the first call, this replica
+    /// retains up to 1 GiB of log that has not been archived.
     pub fn report_backups(&self, change: impl FnOnce(&mut BackupProgress)) {
         change(self.inner.replica.network.links.local.gossip.backups.lock().get_or_insert_default());
     }
 
-    /// The most that any member has [reported](Cell::report_backups).
+    /// The furthest progress that any member has [reported](Cell::report_backups).
     pub fn backup_progress(&self) -> BackupProgress {
         self.inner.replica.network.links.local.gossip.backups.lock().unwrap_or_default()
     }
 
-    /// The other voters that run, and say that they would make no backups as the leader.
+    /// The other running voters that report that they would make no backups as the leader.
     pub fn voters_without_backups(&self) -> Vec<ReplicaId> {
         let voters = self.inner.replica.network.links.to_voters().into_iter();
         let without =

@@ -9,19 +9,19 @@ use crate::caches::CacheCounts;
 use crate::events::WatchCounts;
 use crate::storage::log::LogCounts;
 
-/// Counts of a replica. Those that only grow begin at 0 when the replica starts.
+/// A replica's statistics. Counters start at 0 when the replica starts.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Counts {
-    /// What the log has written.
+    /// The log's write statistics.
     pub log: LogCounts,
     /// How long each write and sync of log entries took.
     pub sync_times: HistogramValues,
-    /// Bytes that wait for the disk.
+    /// The number of bytes waiting to be written to disk.
     pub log_bytes_waiting: u64,
     /// Snapshots that were written here or received.
     pub snapshots: u64,
-    /// Requests of clients that wait or are under way, including those that other replicas sent here.
+    /// Client requests that are queued or in progress, including those that other replicas forwarded.
     pub requests_waiting: u64,
     /// Open handles in the cell.
     pub handles: u64,
@@ -29,18 +29,19 @@ pub struct Counts {
     pub locks: u64,
     /// Handles in the cell that wait for a lock.
     pub lock_waiters: u64,
-    /// How often this replica, as the leader, has renewed leases. Many sessions share each time.
+    /// The number of lease renewal rounds that this replica has run as the leader. One round covers many
+    /// sessions.
     pub lease_renewals: u64,
     /// The watches at this replica.
     pub watches: WatchCounts,
     /// Sessions in the cell that have declared subtrees to cache.
     pub caching_sessions: u64,
-    /// The caches of clients, while this replica leads.
+    /// Client cache statistics, while this replica is the leader.
     pub caches: CacheCounts,
 }
 
 impl Cell {
-    /// What this replica has counted.
+    /// Returns this replica's statistics.
     pub fn counts(&self) -> Counts {
         let replica = &self.inner.replica;
         let (handles, locks, lock_waiters) =

@@ -10,25 +10,26 @@ use super::Cell;
 use crate::upkeep::Outage;
 
 impl Cell {
-    /// Why this replica has ended by itself, and must be started again or replaced. `None` while it runs.
+    /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.
     pub fn ended(&self) -> Option<String> {
         let replica = &self.inner.replica;
         let running = replica.raft.metrics().borrow_watched().running_state.clone();
         replica.ended_because.get().cloned().or_else(|| running.err().map(|fatal| fatal.to_string()))
     }
 
-    /// How long ago the runtime of consensus last ran a task that has to run every second. More than a few
-    /// seconds mean that its thread is blocked.
+    /// The time since the consensus runtime last ran a task that is due every second. More than a few seconds
+    /// means that the consensus thread is blocked.
     pub fn last_active(&self) -> Duration {
         self.inner.pulse.ago()
     }
 
-    /// Whether this replica is stopping, or has handed over leadership for that.
+    /// Whether this replica is stopping, or has handed over leadership in preparation for stopping.
     pub fn is_stopping(&self) -> bool {
         self.inner.handed_over.load(Ordering::Relaxed) || self.inner.replica.is_stopping()
     }
 
-    /// Follows whether this replica is unable to keep its state current. An ordinary election is no outage.
+    /// Subscribes to outages, during which this replica cannot keep its state current. An ordinary election
+    /// is not an outage.
     pub fn outage(&self) -> watch::Receiver<Option<Outage>> {
         self.inner.outage.subscribe()
     }
@@ -38,7 +39,7 @@ impl Cell {
         self.inner.outage.borrow().filter(Outage::is_stall).map(|outage| outage.to_string())
     }
 
-    /// What keeps this replica from taking part in its cell fully, such as that it has not joined yet.
+    /// Why this replica does not fully take part in its cell, for example because it has not joined yet.
     pub fn absence(&self) -> Option<String> {
         Some(self.inner.participation.trouble()).filter(|trouble| !trouble.is_empty())
     }

@@ -40,12 +40,11 @@ use crate::storage::snapshots::SnapshotStore;
 use crate::upkeep::{DiskHealth, StateDigests, parse_addresses};
 
 impl Cell {
-    /// Starts a replica on the runtime of the caller. That runtime should have a thread of its own, so that
-    /// busy clients cannot delay a heartbeat.
+    /// Starts a replica on the caller's runtime. That runtime should have a thread of its own, so that busy
+    /// clients cannot delay a heartbeat.
     ///
     /// # Errors
-    /// When the settings, the data folder or the port for the other replicas can't be used. Each error says
-    /// what to do.
+    /// When the settings, the data folder or the peer port can't be used. Each error says what to do.
     pub async fn start(config: CellConfig, world: World) -> Result<Cell, StartError> {
         Self::start_traced(config, world, SpanRecorder::default()).await
     }

@@ -15,7 +15,7 @@ const FINISH_LIMIT: Duration = Duration::from_secs(1);
 
 impl Cell {
     /// Stops the replica and closes its log. Hands leadership over first, if that was not done yet, and waits
-    /// for the requests that are under way, wherever the leader is then (guarantee G-12).
+    /// for the requests in progress, whichever replica is then the leader (guarantee G-12).
     pub async fn stop(&self) {
         let replica = &self.inner.replica;
         self.hand_over().await;
@@ -32,7 +32,7 @@ impl Cell {
         self.inner.replica.log.close().await;
     }
 
-    /// Returns when openraft has ended by itself: because the disk failed, an entry can't be applied, the
+    /// Returns when openraft has stopped on its own: because the disk failed, an entry can't be applied, the
     /// cell has removed this replica, or the state of this replica was wrong.
     /// [`Status::trouble`](crate::Status::trouble) says which.
     pub async fn failed(&self) {
@@ -45,7 +45,7 @@ impl Cell {
     }
 
     /// Asks the most advanced other voter to take over leadership, and waits until it leads. Does nothing if
-    /// this replica does not lead.
+    /// this replica is not the leader.
     pub async fn hand_over(&self) {
         let replica = &self.inner.replica;
         // Only once: after a transfer that failed, openraft proposes nothing more as a leader.

@@ -140,7 +140,7 @@ impl Elections {
                         if !not_yet {
                             return id;
                         }
-                        self.note_refusal(id, Some("the vote is waiting for its disk".to_owned()));
+                        self.note_refusal(id, Some("it is still writing the vote to disk".to_owned()));
                         sleep(DISK_PAUSE).await;
                         continue;
                     }

@@ -139,7 +139,7 @@ impl Monitor {
         let is_due = assessment.lost.is_some() || now >= stand_at || is_alone && assessment.leader.is_none();
         let leader = match (assessment.leader, &assessment.lost) {
             (None, _) if raft.state == ServerState::Candidate => {
-                Err("this replica stands for election, and has no majority yet".to_owned())
+                Err("this replica is a candidate and has no majority yet".to_owned())
             }
             (None, _) => Err("this replica has not heard from a leader".to_owned()),
             (Some(id), Some(lost)) => Err(format!("the last leader, replica {id}, {lost}")),
@@ -178,7 +178,7 @@ impl Monitor {
         *elections.reason.lock() = verdict.leader.clone().err();
         let had_resigned = elections.network.resigned.swap(verdict.resigns, Ordering::Relaxed);
         if verdict.resigns && !had_resigned {
-            tracing::warn!(why = elections.why_no_leader(), "this leader resigns");
+            tracing::warn!(why = elections.why_no_leader(), "this leader is stepping down");
         }
         let now = Instant::now();
         // A replica that waits to be let in says so itself.

@@ -92,7 +92,8 @@ impl Tenure {
         let is_late =
             self.without_commit > COMMIT_LIMIT && self.without_commit > commit_limit(network, tuning);
         let reason = if is_late {
-            "it commits nothing although its heartbeats are answered: the network may drop large packets"
+            "it cannot commit entries although its heartbeats are answered: the network may be dropping \
+             large packets"
         } else if !is_majority(membership, &self.able_to_forward(answering, network)) {
             "no majority can forward requests to it"
         } else {

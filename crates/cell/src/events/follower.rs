@@ -48,18 +48,18 @@ use super::ring::{Batch, End};
 use super::summaries::{BLOCK, Subject};
 use super::{Hub, Interest};
 
-/// The most watches that one follower may have.
+/// Maximum number of watches of one follower.
 pub const MAX_WATCHES_OF_ONE: usize = 10_000;
-/// The most watches that all followers of one replica may have together.
+/// Maximum number of watches of all followers of one replica together.
 pub const MAX_WATCHES: usize = 1_000_000;
 
 /// How many events of the ring are examined in one step.
 const SCAN: usize = BLOCK as usize;
 
-/// The watch is refused. Ending another one makes room.
+/// The watch was refused because a limit is reached. Cancelling another watch makes room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{} has {watches} watches, which is the maximum; end some first",
+    "{} has {watches} watches, which is the maximum; cancel some first",
     if *own { "the session" } else { "this replica" }
 )]
 pub struct TooManyWatches {
@@ -69,13 +69,13 @@ pub struct TooManyWatches {
     pub own: bool,
 }
 
-/// Where a watch begins.
+/// The starting point of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begun {
     /// The watch reports events after this revision.
     pub revision: u64,
-    /// Earlier events may be missing, because not everything that was asked for is still kept: read the data
-    /// again.
+    /// Earlier events may be missing, because some of the requested events are no longer retained. Read the
+    /// data again.
     pub gap: bool,
 }
 
@@ -84,23 +84,23 @@ pub struct Begun {
 pub struct Delivery {
     /// The event.
     pub event: Arc<Event>,
-    /// The numbers of the watches that want it.
+    /// The numbers of the watches that match it.
     pub watches: Vec<u64>,
     /// The event reports a change to a handle of the follower's session that the session did not make itself.
     pub own: bool,
 }
 
-/// What a follower receives at once.
+/// A batch of events that a follower receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Told {
     /// The events in the order of their revisions.
     pub events: Vec<Delivery>,
-    /// Watches that missed events, each with the revision after which it goes on. Everything in `events`
+    /// Watches that missed events, each with the revision after which it resumes. Everything in `events`
     /// happened before that revision. Read the data again.
     pub lagged: Vec<(u64, u64)>,
     /// Events about the session's own handles were missed: check the handles again.
     pub own_lagged: bool,
-    /// Everything of interest up to this revision has been delivered. 0 means that this is not known. The
+    /// All matching events up to this revision have been delivered. 0 means that this is not known. The
     /// revision goes back when a watch begins in the past.
     pub revision: u64,
 }
@@ -247,7 +247,7 @@ impl State {
     }
 }
 
-/// Receives the events that a session's watches want, and those about the session's own handles. Dropping it
+/// Receives the events that match a session's watches, and those about the session's own handles. Dropping it
 /// ends its watches.
 pub struct Follower {
     hub: Arc<Hub>,
@@ -322,7 +322,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Ends a watch. Nothing more is delivered for it, not even events in the queue. Has no effect if there
+    /// Cancels a watch. No further events are delivered for it, including queued ones. Has no effect if there
     /// is no such watch.
     pub fn unwatch(&self, number: u64) {
         self.end_watch(&mut self.inbox.state.lock(), number);
@@ -414,8 +414,8 @@ impl Follower {
         events.iter().map(|delivery| ring.newest_acl(&delivery.event)).collect()
     }
 
-    /// Everything of interest up to this revision has been returned by [`Follower::next`]. 0 means that this
-    /// is not known. Cheap.
+    /// All matching events up to this revision have been returned by [`Follower::next`]. 0 means that this is
+    /// not known. Cheap.
     pub fn seen(&self) -> u64 {
         self.seen_by(&self.inbox.state.lock())
     }

@@ -72,7 +72,7 @@ impl std::ops::BitOrAssign for Kinds {
     }
 }
 
-/// Which events a watch wants (guarantees E-1, E-4).
+/// The event filter of a watch (guarantees E-1, E-4).
 #[derive(Clone, Debug)]
 pub struct Interest {
     /// The watch's number, which the follower chooses. It replaces a watch that already has this number.

@@ -59,6 +59,6 @@ fn end_overdue(replica: &Replica, leases: &Leases, term: u64, stood_still: Durat
 fn propose(replica: &Replica, identity: Identity, command: Command, deadline: Instant) {
     let request = Request { identity, command };
     if let Err(error) = replica.propose_detached(&request, deadline) {
-        tracing::error!(%error, "cannot encode the end of a session");
+        tracing::error!(%error, "cannot encode a session expiry");
     }
 }

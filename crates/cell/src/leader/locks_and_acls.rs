@@ -41,7 +41,7 @@ async fn wait_to_lead(leadership: &mut watch::Receiver<Leadership>) -> Option<u6
 fn push(requests: &mut Requests, command: Command) {
     let request = Request { identity: Identity::Anonymous, command };
     if let Err(error) = requests.push(&request) {
-        tracing::error!(%error, "cannot encode a command of the leader");
+        tracing::error!(%error, "cannot encode a leader command");
     }
 }
 

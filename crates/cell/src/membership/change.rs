@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::{Member, ReplicaId};
 
-/// The most members that may vote. With more, every write would wait for more disks.
+/// Maximum number of voters. With more, every write would wait for more disks.
 pub const MAX_VOTERS: usize = 7;
 
-/// The most members in all.
+/// Maximum number of members, including learners.
 pub const MAX_MEMBERS: usize = 9;
 
-/// A change of the members.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a new replica as a learner, under a number that was never used. It does not vote yet.
@@ -24,12 +24,12 @@ pub enum Change {
         /// The replica's addresses.
         member: Member,
     },
-    /// Makes these learners vote as soon as they have caught up.
+    /// Promotes these learners to voters as soon as they have caught up.
     Promote {
         /// Their numbers.
         ids: BTreeSet<ReplicaId>,
     },
-    /// Makes these voters learners.
+    /// Demotes these voters to learners.
     Demote {
         /// Their numbers.
         ids: BTreeSet<ReplicaId>,
@@ -56,18 +56,18 @@ pub enum Change {
         /// The new addresses.
         member: Member,
     },
-    /// Makes exactly these members vote, in one joint change. The others become learners.
+    /// Makes exactly these members voters, in one joint-consensus change. The others become learners.
     Voters {
         /// Their numbers.
         ids: BTreeSet<ReplicaId>,
     },
 }
 
-/// Why a change of the members was not made.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// The replica that was asked does not lead. Nothing was done.
+    /// The replica that was asked is not the leader. Nothing was done.
     #[error("this replica is not the leader")]
     NotLeader,
     /// No leader was found in time.
@@ -81,9 +81,9 @@ pub enum ChangeError {
         members: String,
     },
     /// Another change is in progress.
-    #[error("another change of the members is under way; try again when it has finished")]
+    #[error("another membership change is in progress; try again when it has finished")]
     UnderWay,
-    /// A replica that is to vote is too far behind.
+    /// A replica that is to be promoted is too far behind.
     #[error(
         "replica {id} has not caught up ({behind} log entries behind) and cannot vote yet: check that it is running and can reach the others, then try again"
     )]
@@ -95,7 +95,7 @@ pub enum ChangeError {
     },
     /// Too few of the voters that would remain answer the leader.
     #[error(
-        "refused: of the {voters} voters after the change, {silent:?} do not answer, and the others are not a majority; start those first, or remove them first"
+        "refused: of the {voters} voters after the change, {silent:?} do not respond, and the others are not a majority; start those first, or remove them first"
     )]
     NoLiveMajority {
         /// How many voters there would be.
@@ -110,14 +110,16 @@ pub enum ChangeError {
         id: ReplicaId,
     },
     /// The number belonged to a member that was removed.
-    #[error("replica {id} was removed from the cell, and numbers are never used again; choose another one")]
+    #[error(
+        "replica {id} was removed from the cell, and replica numbers are never reused; choose another one"
+    )]
     Removed {
         /// The replica.
         id: ReplicaId,
     },
     /// The replica is already a member, with other addresses.
     #[error(
-        "replica {id} is already a member, with other addresses ({member}); change them with `bramah member set-address`"
+        "replica {id} is already a member, with different addresses ({member}); change them with `bramah member set-address`"
     )]
     Exists {
         /// The replica.
@@ -134,7 +136,9 @@ pub enum ChangeError {
         id: ReplicaId,
     },
     /// An address is missing or invalid.
-    #[error("{address:?} cannot be the address of a member; write HOST:PORT, as the others reach it")]
+    #[error(
+        "{address:?} is not a valid member address; specify the HOST:PORT at which the others can reach the member"
+    )]
     BadAddress {
         /// The address.
         address: String,
@@ -142,17 +146,17 @@ pub enum ChangeError {
     /// No voter would remain.
     #[error("refused: no voter would be left")]
     NoVoterLeft,
-    /// The cell would have more members than it may.
+    /// The cell would exceed the member limit.
     #[error(
         "refused: a cell can have at most {MAX_VOTERS} voters and {MAX_MEMBERS} members in total; remove others first"
     )]
     TooMany,
     /// A replica's number must be greater than 0.
-    #[error("0 is not the number of a replica; numbers begin at 1")]
+    #[error("0 is not a valid replica number; numbers begin at 1")]
     Zero,
     /// The deadline passed while the change was being made.
     #[error(
-        "the deadline passed after {waited:.1?}, and the change may have been made in part; request the same change again to finish it"
+        "the deadline passed after {waited:.1?}, and the change may have been partly applied; request the same change again to finish it"
     )]
     Deadline {
         /// How long the request waited.
@@ -175,23 +179,23 @@ pub enum ChangeError {
         /// The replica.
         id: ReplicaId,
     },
-    /// The program of the replica that is to be added is too old to apply the cell's log entries.
+    /// The new replica's binary is too old to apply the cell's log entries.
     #[error(
-        "replica {id} runs a program that supports only versions up to {supported}, but the cell works at version {needed}: start it with the program that the other replicas run (`bramah status` shows it)"
+        "replica {id} runs a binary that supports only versions up to {supported}, but the cell is at version {needed}: start it with the binary that the other replicas run (`bramah status` shows it)"
     )]
     ProgramTooOld {
         /// The replica.
         id: ReplicaId,
-        /// The newest version that the program supports.
+        /// The newest cell version that the binary supports.
         supported: u32,
-        /// The version that the cell works at.
+        /// The current cell version.
         needed: u32,
     },
     // Add new errors before the last one. Their positions are what replicas send each other, and the last one
     // is never sent.
     /// Part of the change was made, or may have been, before it failed.
     #[error(
-        "the change may have been made in part; request the same change again to finish it. The last error: {why}"
+        "the change may have been partly applied; request the same change again to finish it. The last error: {why}"
     )]
     // A message could nest such errors without end, so this one travels as a flag beside the error that it
     // contains.

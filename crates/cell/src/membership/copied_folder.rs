@@ -46,8 +46,8 @@ pub(super) async fn stand_aside_for_original(replica: &Replica, participation: &
         tracing::error!(
             address,
             "this replica runs on a copy of the data folder of the replica at that address, and does not \
-             take part as long as that one answers: stop this one, or separate it from the network of \
-             the other"
+             take part while the original responds: stop this replica, or isolate it from the original's \
+             network"
         );
     }
     replica.elections.allow(found.is_none());

@@ -66,7 +66,7 @@ async fn existing_cell(config: &CellConfig, world: &World) -> Result<Option<u64>
     if reply.standing() == Standing::Removed {
         return Err(StartError::RemovedReplica { replica: config.replica });
     }
-    tracing::warn!("the cell already exists: this replica joins it like one that lost its data");
+    tracing::warn!("the cell already exists: this replica joins it as a replica that lost its data");
     Ok(Some(reply.cell_id))
 }
 

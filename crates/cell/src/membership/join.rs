@@ -144,7 +144,7 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
         if let Some((id, _)) = answers.iter().find(|answer| exists(answer)) {
             tracing::warn!(
                 member = id,
-                "the cell already exists: this replica joins it like one that lost its data"
+                "the cell already exists: this replica joins it as a replica that lost its data"
             );
             return false;
         }
@@ -188,9 +188,9 @@ async fn is_alone(replica: &Replica, participation: &Participation) -> bool {
     let called = participation.called.load(Ordering::Relaxed);
     if called {
         tracing::error!(
-            "other members of this cell are calling, so the cell exists and this replica lost its data \
-             folder. It takes part in nothing; move the folder away, and start the replica with --replace \
-             and --join"
+            "other members of this cell are contacting this replica, so the cell exists and this replica \
+             lost its data folder. It does not take part in the cell; move the folder away, and start the \
+             replica with --replace and --join"
         );
     }
     !called
@@ -201,17 +201,17 @@ fn obstacle((id, answer): &(ReplicaId, Result<IntroduceReply, Status>)) -> Optio
     let status = answer.as_ref().err()?;
     if is_wrong_port(status) {
         return Some((
-            format!("replica {id} cannot be asked: {}", status.message()),
-            "Correct the list of members on each replica; if this replica does not start with the new list, \
-             move its folder away first",
+            format!("replica {id} cannot be queried: {}", status.message()),
+            "Correct the member list on each replica; if this replica does not start with the new list, move \
+             its folder away first",
         ));
     }
     // It belongs to another cell, or to this one under another number.
     (status.code() == Code::FailedPrecondition).then(|| {
         (
             format!("replica {id} says: {}", status.message()),
-            "If the cell was restored, or existed before with another list of members, move the data folder of this \
-             replica away and start it with --replace; otherwise correct the list",
+            "If the cell was restored, or existed before with another member list, move the data folder of \
+             this replica away and start it with --replace; otherwise correct the list",
         )
     })
 }
@@ -239,7 +239,7 @@ pub(crate) async fn waits_to_enter(
     })?;
     match reply.replica == id && reply.entering {
         true if reply.attempt == attempt => Ok(supported(reply.newest_version)),
-        true => Err(Status::aborted(format!("replica {id} no longer waits for this request"))),
+        true => Err(Status::aborted(format!("replica {id} is no longer waiting for this request"))),
         false => Err(Status::failed_precondition(format!(
             "the replica at {address} is {} and already takes part, so it is not removed",
             reply.replica

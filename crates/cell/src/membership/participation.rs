@@ -161,18 +161,19 @@ impl Participation {
         match *self.part.lock() {
             Part::Full => self.original.lock().as_ref().map_or_else(String::new, |address| {
                 format!(
-                    "runs on a copy of the data folder of the replica at {address}, and does not take part as \
-                     long as that one answers"
+                    "runs on a copy of the data folder of the replica at {address}, and does not take part \
+                     while the original responds"
                 )
             }),
             Part::None(Entrance::Founding) => {
-                format!("new: asks the other members whether the cell is new, too{waits_for}")
+                format!("new: asking the other members whether the cell is new{waits_for}")
             }
-            Part::None(Entrance::Joining) => format!("joining: waits to be added{waits_for}"),
+            Part::None(Entrance::Joining) => format!("joining: waiting to be added{waits_for}"),
             Part::None(Entrance::Replacing) => format!(
-                "being replaced: waits for a leader, which needs a majority without this replica{waits_for}"
+                "being replaced: waiting for a leader, which needs a majority without this \
+                 replica{waits_for}"
             ),
-            Part::Following { .. } => "being replaced or joining: catches up with the leader".to_owned(),
+            Part::Following { .. } => "being replaced or joining: catching up with the leader".to_owned(),
         }
     }
 }

@@ -69,6 +69,6 @@ pub(crate) async fn reconcile(
 async fn finish(reconfiguration: Arc<Reconfiguration>) {
     match reconfiguration.finish_change().await {
         Ok(()) | Err(ChangeError::UnderWay | ChangeError::NotLeader) => {}
-        Err(error) => tracing::warn!(%error, "a change of the members remains incomplete for now"),
+        Err(error) => tracing::warn!(%error, "a membership change remains incomplete for now"),
     }
 }

@@ -161,7 +161,7 @@ impl Reconfiguration {
 
     async fn make_all(&self, change: &Change, progress: &ChangeProgress) -> Result<(), ChangeError> {
         self.check_leads().await?;
-        tracing::info!(?change, "changing the members");
+        tracing::info!(?change, "changing the membership");
         self.prepare(change, progress).await?;
         let _turn = self.begin().await?;
         match change {
@@ -235,12 +235,12 @@ impl Reconfiguration {
         let leaving = membership.nodes().filter(|(_, member)| member.is_leaving()).map(|(id, _)| *id);
         let (leaving, away): (Ids, _) = (leaving.collect(), self.machine.view().away);
         if !away.is_empty() {
-            tracing::info!(?away, "adding members again, as an earlier leader had begun to do");
+            tracing::info!(?away, "resuming the readmission of members that an earlier leader began");
             let again = ChangeMembers::AddNodes((*away).clone());
             self.change(again, Instant::now() + CHANGE_LIMIT).await?;
         }
         if !leaving.is_empty() {
-            tracing::info!(?leaving, "finishing a change of the members that an earlier leader had begun");
+            tracing::info!(?leaving, "finishing a membership change that an earlier leader began");
             let gone = ChangeMembers::RemoveNodes(leaving);
             self.change(gone, Instant::now() + CHANGE_LIMIT).await?;
         }
@@ -394,7 +394,7 @@ impl Reconfiguration {
         // A voter without addresses would count in every majority, and never answer again.
         let voting = &leaving & &self.voters()?;
         if !voting.is_empty() {
-            return Err(ChangeError::Refused { why: format!("{voting:?} still have a vote") });
+            return Err(ChangeError::Refused { why: format!("replicas {voting:?} are still voters") });
         }
         // Members without addresses are known to leave for good. Those that start again with an empty log
         // keep their addresses.

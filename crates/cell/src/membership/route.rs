@@ -100,7 +100,7 @@ async fn ask_leader(
         }
         // The leader is lost, and the next one may be asked for the same change.
         Err(status) => {
-            tracing::debug!(leader = id, %status, "the leader did not answer a change of members");
+            tracing::debug!(leader = id, %status, "the leader did not respond to a membership change request");
             Err(match was_sent(&status) {
                 true => ChangeError::NotLeader.in_part(),
                 false => ChangeError::NotLeader,

@@ -99,7 +99,7 @@ async fn submit_all(
             Ok(Some(message)) => message,
             Ok(None) => return,
             Err(status) => {
-                tracing::debug!(%status, "the stream of a follower ended");
+                tracing::debug!(%status, "a follower's forwarding stream ended");
                 return;
             }
         };
@@ -123,7 +123,7 @@ fn submit_batch(intake: &Intake, batch: ForwardedBatch, answers: mpsc::Unbounded
     let (id, in_parts) = (batch.id, batch.in_parts);
     if let Err(error) = check_requests(batch.count as usize, &batch.requests) {
         // It must not get into the log, where it would stop every replica.
-        tracing::error!(%error, "a follower forwarded requests that cannot be read: they are not proposed");
+        tracing::error!(%error, "a follower forwarded requests that cannot be decoded: they are not proposed");
         let _ = answers.send(Answer::Batch(failed(id, &ProposeError::Unreadable { why: error.to_string() })));
         return;
     }
@@ -183,7 +183,7 @@ fn whole(id: u64, list: &[Outcome], submitted: Instant) -> ForwardedOutcomes {
         }
         Ok(outcomes) => {
             let members = format!(
-                "(none: the answers have {} bytes, more than the version of the replica that was asked can take)",
+                "(none: the responses total {} bytes, more than the forwarding replica's version can accept)",
                 outcomes.len()
             );
             failed(id, &ProposeError::Deadline { waited: submitted.elapsed(), members })
@@ -269,7 +269,7 @@ mod tests {
         let sent = whole(3, &long_refusals(4_000), Instant::now());
         let failure: ProposeError = decode(&sent.failure).expect("an error");
         assert!(sent.outcomes.is_empty() && matches!(failure, ProposeError::Deadline { .. }), "{failure}");
-        assert!(failure.may_have_been_done() && failure.to_string().contains("can take"), "{failure}");
+        assert!(failure.may_have_been_done() && failure.to_string().contains("can accept"), "{failure}");
         let first = whole(1, &long_refusals(1_900), Instant::now());
         let second = whole(2, &long_refusals(1_900), Instant::now());
         assert_eq!(replies([first, second]).len(), 2);

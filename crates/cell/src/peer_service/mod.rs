@@ -144,7 +144,7 @@ fn check_replica(ours: ReplicaId, to: ReplicaId) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "this is replica {ours}, but the caller expects replica {to}: check the addresses of the members"
+        "this is replica {ours}, but the caller expects replica {to}: check the member addresses"
     )))
 }
 
@@ -154,7 +154,7 @@ fn check_cell(ours: u64, theirs: u64) -> Result<(), Status> {
     }
     Err(Status::failed_precondition(format!(
         "this replica belongs to cell {ours:016x}, the caller to {theirs:016x}: check the addresses in the \
-         caller's list of members, and that all members were bootstrapped with the same list"
+         caller's member list, and that all members were bootstrapped with the same list"
     )))
 }
 
@@ -167,8 +167,11 @@ impl PeerReports for PeerService {
     async fn report(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let PeerMessage { cell_id, to, .. } = request.into_inner();
         self.check_receiver(cell_id, to)?;
-        let body =
-            self.reports.own().await.ok_or_else(|| Status::unimplemented("this replica gives no reports"))?;
+        let body = self
+            .reports
+            .own()
+            .await
+            .ok_or_else(|| Status::unimplemented("this replica does not provide reports"))?;
         Ok(Response::new(PeerMessage { cell_id, body, ..PeerMessage::default() }))
     }
 }
@@ -220,11 +223,11 @@ impl PeerApi for PeerService {
                     // These recur ten times a second while the disk is full or this replica waits to be let in,
                     // and the log has already said so.
                     Code::ResourceExhausted | Code::Unavailable => {
-                        tracing::debug!(%status, "the stream of log entries from a peer ended")
+                        tracing::debug!(%status, "the replication stream from a peer ended")
                     }
                     code => {
                         let status = status.message();
-                        tracing::warn!(?code, status, "the stream of log entries from a peer ended")
+                        tracing::warn!(?code, status, "the replication stream from a peer ended")
                     }
                 }
                 if let Some(refuse) = refuse.take() {
@@ -329,7 +332,9 @@ impl PeerApi for PeerService {
         self.check(request.cell_id)?;
         let (replica, phase) = (request.replica, request.phase());
         if replica == self.network.replica || replica == 0 {
-            return Err(Status::invalid_argument(format!("replica {replica} is not another replica")));
+            return Err(Status::invalid_argument(format!(
+                "replica {replica} is not a valid peer of this replica"
+            )));
         }
         let reconfiguration = &self.reconfiguration;
         reconfiguration.check_leads().await.map_err(refusal)?;

@@ -23,7 +23,7 @@ pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
 
 pub(super) fn unreadable(error: postcard::Error) -> Status {
     Status::invalid_argument(format!(
-        "the message of a peer cannot be read ({error}); do all replicas run the same version?"
+        "a peer message cannot be decoded ({error}); do all replicas run the same version?"
     ))
 }
 

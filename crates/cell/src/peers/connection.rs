@@ -76,7 +76,7 @@ pub(crate) struct Target {
 pub(super) enum Failure {
     #[error("the connection was refused")]
     Refused,
-    #[error("there was no answer within {} ms", .0.as_millis())]
+    #[error("there was no response within {} ms", .0.as_millis())]
     Silent(Duration),
     /// Another replica, a replica of another cell, or no replica at all. The status is what it answered.
     #[error("{}", describe_stranger(.0))]
@@ -87,7 +87,7 @@ pub(super) enum Failure {
 
 fn describe_stranger(status: &Status) -> String {
     match status.code() {
-        Code::Unimplemented => "the address is not a peer port of Bramah".to_owned(),
+        Code::Unimplemented => "the address is not a Bramah peer port".to_owned(),
         _ => format!("another replica answers there: {}", status.message()),
     }
 }

@@ -109,8 +109,8 @@ async fn wrong_port(transport: &Arc<dyn Transport>, address: &str, limit: Durati
     };
     Status::unimplemented(match is_for_clients {
         true => format!(
-            "{address} is the address for clients: give the one for other replicas, which comes first in ID=PEERS/CLIENTS"
+            "{address} is a client address: specify the peer address, which comes first in ID=PEERS/CLIENTS"
         ),
-        false => format!("what listens at {address} is not a replica of Bramah"),
+        false => format!("the service at {address} is not a Bramah replica"),
     })
 }

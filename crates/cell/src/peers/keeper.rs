@@ -80,7 +80,7 @@ async fn dial_and_log(dialer: &mut Dialer<'_>) -> (Connection, Target) {
             tracing::info!(
                 member = status.replica,
                 at = found.1.resolved,
-                "this replica reaches the member again"
+                "this replica can reach the member again"
             );
             return found;
         }
@@ -158,7 +158,7 @@ async fn check_large_packets(link: &Link, target: &Target, lane_broke: &Notify) 
             tracing::warn!(
                 member = link.member,
                 at = target.resolved,
-                "large packets do not reach a member: check the MTU of the network"
+                "large packets do not reach a member: check the network MTU"
             );
         }
         sleep(PROBE_INTERVAL).await;

@@ -130,7 +130,7 @@ impl Link {
         state.channels[lane as usize].clone().ok_or_else(|| match &state.up {
             Err(Outage { stranger: Some(status), .. }) => status.clone(),
             Err(outage) => Status::unavailable(outage.problem.clone()),
-            Ok(_) => Status::unavailable("the connection is being made again"),
+            Ok(_) => Status::unavailable("the connection is being re-established"),
         })
     }
 

@@ -89,7 +89,7 @@ impl Links {
                 changed = metrics.changed() => if changed.is_err() { return },
                 Some(ended) = tasks.join_next() => {
                     if let Err(error) = ended && error.is_panic() {
-                        tracing::error!(%error, "the task of a peer link failed; starting it again");
+                        tracing::error!(%error, "a peer link task failed; restarting it");
                         keepers.retain(|_, (_, task)| task.id() != error.id());
                     }
                 }

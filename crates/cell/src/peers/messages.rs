@@ -168,7 +168,7 @@ fn decode<'a, T: Deserialize<'a>>(mut body: &'a [u8]) -> Result<T, Status> {
 }
 
 fn invalid(what: impl Display) -> Status {
-    Status::invalid_argument(format!("the message of a peer is invalid: {what}"))
+    Status::invalid_argument(format!("a peer message is invalid: {what}"))
 }
 
 impl From<VoteOf<TypeConfig>> for Vote {

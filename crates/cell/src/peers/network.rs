@@ -91,7 +91,7 @@ impl PeerNetwork {
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let answer = timeout(self.links.to(member)?.answer_limit(), call).await;
-        answer.map_err(|_| Status::deadline_exceeded("there was no answer"))?
+        answer.map_err(|_| Status::deadline_exceeded("there was no response"))?
     }
 
     /// The peer address at which a member was last found; that of `given` if there is no link to it.
@@ -187,8 +187,8 @@ fn note_answer(member: ReplicaId, acknowledged: &mut Option<u64>, answer: &Strea
                 member,
                 acknowledged = *acknowledged,
                 lacks = lacks.index,
-                "a member lost log entries that it had acknowledged, and gets them again; check its disk: it \
-                 was damaged, or it loses data that was synced"
+                "a member lost log entries that it had acknowledged, and is receiving them again; check its \
+                 disk: it was damaged, or it loses data that was synced"
             );
             *acknowledged = None;
         }

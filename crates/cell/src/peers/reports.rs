@@ -15,12 +15,12 @@ use crate::consensus::ReplicaId;
 /// Maximum number of requests that wait for the report of this replica.
 const MAX_WAITING: usize = 64;
 
-/// What another member says about itself.
+/// The result of asking another member for its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerReport {
     /// Its report.
     Given(Bytes),
-    /// It runs, but gives no reports: its program is older, or it is starting.
+    /// It is running but provides no reports, because its binary is older or it is still starting.
     Unsupported,
     /// It did not answer in time.
     Unreachable,

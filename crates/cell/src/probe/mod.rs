@@ -1,5 +1,5 @@
-//! What can be found out about a replica's surroundings before it starts, and beside it while it runs. Nothing
-//! here changes anything that lasts.
+//! Checks of a replica's environment, which can run before the replica starts or while it runs. They make no
+//! lasting changes.
 
 mod peer;
 mod sync_times;

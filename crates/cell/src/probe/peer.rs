@@ -11,24 +11,24 @@ use bramah_wire::v1::introduce_reply::Standing as WireStanding;
 use crate::consensus::ReplicaId;
 use crate::peers::introduce;
 
-/// What a replica says about itself, and about the one that asks.
+/// A peer's response to a probe: its identity, and the caller's membership status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerAnswer {
-    /// The number of its cell.
+    /// Its cell ID.
     pub cell_id: u64,
     /// Its number.
     pub replica: ReplicaId,
-    /// The newest version of the cell that it supports.
+    /// The newest cell version that it supports.
     pub newest_version: u32,
-    /// What the replica that asks is in its cell.
+    /// The caller's membership status in the peer's cell.
     pub standing: Standing,
 }
 
-/// What a replica is in a cell.
+/// A replica's membership status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// No member.
+    /// Not a member.
     NotMember,
     /// A member without a vote.
     Learner,
@@ -38,11 +38,11 @@ pub enum Standing {
     Removed,
 }
 
-/// Asks the replica whose port for peers is at `address` who it is, for the replica with the number `replica`
-/// of the cell. This has no effect on the other one.
+/// Asks the replica at the peer address `address` for its identity, on behalf of the cell's replica number
+/// `replica`. This has no effect on the peer.
 ///
 /// # Errors
-/// If nothing answers within `limit`, or something else than a replica of this cell does; the text says what.
+/// If nothing answers within `limit`, or the responder is not a replica of this cell; the message says which.
 pub async fn ask_peer(
     transport: &Arc<dyn Transport>,
     cell: &str,

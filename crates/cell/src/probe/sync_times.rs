@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use crate::storage::disk::{Access, Disk, RealDisk};
 
-/// The most syncs in one measurement.
+/// Maximum number of syncs in one measurement.
 pub const MAX_SYNCS: usize = 256;
 
 /// The log writes whole pages, too.
 const PAGE: &[u8] = &[0x5a; 4_096];
 
-/// The durations of up to `syncs` syncs, at most [`MAX_SYNCS`], in a file in this folder. There is at least
-/// one, and none begins after `limit`. The file has lost its name before anything is written, so it never
-/// outlives the process. Pauses keep half of the disk's time free for others. Blocks.
+/// Measures up to `syncs` syncs, at most [`MAX_SYNCS`], of a file in this folder. At least one sync is
+/// measured, and none begins after `limit`. The file is unlinked before anything is written, so it never
+/// outlives the process. Pauses between syncs leave half of the disk's time to other users. Blocks.
 ///
 /// # Errors
 /// If the folder cannot be written to.

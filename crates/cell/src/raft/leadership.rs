@@ -6,7 +6,7 @@ use openraft::{Membership, RaftMetrics, ServerState};
 
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 
-/// Who leads, and in which term.
+/// The current leader and term.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The newest term this replica has heard of.

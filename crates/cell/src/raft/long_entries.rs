@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 /// How long the renewals that have waited get to catch up.
 const CATCH_UP: Duration = Duration::from_millis(400);
 
-/// Follows the log entries that take long to apply, such as a deletion of very many keys.
+/// Tracks the log entries that take long to apply, such as a deletion of very many keys.
 #[derive(Debug)]
 pub struct LongEntries(pub(super) watch::Receiver<bool>);
 
@@ -17,8 +17,8 @@ impl LongEntries {
         *self.0.borrow()
     }
 
-    /// If such an entry is being applied, or was since the last call, waits until what it has delayed is done, too. Returns
-    /// how long that took; zero if there was none.
+    /// If such an entry is being applied, or was applied since the last call, waits until the work that it
+    /// delayed is also done. Returns how long that took, or zero if there was no such entry.
     pub async fn wait(&mut self) -> Duration {
         if !self.0.has_changed().unwrap_or(false) && !*self.0.borrow() {
             return Duration::ZERO;

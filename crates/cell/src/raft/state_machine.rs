@@ -314,8 +314,8 @@ pub(super) fn check_version(version: u32, newest: u32) -> io::Result<()> {
         return Ok(());
     }
     let message = format!(
-        "the cell works at version {version}, but this replica supports only versions up to {newest}: start \
-         it with the program that the other replicas run, and without --hold-version"
+        "the cell is at version {version}, but this replica supports only versions up to {newest}: start it \
+         with the binary that the other replicas run, and without --hold-version"
     );
     Err(io::Error::new(io::ErrorKind::Unsupported, message))
 }

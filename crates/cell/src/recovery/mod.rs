@@ -1,9 +1,9 @@
-//! Disaster recovery. When a majority of a cell is lost for good, the data of one remaining replica becomes a
-//! new cell with that replica as its only member.
+//! Disaster recovery. When a majority of a cell is lost permanently, the data of one remaining replica
+//! becomes a new cell with that replica as its only member.
 //!
-//! Raft can't do this by itself: nobody can know whether the lost replicas had acknowledged more. So a person
-//! decides, and the new cell gets a number of its own, which keeps replicas of the old cell from taking part
-//! in it.
+//! Raft can't do this by itself: nobody can know whether the lost replicas had acknowledged more. So an
+//! operator decides, and the new cell gets a new cell ID, which keeps replicas of the old cell from taking
+//! part in it.
 
 mod beginning;
 mod restore;
@@ -43,13 +43,13 @@ pub enum RecoveryError {
     Io(#[from] std::io::Error),
     /// No replica has ever used the folder.
     #[error(
-        "the folder {0} is not the data folder of a replica that has taken part in a cell: give the one in the \
-         setting `data` of such a replica"
+        "the folder {0} is not the data folder of a replica that has taken part in a cell: specify the \
+         folder in the `data` setting of such a replica"
     )]
     Nothing(String),
     /// The replica has never taken part in anything.
     #[error(
-        "the data folder of replica {replica} does not contain the state of the cell; use that of another replica"
+        "the data folder of replica {replica} does not contain the cell's state; use another replica's folder"
     )]
     Empty {
         /// The replica's number.
@@ -57,8 +57,8 @@ pub enum RecoveryError {
     },
     /// The log does not begin where the snapshot ends.
     #[error(
-        "the data folder of replica {replica} lacks its snapshot, and the rest is useless without it; use \
-         that of another replica"
+        "the data folder of replica {replica} is missing its snapshot and cannot be used without it; use \
+         another replica's folder"
     )]
     NoSnapshot {
         /// The replica's number.
@@ -70,7 +70,7 @@ pub enum RecoveryError {
     /// A session can't be ended.
     #[error("the state cannot be used for a new cell: {0}")]
     State(#[from] Refusal),
-    /// A data folder does not give back the state that was written to it.
+    /// The state read back from a data folder differs from the state that was written.
     #[error(
         "the restored data folder has the digest {found:016x}, and should have {expected:016x}; check the disk"
     )]

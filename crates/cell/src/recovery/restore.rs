@@ -13,7 +13,7 @@ use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::data_folder::EmptyFolder;
 use crate::storage::disk::{self, Disk, RealDisk};
 
-/// The replica with which a restored cell begins.
+/// The first replica of a restored cell.
 #[derive(Clone, Debug)]
 pub struct Restored {
     /// The name of the new cell.
@@ -24,9 +24,9 @@ pub struct Restored {
     pub member: Member,
 }
 
-/// Makes an empty folder the data folder of a new cell with a single replica and the state of the backup. The
-/// cell gets a number of its own, so replicas of the old cell cannot take part in it. All sessions end, and all
-/// counts move ahead, as in a recovery from one replica.
+/// Initialises an empty folder as the data folder of a new single-replica cell with the backup's state. The
+/// cell gets a new cell ID, so replicas of the old cell cannot take part in it. All sessions end, and all
+/// revisions and generations jump ahead, as in a recovery from one replica.
 ///
 /// # Errors
 /// The folder is then as it was before. Only if the last steps were interrupted, [`super::finish`] has to
@@ -35,7 +35,8 @@ pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owne
     fill(backup, into, path).await.map(|(owner, _)| owner)
 }
 
-/// Restores a backup into an empty folder for a trial, opens the folder again, and compares the digests.
+/// Runs a trial restore: restores a backup into an empty folder, reopens the folder, and compares the
+/// digests.
 ///
 /// # Errors
 /// As [`restore`], and if the digests differ.

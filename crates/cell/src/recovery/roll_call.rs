@@ -43,8 +43,8 @@ enum Member {
     Unknown(String),
 }
 
-/// Answers at the peer port that this replica has no data, until its part is clear. That may take for ever, and the log
-/// says for whom it waits.
+/// Reports on the peer port that this replica has no data, until its role in the restore is decided. This may
+/// wait indefinitely; the log says which members it is waiting for.
 ///
 /// # Errors
 /// If the peer port cannot be opened.
@@ -92,7 +92,8 @@ async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RestoreP
             let missing = missing.join("; ");
             tracing::warn!(
                 missing,
-                "waiting until all members run with empty folders, and replica {first} has restored"
+                "waiting until all members run with empty folders, and replica {first} has restored the \
+                 backup"
             );
         }
         sleep(PAUSE).await;
@@ -114,7 +115,7 @@ async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId,
         Err(status) if status.code() == Code::Unimplemented => {
             match introduce(transport, address, request, UNLINKED_LIMIT).await {
                 Ok(reply) if reply.new || reply.knows_nothing => {
-                    Member::Unknown("it has no data, but does not wait for a restore".to_owned())
+                    Member::Unknown("it has no data, but is not waiting for a restore".to_owned())
                 }
                 // Older programs do not say whether they lead.
                 Ok(reply) if reply.leads || reply.newest_version < HISTORY_VERSION => Member::HasCell,

@@ -5,9 +5,10 @@ use bramah_machine::SessionId;
 /// What [`Cell::barrier`](crate::Cell::barrier) returns.
 #[derive(Clone, Debug, Default)]
 pub struct Barrier {
-    /// State at this index or later holds everything that was acknowledged before the barrier was asked for.
+    /// State at this index or later contains everything that was acknowledged before the barrier was
+    /// requested.
     pub index: u64,
-    /// Those of the sessions asked about that have ended.
+    /// The requested sessions that have ended.
     pub lapsed: Vec<SessionId>,
     /// See [`LeaseRenewal::granted_ms`].
     pub granted_ms: u32,

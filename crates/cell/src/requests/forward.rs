@@ -302,7 +302,7 @@ impl Unanswered {
             false if sent.outcomes.len() == count => sent.submission.succeed(sent.outcomes),
             _ => {
                 sent.submission.fail(ProposeError::LeaderLost);
-                return Err(Status::invalid_argument("the answer of the leader cannot be read"));
+                return Err(Status::invalid_argument("the leader's response cannot be decoded"));
             }
         }
         Ok(())

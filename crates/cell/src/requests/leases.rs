@@ -158,7 +158,7 @@ impl Table {
             let announcement = Announcement::read(id, session, tenure);
             let is_own = announcement.is_some_and(|it| it.is_own);
             if is_own {
-                tracing::info!(name = %session.client, "answers to KeepAlives are late: leases may be extended");
+                tracing::info!(name = %session.client, "KeepAlive responses are late: leases may be extended");
             }
             // Nothing depends on a new announcement yet.
             let length = if is_own { Duration::ZERO } else { millis(session.lease_ms) };
@@ -414,7 +414,7 @@ impl Leases {
         overdue.truncate(if planted::is(Bug::SessionNeverEnds) { 0 } else { EXPIRIES_A_TICK });
         for id in &overdue {
             if table.ends.get_mut(id).is_some_and(|lease| lease.end(now)) {
-                tracing::info!(session = id.0, term, "the lease of a session ran out");
+                tracing::info!(session = id.0, term, "a session lease expired");
             }
         }
         overdue

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::traced::Traced;
 use crate::error::ProposeError;
 
-/// Called once, with an outcome for each request in their order, or with the reason why there are none. It
-/// runs on the thread of consensus, so it must not block.
+/// Called once, with an outcome for each request in order, or with an error. It runs on the consensus thread,
+/// so it must not block.
 pub type Done = Box<dyn FnOnce(Result<Outcomes, ProposeError>) + Send>;
 
 /// The outcomes of requests.
@@ -17,8 +17,8 @@ pub type Done = Box<dyn FnOnce(Result<Outcomes, ProposeError>) + Send>;
 pub struct Outcomes {
     /// One for each request, in their order.
     pub list: Vec<Outcome>,
-    /// An earlier try may have executed the requests. A refusal because the session has ended is then no
-    /// proof that nothing was done.
+    /// An earlier attempt may have executed the requests. In that case, a refusal because the session has
+    /// ended does not prove that nothing was executed.
     pub tried_before: bool,
 }
 
@@ -101,12 +101,12 @@ impl Requests {
         Ok(())
     }
 
-    /// Has the spans of one of the requests recorded below this one, up to its application.
+    /// Records the spans of one of the requests, until it is applied, as children of this span.
     pub fn trace(&mut self, context: TraceContext) {
         self.traced.add(context);
     }
 
-    /// How many they are.
+    /// The number of requests.
     pub fn len(&self) -> usize {
         self.count as usize
     }
@@ -162,7 +162,7 @@ mod tests {
         let retried = ended(|submission| submission.retried().fail(ProposeError::NotLeader));
         let error = retried.expect_err("it failed");
         assert!(error.may_have_been_done(), "{error}");
-        assert!(error.to_string().contains("earlier try"), "{error}");
+        assert!(error.to_string().contains("earlier attempt"), "{error}");
         let outcomes = ended(|submission| submission.retried().succeed(Vec::new())).expect("it succeeded");
         assert!(outcomes.tried_before);
     }

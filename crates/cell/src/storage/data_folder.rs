@@ -67,13 +67,13 @@ pub enum FolderError {
         path: PathBuf,
         /// The name of the cell that the folder belongs to.
         found_cell: String,
-        /// The number of that cell.
+        /// The ID of that cell.
         found_cell_id: u64,
         /// The replica that the folder belongs to.
         found_replica: u64,
         /// The name of the cell that was expected.
         cell: String,
-        /// The number of the cell that was expected.
+        /// The expected cell ID.
         cell_id: u64,
         /// The replica that was expected.
         replica: u64,
@@ -105,7 +105,7 @@ pub enum FolderError {
     #[error(
         "the data folder {} belongs to replica {} of the cell {}, whose state differed from that of the \
          other replicas at log entry {index}: it is wrong and must not be used. Move the folder away, start \
-         the replica again with {} to have it repaired from the others, and keep the folder to find the cause",
+         the replica again with {} to repair it from the others, and keep the folder to find the cause",
         path.display(), owner.replica, owner.cell, crate::storage::log::REPLACE_OPTION
     )]
     Differs {
@@ -140,10 +140,10 @@ pub enum FolderError {
         /// What is wrong with it.
         what: String,
     },
-    /// The folder was written in a format that this program doesn't know.
+    /// The folder was written in a format that this binary doesn't know.
     #[error(
-        "{} has format {found}, but this program supports formats up to {FORMAT}; start the version of the \
-         program that wrote it, or a later one",
+        "{} has format {found}, but this binary supports formats up to {FORMAT}; start the Bramah release \
+         that wrote it, or a later one",
         path.display()
     )]
     Version {
@@ -162,10 +162,10 @@ pub enum FolderError {
         /// The folder.
         path: PathBuf,
     },
-    /// A new cell was to begin in the folder.
+    /// A new cell was to be created in the folder, but it is not empty.
     #[error(
-        "the folder {} contains {name}, but a cell that begins with a backup needs an empty folder; choose another \
-         one, or move this one away. Nothing was changed",
+        "the folder {} contains {name}, but restoring a cell from a backup needs an empty folder; choose \
+         another one, or move this one away. Nothing was changed",
         path.display()
     )]
     NotEmpty {
@@ -250,7 +250,7 @@ impl Stage {
 pub struct Owner {
     /// The cell's name.
     pub cell: String,
-    /// The cell's number.
+    /// The cell ID.
     pub cell_id: u64,
     /// The replica's number in its cell.
     pub replica: u64,
@@ -351,13 +351,13 @@ impl DataFolder {
         Ok(Self { disk, path: path.to_owned(), owner, lock, new, entrance })
     }
 
-    /// What the replica still has to do before it may take part in everything. `None` means that it has
-    /// forgotten nothing.
+    /// How the replica must still join its cell before it may take part fully. `None` means that no such step
+    /// remains.
     pub fn entrance(&self) -> Option<Entrance> {
         self.entrance
     }
 
-    /// Records that the replica takes part in everything from now on. Blocks.
+    /// Records that the replica takes part fully from now on. Blocks.
     pub fn entered(&self) -> io::Result<()> {
         match self.disk.remove(&self.path.join(REPLACING)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -465,7 +465,7 @@ fn close_to_others(disk: &dyn Disk, path: &Path) {
         Err(error) => tracing::warn!(
             %folder,
             %error,
-            "all users of this machine may be able to read the data folder, whatever the ACLs say, and this \
+            "all users of this machine may be able to read the data folder, regardless of the ACLs, and this \
              process cannot change that: make the user that runs it the owner of the folder with `chown -R`, \
              and then run `chmod o= {folder}`"
         ),

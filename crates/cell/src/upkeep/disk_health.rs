@@ -73,16 +73,16 @@ impl DiskHealth {
     /// For the status: what is wrong with the disk, or with the files on it. `free` is its free space, if
     /// that is known.
     pub(crate) fn trouble(&self, free: Option<u64>) -> Option<String> {
-        const FREE_SOME: &str = "free some space, and the replica continues by itself";
+        const FREE_SOME: &str = "free some space, and the replica continues automatically";
         if let Space::Short { free, needed } = self.log.space() {
             return Some(format!(
-                "the disk is full: it has {free} bytes free and needs {needed}, and this replica takes no writes: {FREE_SOME}"
+                "the disk is full: it has {free} bytes free and needs {needed}, and this replica accepts no writes: {FREE_SOME}"
             ));
         }
         if let Some(Space::Short { free, needed }) = self.log.shortage().filter(is_full) {
             return Some(format!(
                 "the disk is full: it has {free} bytes free and needs {needed}, and this replica will soon \
-                 take no writes: {FREE_SOME}"
+                 stop accepting writes: {FREE_SOME}"
             ));
         }
         if self.snapshots.waits_for_room() {
@@ -133,7 +133,7 @@ fn is_full(shortage: &Space) -> bool {
 }
 
 fn slow(waited: Duration) -> String {
-    format!("the disk is slow: the log has waited for it for {} ms", waited.as_millis())
+    format!("the disk is slow: the log has been waiting for {} ms", waited.as_millis())
 }
 
 /// Runs for as long as it is polled.
@@ -156,8 +156,8 @@ fn warn_if_slow(sync: Duration, warned: &mut Option<Instant>) {
         tracing::warn!(
             sync_ms = sync.as_millis() as u64,
             "the disk syncs slowly, and every write waits for it: put the data folder on a disk that syncs \
-             within 10 ms, such as a local SSD, or take other load off this disk. A cell works with up to \
-             500 ms"
+             within 10 ms, such as a local SSD, or reduce other load on this disk. A cell tolerates sync \
+             times of up to 500 ms"
         );
     }
 }
@@ -172,7 +172,7 @@ async fn hand_over(replica: &Replica, problem: &DiskProblem) -> Duration {
             tracing::warn!(
                 problem = problem.text,
                 successor,
-                "the disk of this leader is full or slow: handing over leadership"
+                "this leader's disk is full or slow: handing over leadership"
             );
             replica.leader_transfer.hand_over_to(successor).await;
             HAND_OVER_PAUSE

@@ -39,7 +39,7 @@ pub(crate) async fn store_addresses(
         let owner = Arc::clone(&replica);
         if let Err(error) = disk::run(&replica.world.disk, move || owner.folder.store_addresses(&text)).await
         {
-            tracing::warn!(%error, "cannot store the addresses of the members, so a restart will need DNS");
+            tracing::warn!(%error, "cannot store the member addresses, so a restart will need DNS");
             found.mark_changed();
             sleep(RETRY_PAUSE).await;
         }

@@ -26,14 +26,15 @@ const MAX_LINK_ALLOWANCE: Duration = Duration::from_secs(2);
 /// commits while it waits for a vote to be stored.
 const HUNG_DISK: Duration = Duration::from_secs(3);
 
-/// This replica has been unable to keep its state current for longer than an election takes. Its clients should use
-/// another replica. The text is a sentence for people.
+/// This replica has been unable to keep its state current for longer than an election takes. Its clients
+/// should use another replica. It displays as a human-readable sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outage {
     /// What is wrong.
     pub cause: OutageCause,
-    /// It has lasted for some seconds, so even clients that are in no hurry should move.
+    /// The outage has lasted for several seconds, so even clients that can wait should switch to another
+    /// replica.
     pub is_lasting: bool,
 }
 
@@ -43,14 +44,15 @@ pub struct Outage {
 pub enum OutageCause {
     /// It knows no leader.
     NoLeader,
-    /// It has a leader, but its disk does not take the entries.
+    /// It has a leader, but cannot write the entries to its disk.
     Disk,
     /// It has a leader, but the committed entries do not arrive.
     MissingEntries,
 }
 
 impl Outage {
-    /// Whether the replica has a leader and applies no entries. The rest of the cell is probably well then.
+    /// Whether the replica has a leader but is not applying entries. In that case the rest of the cell is
+    /// probably healthy.
     pub fn is_stall(&self) -> bool {
         self.cause != OutageCause::NoLeader
     }
@@ -60,9 +62,10 @@ impl fmt::Display for Outage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self.cause {
             OutageCause::NoLeader => "this replica knows no leader",
-            OutageCause::Disk => "this replica applies no entries, because its disk hangs or is full",
+            OutageCause::Disk => "this replica is not applying entries, because its disk is stalled or full",
             OutageCause::MissingEntries => {
-                "this replica applies no entries, because it waits for them or for a snapshot from the leader"
+                "this replica is not applying entries, because it is waiting for them or for a snapshot from \
+                 the leader"
             }
         })
     }
@@ -172,8 +175,10 @@ pub(crate) async fn watch_outage(replica: Arc<Replica>, published: watch::Sender
 /// A missing leader is logged where its cause is known.
 fn log_change(before: Option<Outage>, now: Option<Outage>) {
     match (before.filter(Outage::is_stall), now) {
-        (None, Some(outage)) if outage.is_stall() => tracing::warn!("{outage}; its clients are told to move"),
-        (Some(_), None) => tracing::info!("this replica applies entries again"),
+        (None, Some(outage)) if outage.is_stall() => {
+            tracing::warn!("{outage}; its clients are told to use another replica")
+        }
+        (Some(_), None) => tracing::info!("this replica is applying entries again"),
         _ => {}
     }
 }

@@ -105,9 +105,10 @@ pub(crate) async fn stop_if_wrong(replica: Arc<Replica>, digests: Arc<StateDiges
     let DifferRequest { index, digest, majority, agree, answered, .. } = report.unwrap_or_default();
     let (id, folder) = (replica.id(), replica.folder.path().display());
     let why = format!(
-        "the state of replica {id} is wrong: after log entry {index} its digest is {digest:016x}, but {agree} of the \
-         {answered} replicas compared have {majority:016x}. Move the data folder {folder} away, start the replica again \
-         with {REPLACE_OPTION} to have it repaired from the others, and keep the folder to find the cause"
+        "the state of replica {id} is wrong: after log entry {index} its digest is {digest:016x}, but \
+         {agree} of the {answered} replicas compared have {majority:016x}. Move the data folder {folder} \
+         away, start the replica again with {REPLACE_OPTION} to repair it from the others, and keep the \
+         folder to find the cause"
     );
     replica.end_as_wrong(index, why);
 }

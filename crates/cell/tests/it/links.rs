@@ -148,7 +148,7 @@ async fn a_replica_says_why_it_has_no_leader() {
     for part in [
         format!("the last leader, replica {gone}, refuses connections"),
         format!("replica {gone} at r{gone}.test:7000 is unreachable: the connection was refused"),
-        format!("replica {silent} at r{silent}.test:7000 is unreachable: there was no answer"),
+        format!("replica {silent} at r{silent}.test:7000 is unreachable: there was no response"),
     ] {
         assert!(why.contains(&part), "{why}");
     }

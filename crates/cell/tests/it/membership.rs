@@ -104,7 +104,7 @@ async fn a_replica_joins_votes_and_leaves() {
     trio.start_replica(4).await.expect("it finds its cell");
     until("it says what it waits for", || {
         let trouble = trio.cell(4).status().trouble;
-        trouble.starts_with("joining: waits to be added") && trouble.contains("bramah member add 4=")
+        trouble.starts_with("joining: waiting to be added") && trouble.contains("bramah member add 4=")
     })
     .await;
     let status = trio.cell(4).status();
@@ -578,7 +578,7 @@ async fn a_new_cell_starts_with_a_majority() {
     trio.start_replica(1).await.expect("an empty folder");
     tokio::time::sleep(founding_wait * 3).await;
     let status = trio.cell(1).status();
-    assert!(status.trouble.starts_with("new: asks the other members"), "{status:?}");
+    assert!(status.trouble.starts_with("new: asking the other members"), "{status:?}");
     trio.start_replica(2).await.expect("an empty folder");
     add(trio.cell(1), "two of three", 1).await.expect("two are a majority");
     trio.start_replica(3).await.expect("an empty folder");

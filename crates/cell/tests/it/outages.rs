@@ -43,7 +43,7 @@ async fn a_follower_that_gets_heartbeats_but_no_entries_is_stalled() {
     let (leader, follower) = (&cell.replicas[0], &cell.replicas[1]);
     cell.wires.set(leader.id, follower.id, Path { largest: Some(1_000), ..Path::default() });
     assert_eq!(outage_within(MS * 2_000, leader, follower).await, OutageCause::MissingEntries);
-    assert!(follower.cell.status().trouble.contains("applies no entries"));
+    assert!(follower.cell.status().trouble.contains("is not applying entries"));
     cell.wires.heal();
     let mut outage = follower.cell.outage();
     timeout(LIMIT, outage.wait_for(Option::is_none)).await.expect("it ends").expect("it runs");

@@ -100,8 +100,7 @@ async fn a_new_cell_works_at_the_version_of_its_founders() {
 
     drop(silent);
     start(&mut trio, 3, OLDEST_VERSION).await.expect("an empty folder");
-    let is_refused =
-        || trio.cell(3).status().trouble.contains("with the program that the other replicas run");
+    let is_refused = || trio.cell(3).status().trouble.contains("with the binary that the other replicas run");
     until("it says why it is not let in", is_refused).await;
     restart(&mut trio, 3, NEWEST_VERSION).await;
     trio.take_part().await;
@@ -156,7 +155,7 @@ async fn old_programs_are_kept_out() {
     let mut trio = Trio::start(Tuning::default()).await;
     wait_for_newest(&trio).await;
     add(trio.cell(1), "before", 1).await.expect("a majority runs");
-    let too_old = |text: &str| text.contains("with the program that the other replicas run");
+    let too_old = |text: &str| text.contains("with the binary that the other replicas run");
 
     let at = trio.follower_id().await;
     start(&mut trio, 4, OLDEST_VERSION).await.expect("it finds its cell");

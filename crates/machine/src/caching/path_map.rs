@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use crate::Path;
 
-/// A value for each of some paths.
+/// A map from paths to values.
 #[derive(Debug)]
 pub struct PathMap<V>(BTreeMap<Box<str>, V>);
 
@@ -31,7 +31,7 @@ impl<V> PathMap<V> {
         self.0.entry(path.as_str().into()).or_insert_with(new)
     }
 
-    /// Takes the value of a path out.
+    /// Removes the value of a path.
     pub fn remove(&mut self, path: &Path) -> Option<V> {
         self.0.remove(path.as_str())
     }

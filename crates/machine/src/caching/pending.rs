@@ -170,7 +170,7 @@ impl PendingWrites {
         }
     }
 
-    /// Adds requests without looking at them, which is only right while nothing is cached.
+    /// Adds requests without examining them. This is correct only while nothing is cached.
     pub fn add_unexamined(&mut self) {
         self.unexamined += 1;
     }

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Answer, Outcome, SessionId, State};
 
-/// Says up to which number the clients of these sessions have received the answers to their commands. The
-/// replicas send this for sessions that only send KeepAlives: a numbered command of the session confirms
-/// answers by itself.
+/// Confirms that the clients of these sessions have received the responses to their commands up to a number.
+/// Replicas send this for sessions that send only KeepAlives; a session's numbered commands carry their own
+/// confirmation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmAnswers {
     /// The sessions, each with the highest number that its client has confirmed.

@@ -22,8 +22,8 @@ impl DeclareCache {
 }
 
 impl State {
-    /// Refuses caching in a cell whose version does not have it. A front asks before it proposes [`DeclareCache`],
-    /// because the programs of earlier versions cannot read that command.
+    /// Refuses caching if the cell version does not support it. A front end calls this before it proposes
+    /// [`DeclareCache`], because older binaries cannot decode that command.
     pub fn check_caching(&self) -> Result<(), Refusal> {
         match self.version {
             CACHING_VERSION.. => Ok(()),

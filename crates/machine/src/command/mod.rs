@@ -33,7 +33,7 @@ pub use txn::{Comparison, Guard, Txn, TxnOperation};
 use crate::keyspace::Call;
 use crate::session::Identity;
 
-/// A command and its sender. The cell does it exactly once.
+/// A command and its sender. The cell executes it exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// Distinguishes a retry from a new command.
@@ -43,7 +43,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// Whether the state can distinguish a copy of this request from a new one, so that it may be sent again.
+    /// Whether the state can distinguish a duplicate of this request from a new one, so that it may be sent
+    /// again.
     pub fn recognises_copies(&self) -> bool {
         self.identity.recognises_copies() || matches!(self.command, Command::Keyspace(_))
     }
@@ -91,15 +92,15 @@ pub enum Command {
     SetQuota(SetQuota),
     /// Deletes a node and everything below it.
     DeleteTree(DeleteTree),
-    /// Checks guards and does several operations, all or none.
+    /// Checks guards and executes several operations atomically.
     Txn(Txn),
-    /// Changes nothing, but time passes, so that lock-delays end. Only the leader sends it.
+    /// Only advances the cell time, so that lock-delays end. Only the leader sends it.
     PassTime,
-    /// Raises the version of the rules from here on. Only the leader sends it.
+    /// Raises the cell version from this point on. Only the leader sends it.
     RaiseVersion(RaiseVersion),
     /// Forgets answers that clients have received. Only replicas send it.
     ConfirmAnswers(ConfirmAnswers),
-    /// Changes the keyspace. It has no session and no key, because it recognises its copies itself.
+    /// Changes the keyspace. It has no session and no key, because it does its own deduplication.
     Keyspace(Box<Call>),
     /// Allows a session to cache a subtree.
     DeclareCache(DeclareCache),

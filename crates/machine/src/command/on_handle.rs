@@ -8,7 +8,7 @@ use crate::acl::AclNames;
 use crate::caller::Caller;
 use crate::{Delete, Event, HandleId, Increment, Outcome, Path, ResetCounter, SetAcl, SetContents, State};
 
-/// Does an operation on the node on which a handle is open.
+/// Executes an operation on a handle's node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnHandle {
     /// The handle.
@@ -31,9 +31,9 @@ pub enum Verb {
     Increment {
         /// The number to add.
         delta: i64,
-        /// Minimum of the result.
+        /// The minimum allowed result.
         floor: Option<i64>,
-        /// Maximum of the result.
+        /// The maximum allowed result.
         ceiling: Option<i64>,
     },
     /// See [`ResetCounter`].

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Answer, HISTORY_VERSION, History, Identity, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
 
-/// Raises the version of the rules, beginning within this entry. The leader sends it once every member
-/// supports the version: a replica that does not cannot read the entry, and stops.
+/// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
+/// version: a replica that does not cannot read the entry, and stops.
 ///
 /// From [`HISTORY_VERSION`] on, the request has [an identity](RaiseVersion::identity) with a random number, which
 /// becomes the id of the cell's [`History`] unless it has one.

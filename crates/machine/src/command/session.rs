@@ -12,7 +12,7 @@ use crate::{
     SECRET_BYTES, Session, SessionId, State,
 };
 
-/// Opens a session. Its identity is a key, so that a retry finds the session that the first try opened.
+/// Opens a session. Its identity is a key, so that a retry finds the session that the first attempt opened.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
     /// The lease in milliseconds (guarantee S-2), from [`MIN_LEASE_MS`] to [`MAX_LEASE_MS`].

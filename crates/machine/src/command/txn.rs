@@ -11,7 +11,7 @@ use crate::{
     Path, Refusal, ResetCounter, Sequencer, SetAcl, SetContents, State, TxnPart,
 };
 
-/// Does the operations of `then` if all guards hold, and those of `otherwise` if not. If one of them is
+/// Executes the operations of `then` if all guards hold, and those of `otherwise` if not. If one of them is
 /// refused, none takes effect. All changes have the same revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {

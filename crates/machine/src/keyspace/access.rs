@@ -14,12 +14,12 @@ use crate::acl::Principal;
 /// The name of the ACL that opens the keyspace in a cell that has ACLs.
 pub const ACL: &str = "etcd";
 
-/// What a token says whose signature is valid.
+/// The claims of a token whose signature is valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// The name of the user.
     pub user: String,
-    /// The revision of Auth at which the password was checked.
+    /// The Auth revision at which the password was checked.
     pub revision: u64,
 }
 

@@ -13,7 +13,7 @@ use super::key_range::KeyRange;
 /// The name of the user, and of the role, that may do everything.
 pub const ROOT: &str = "root";
 
-/// Maximum length of the name of a user or role, and of the hash of a password.
+/// Maximum length of a user name, role name or password hash.
 pub const MAX_NAME_BYTES: usize = 1_024;
 /// Maximum number of users, and of roles.
 const MAX_NAMES: usize = 100_000;
@@ -40,7 +40,7 @@ pub struct Auth {
 /// A user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// The hash of the password by bcrypt; `None` if the user signs in only by certificate.
+    /// The bcrypt password hash; `None` if the user signs in only by certificate.
     pub password: Option<Bytes>,
     /// The roles, in their order.
     pub roles: Vec<String>,

@@ -24,25 +24,26 @@ const MAX_ALARMS: usize = 64;
 /// An import without a step for this long is abandoned.
 const IMPORT_SILENCE_MS: u64 = 30_000;
 
-/// An operation on the keyspace, as a replica sends it for a client or for itself.
+/// A keyspace operation, which a replica sends for a client or for itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    /// Tells a copy from a new call, and says who wants the reply.
+    /// Distinguishes a duplicate from a new call, and identifies the replica that wants the reply.
     pub origin: Origin,
-    /// The token that the client has shown.
+    /// The token that the client presented.
     pub token: Option<Token>,
     /// What to do.
     pub operation: Operation,
 }
 
-/// Which call of which replica this is.
+/// Identifies a call and the replica that sent it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// A random number that the replica has chosen when it started.
     pub sender: u64,
     /// The number of the call, from 1.
     pub number: u64,
-    /// The replica no longer waits for calls up to this number. Those that were not done yet never are.
+    /// The replica no longer waits for calls up to this number. Any of them that have not been executed yet
+    /// never will be.
     pub settled: u64,
 }
 
@@ -54,7 +55,7 @@ pub enum Operation {
     Step(Step),
     /// A transaction.
     Txn(Txn),
-    /// Forgets the history before a revision.
+    /// Discards the history before a revision.
     Compact(i64),
     /// Grants a lease.
     Grant {
@@ -65,7 +66,7 @@ pub enum Operation {
     },
     /// Ends a lease, and deletes its keys.
     Revoke(i64),
-    /// Gives a lease its whole time to live again.
+    /// Resets a lease to its full time to live.
     Renew(i64),
     /// Changes users or roles.
     Auth(AuthChange),
@@ -75,9 +76,9 @@ pub enum Operation {
     Import(u64, ImportStep),
     /// Sets the key that signs tokens, if Auth is enabled and has none. Only replicas send it.
     SetTokenKey([u8; 32]),
-    /// Lets the time pass, sweeps compacted versions, and abandons a silent import. Only replicas send it.
+    /// Advances the time, sweeps compacted versions, and abandons an inactive import. Only replicas send it.
     Upkeep {
-        /// Also end some of the leases that are over.
+        /// Also revoke some of the expired leases.
         ends_leases: bool,
         /// First compact up to this revision, unless that was done.
         compacts_to: Option<i64>,
@@ -93,11 +94,11 @@ pub enum ImportStep {
     Add(Vec<Record>),
     /// Opens the keyspace.
     Finish(Totals),
-    /// Gives up.
+    /// Aborts the import.
     Abandon,
 }
 
-/// What applying calls leaves for the replica itself.
+/// The results of applying calls that are local to this replica.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// The [`Origin::sender`] of this replica.

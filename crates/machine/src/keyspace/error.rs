@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-/// A refusal, which changed nothing. Clients of etcd recognise errors by these texts, after `etcdserver: `.
+/// A refusal, which changed nothing. etcd clients recognise errors by these texts, after `etcdserver: `.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the texts describe the variants")]
 pub enum Error {

@@ -21,7 +21,7 @@ pub(super) const LEASE_BYTES: u64 = 96;
 pub struct Lease {
     /// For how many seconds it is granted and renewed.
     pub ttl: i64,
-    /// When it ends, by the time of the cell.
+    /// When it expires, in cell time.
     pub ends_ms: u64,
 }
 

@@ -37,7 +37,7 @@ pub(crate) use txn::COMPARES_PER_ENTRY;
 pub use txn::{Applied, Branches, Compare, Delete, Put, Read, Reply, Step, Target, Txn};
 pub use version::{KeyEvent, Version};
 
-/// The version of the rules from which a cell has a keyspace.
+/// The first cell version that has a keyspace.
 pub const SINCE_VERSION: u32 = 3;
 
 /// Maximum size of an encoded request with a [`Call`]: etcd's 1.5 MiB, and room for the other fields.
@@ -49,7 +49,7 @@ pub const MAX_LARGE_CALL_BYTES: usize = (10 * 1024 + 64) << 10;
 /// Maximum size of the keyspace, with its history, unless the root directory has a quota of bytes.
 pub const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
-/// The keyspace of a cell. A clone copies pointers, and does not change any more.
+/// The keyspace of a cell. Cloning copies only pointers, and a clone is not affected by later changes.
 #[derive(Clone, Debug, Default)]
 pub struct Keyspace {
     pub(crate) store: Store,
@@ -65,7 +65,7 @@ pub struct Keyspace {
 pub struct Alarm {
     /// The member that it names.
     pub member: u64,
-    /// Whether it says that the data is corrupt, and not that there is no space.
+    /// Whether it is a corruption alarm, as opposed to a no-space alarm.
     pub is_corruption: bool,
 }
 
@@ -97,7 +97,7 @@ impl Keyspace {
         self.alarms.iter().copied()
     }
 
-    /// Whether an import is under way, during which nobody may use the keyspace.
+    /// Whether an import is in progress. Nobody may use the keyspace during an import.
     pub fn is_importing(&self) -> bool {
         self.import.is_some()
     }

@@ -38,7 +38,7 @@ pub struct Query {
     pub created: (i64, i64),
 }
 
-/// What a read is sorted by. Keys that are equal in this stay in their own order.
+/// The sort field of a read. Keys that are equal in this field stay in key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortTarget {
     /// The key.
@@ -71,7 +71,7 @@ impl Query {
         self.modified != (0, 0) || self.created != (0, 0)
     }
 
-    /// Whether the keys come in their own order.
+    /// Whether the results are in key order.
     pub fn is_in_key_order(&self) -> bool {
         self.sort_by == SortTarget::Key && !self.descending
     }
@@ -93,12 +93,12 @@ impl Query {
     }
 }
 
-/// A read that may be too long for the thread that began it.
+/// A read that may be too long to finish on the thread that began it.
 #[derive(Clone, Debug)]
 pub enum Reading {
-    /// It was short.
+    /// The read was short and is complete.
     Done(Found),
-    /// It is still to be done, in this store and at this revision.
+    /// The read must still be run, on this store and at this revision.
     Deferred(Store, i64),
 }
 

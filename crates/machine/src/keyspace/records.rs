@@ -15,7 +15,7 @@ const MAX_IMPORTED: i64 = 1 << 56;
 pub enum Record {
     /// A version of a key. Versions come in the order of their revisions.
     Version(Version),
-    /// A lease, which begins anew where it is imported.
+    /// A lease. Its time to live restarts on import.
     Lease {
         /// Its id.
         id: i64,
@@ -28,7 +28,7 @@ pub enum Record {
     Role(String, Role),
 }
 
-/// What a keyspace has besides its records.
+/// The keyspace's metadata besides its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// The revision of the latest change.
@@ -51,7 +51,7 @@ impl Keyspace {
         versions.chain(leases).chain(users).chain(roles)
     }
 
-    /// What it has besides its records.
+    /// The keyspace's metadata besides its records.
     pub fn totals(&self) -> Totals {
         Totals {
             revision: self.store.revision,

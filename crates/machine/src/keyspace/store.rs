@@ -20,7 +20,7 @@ const SHORTCUT: u32 = 256;
 /// The position of versions that were swept before the store was read from a snapshot.
 const SWEPT: u64 = 0;
 
-/// All keys, and what they were at each revision since the compaction.
+/// All keys, with their versions since the last compaction.
 #[derive(Clone, Debug)]
 pub struct Store {
     keys: OrdMap<Bytes, Key>,
@@ -114,7 +114,7 @@ impl Store {
         })
     }
 
-    /// What a key is now.
+    /// The current version of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Arc<Version>> {
         self.keys.get(key).filter(|key| key.is_live).map(|key| &key.newest)
     }
@@ -125,7 +125,8 @@ impl Store {
         from.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
     }
 
-    /// The revision at which a read takes place that asks for this one; 0 or less stands for the newest.
+    /// Resolves a requested revision to the revision at which the read takes place; 0 or less means the
+    /// newest.
     pub fn readable(&self, revision: i64) -> Result<i64, Error> {
         match revision {
             ..=0 => Ok(self.revision),

@@ -56,7 +56,7 @@ pub struct Compare {
     pub range: KeyRange,
     /// What is compared, and with what.
     pub target: Target,
-    /// Whether the condition holds if the key has less than the target, the same, and more.
+    /// Whether the condition holds when the key's field is less than, equal to, and greater than the target.
     pub holds_if: [bool; 3],
 }
 
@@ -84,7 +84,7 @@ pub enum Step {
     Nested(u32),
 }
 
-/// Conditions, and what to do if all of them hold, and otherwise.
+/// Conditions, with the steps to execute if all of them hold and the steps to execute otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the line above describes the fields")]
 pub struct Branches {
@@ -204,7 +204,7 @@ impl Txn {
         self.0.get(index as usize).filter(|_| depth < MAX_DEPTH).ok_or(Error::TooManyOperations)
     }
 
-    /// Refuses a caller that may not make every comparison and do every step, whichever are chosen.
+    /// Refuses a caller that lacks permission for any comparison or step, in any branch.
     pub fn permit(&self, access: &Access<'_>) -> Result<(), Error> {
         if access.is_unlimited() {
             return Ok(());
@@ -293,7 +293,7 @@ impl Context<'_> {
 }
 
 impl Keyspace {
-    /// Does a transaction whose steps only read. Call it on a clone if it [compares ranges](Txn::compares_ranges).
+    /// Executes a read-only transaction. Call it on a clone if it [compares ranges](Txn::compares_ranges).
     pub fn read_txn(&self, txn: Txn) -> Result<Applied, Error> {
         let mut context = Context {
             replies: true,

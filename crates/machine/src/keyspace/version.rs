@@ -23,7 +23,7 @@ pub struct Version {
     pub created: i64,
     /// How often the key was put since it was created; 0 for a deletion.
     pub puts: i64,
-    /// The lease with which the key ends; 0 for none.
+    /// The lease that the key is attached to; 0 for none.
     pub lease: i64,
 }
 
@@ -46,8 +46,8 @@ pub(super) fn bytes_of(key: &[u8], value: &[u8]) -> u64 {
 /// A change of a key, as watches report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyEvent {
-    /// What the key is after the change.
+    /// The key's version after the change.
     pub version: Arc<Version>,
-    /// What it was before; `None` if it did not exist, or if that is compacted.
+    /// The key's previous version; `None` if it did not exist or has been compacted.
     pub previous: Option<Arc<Version>>,
 }

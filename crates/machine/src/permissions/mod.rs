@@ -85,8 +85,8 @@ impl State {
 }
 
 impl Permissions<'_> {
-    /// Refuses a principal that may not change the members of the cell. This needs the right to change the
-    /// ACL of `/`.
+    /// Refuses a principal that may not change the cell's membership. This needs the right to change the ACL
+    /// of `/`.
     pub fn permit_administration(&self) -> Result<(), Refusal> {
         self.permit(&Path::root(), RequiredRight::existing(Right::ChangeAcl))
     }
@@ -97,8 +97,8 @@ impl Permissions<'_> {
         true
     }
 
-    /// Whether the principal may have a copy of the whole state, which contains all nodes, whatever their ACLs
-    /// say. Once any node has ACL names, or etcd's Auth is enabled, only a superuser may.
+    /// Whether the principal may have a copy of the whole state, which contains all nodes, regardless of
+    /// their ACLs. Once any node has ACL names, or etcd's Auth is enabled, only a superuser may.
     pub fn may_read_everything(&self) -> bool {
         !(self.state.uses_acls() || self.state.keyspace.auth().is_enabled()) || self.principal.is_superuser()
     }

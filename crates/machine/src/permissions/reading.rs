@@ -80,10 +80,10 @@ impl<'a> Permissions<'a> {
         handles.filter(move |handle| all || permissions.may_read_now(&handle.path))
     }
 
-    /// Whether a watch reports an event. `newest` are the latest ACL names of the node in any event; for a
-    /// deleted node, those that it had then. The principal needs the right by these, by those at the time of
-    /// the event, and by the present ones if the node still exists. So nobody hears of anything that was
-    /// hidden then or has been hidden since.
+    /// Whether a watch may report an event. `newest` holds the node's latest ACL names from any event; for a
+    /// deleted node, those at its deletion. The principal needs the read right under these names, under the
+    /// names at the time of the event, and under the current names if the node still exists. This ensures
+    /// that no event reveals anything that was hidden then or has been hidden since.
     pub fn may_hear(&self, event: &Event, newest: &AclNames) -> bool {
         match event.change {
             Change::Created { .. }
@@ -217,10 +217,10 @@ impl Readable<'_> {
         Ok((entries, more))
     }
 
-    /// The quota of a directory, and how much it contains. Principals in the ACL for changing the directory's
-    /// ACL, and so its quota, get all numbers; others get those of the nodes that they may read. This scans
-    /// everything below the directory: call it on a clone of the state, not on the thread that applies
-    /// entries.
+    /// The quota of a directory, and how much it contains. Principals that may change the directory's ACL,
+    /// and therefore its quota, get the full usage. Others get the usage of the nodes that they may read.
+    /// This scans everything below the directory: call it on a clone of the state, not on the thread that
+    /// applies entries.
     ///
     /// # Errors
     /// If the directory does not exist.

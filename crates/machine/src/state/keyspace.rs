@@ -8,7 +8,7 @@ use crate::keyspace::{
 use crate::{Answer, Outcome, Path, Refusal};
 
 impl State {
-    /// The keyspace, whoever asks. Fronts use [`State::keyspace_access`] first.
+    /// The keyspace, without a permission check. Front ends call [`State::keyspace_access`] first.
     pub fn keyspace(&self) -> &Keyspace {
         &self.keyspace
     }
@@ -42,7 +42,7 @@ impl State {
         self.keyspace_access(&Principal::anonymous(), None).is_ok()
     }
 
-    /// Maximum of [`Keyspace::bytes`]: what the tree leaves of the quota of the root.
+    /// Maximum of [`Keyspace::bytes`]: the part of the root's quota that the tree does not use.
     pub fn keyspace_quota(&self) -> u64 {
         let quotas = &self.tree.quotas;
         let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();

@@ -46,7 +46,7 @@ impl State {
         below.filter_map(|(_, instance)| self.locks.table.get(instance)).map(|lock| &**lock)
     }
 
-    /// The time of the cell at which the next lock-delay ends. The leader proposes a command then.
+    /// The cell time at which the next lock-delay ends. The leader proposes a command then.
     pub fn next_lock_delay_ms(&self) -> Option<u64> {
         self.locks.delays.get_min().map(|(end, _)| *end)
     }

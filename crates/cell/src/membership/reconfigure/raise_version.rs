@@ -55,9 +55,9 @@ pub(crate) async fn raise_version_when_possible(
         }
         versions.note_attempt();
         match raised {
-            Ok(version) => tracing::info!(version, "the cell now works at a newer version"),
+            Ok(version) => tracing::info!(version, "the cell version was raised"),
             Err(NotRaised::Passing(error)) => {
-                tracing::debug!(%error, "the version of the cell is not raised now");
+                tracing::debug!(%error, "the cell version cannot be raised yet");
             }
             Err(reason) if logged.as_ref() != Some(&reason) => {
                 let version = versions.current();
@@ -78,7 +78,7 @@ pub(crate) async fn raise_version_when_possible(
 enum NotRaised {
     /// The programs of some members support no newer version, or some members don't answer.
     #[error(
-        "the programs of replicas {old:?} support no newer version, and replicas {silent:?} do not answer"
+        "the binaries of replicas {old:?} support no newer version, and replicas {silent:?} do not answer"
     )]
     Members { old: Ids, silent: Ids },
     /// Something that passes, so it is worth trying again.

@@ -55,7 +55,7 @@ impl Reconfiguration {
         match (self.standing(id), known.or_else(|| self.away(id))) {
             (Standing::Removed, _) => Err(removed(id)),
             (Standing::Voter, _) => Err(Status::already_exists(format!(
-                "replica {id} already votes, but the folder of this one is empty: was it lost? Then start it with --replace"
+                "replica {id} is already a voter, but this replica's data folder is empty: if the data was lost, start it with --replace"
             ))),
             (_, Some(member)) => self.restart(id, member).await,
             (_, None) => Err(no_member(id)),

@@ -72,7 +72,7 @@ impl Peer {
         let looked = disk::run(&self.network.disk, move || Ok(snapshots.look_for_damage(&file))).await;
         match looked {
             Ok(Some(damage)) => {
-                tracing::error!(member, damage, "cannot send a snapshot; check the disk of this replica");
+                tracing::error!(member, damage, "cannot send a snapshot; check this replica's disk");
             }
             _ => {
                 tracing::warn!(member, path, %refusal, "a member cannot receive a snapshot that is intact here")

@@ -61,10 +61,7 @@ impl PeerNetwork {
             }
         };
         if timeout(limit, prepared).await.is_err() {
-            tracing::info!(
-                ?ready,
-                "the disks of the other voters are slow: handing over leadership nevertheless"
-            );
+            tracing::info!(?ready, "the other voters' disks are slow: handing over leadership anyway");
         }
     }
 

@@ -29,8 +29,8 @@ pub(crate) struct Tenure {
     pub(crate) predecessor: Option<LeaderId>,
 }
 
-/// Whether this is no client's session, but one by which a leader announces that leases may have grown. It
-/// ends at most a minute after the last lease grew.
+/// Whether this session is a leader's announcement that leases may have been extended, and not a client
+/// session. It ends at most a minute after the last lease extension.
 pub fn is_announcement(session: &Session) -> bool {
     session.principal.name() == ANNOUNCER && session.lease_ms == MAX_LEASE_MS
 }

@@ -51,7 +51,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Creates a folder and its parents. It may exist already. Only the owner may enter a new one.
     fn create_directory(&self, path: &Path) -> io::Result<()>;
 
-    /// The same for a folder inside one of the replica's: the new folder admits those whom the parent admits.
+    /// Creates a subfolder in one of the replica's folders. It is accessible to the same users as its parent.
     fn create_directory_within(&self, path: &Path) -> io::Result<()> {
         self.create_directory(path)
     }
@@ -84,8 +84,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Starts a worker. It gets a first turn now, and another one after each [`Wake::wake`].
     fn start(&self, name: &str, worker: Box<dyn Worker>) -> io::Result<Arc<dyn Wake>>;
 
-    /// How long a reader's next call takes on a disk whose calls don't block. A simulated disk needs time
-    /// too.
+    /// The delay of a reader's next call on a disk whose calls don't block. A simulated disk uses this to
+    /// model latency.
     fn latency(&self) -> Duration {
         Duration::ZERO
     }
@@ -118,14 +118,14 @@ pub trait DiskFile: Send + Sync + 'static {
 
 /// Holds a lock until dropped.
 pub trait Lock: Send + Sync {
-    /// Writes a note into the locked file for those who find it locked.
+    /// Writes a note into the locked file, for other processes that fail to lock it.
     fn note(&self, text: &str) -> io::Result<()>;
 }
 
 /// Work that is done in turns, by one caller at a time, outside async tasks.
 pub trait Worker: Send + 'static {
-    /// Does the work that there is. `rested` means that the time for which the last turn asked has passed
-    /// without anybody waking the worker.
+    /// Does the pending work. `rested` means that the timeout which the last turn requested has passed
+    /// without a wake-up.
     fn turn(&mut self, rested: bool) -> Turn;
 }
 
@@ -195,7 +195,7 @@ pub(crate) fn advice(error: &io::Error) -> &'static str {
     }
 }
 
-/// Whether an error means that the disk is full, which may pass, unlike other failures of a disk.
+/// Whether an error means that the disk is full. Unlike other disk failures, this may be temporary.
 pub fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -57,7 +57,7 @@ impl Disk for RealDisk {
             return Ok(false);
         }
         if mode & STICKY != 0 {
-            return Err(io::Error::other("its sticky bit shows that it is a folder for all users"));
+            return Err(io::Error::other("its sticky bit shows that the folder is shared by all users"));
         }
         std::fs::set_permissions(path, Permissions::from_mode(mode & !OF_OTHERS))?;
         Ok(true)

@@ -94,7 +94,7 @@ impl Control {
                 return Err(LogError::damaged(&path, 0, "no copy of the vote matches its checksum"));
             }
             (first, second) => {
-                tracing::warn!(path = %path.display(), "one of the two pages of the control file was damaged or written only in part; using the other one");
+                tracing::warn!(path = %path.display(), "one of the two control file pages was damaged or only partly written; using the other one");
                 first.map(|first| (0, first)).or(second.map(|second| (1, second))).expect("one is whole")
             }
         };
@@ -222,7 +222,7 @@ fn read_copy(
     }
     check_owner(path, identity, field(0), field(1))?;
     if [2, 3, 4, 8].into_iter().any(|number| field(number) > MAX_COUNT) {
-        return Err(LogError::damaged(path, offset, "a number is impossibly large"));
+        return Err(LogError::damaged(path, offset, "a number is out of range"));
     }
     let vote = (field(5) > 0).then(|| Vote {
         leader_id: LeaderIdOf::<TypeConfig> { term: field(6), node_id: field(7) },

@@ -56,10 +56,10 @@ pub enum LogError {
         /// The replica that was expected.
         replica: u64,
     },
-    /// The log was written in a format that this program doesn't know.
+    /// The log was written in a format that this binary doesn't know.
     #[error(
-        "{} has format {found}, but this program supports formats up to {known}; start the version of the \
-         program that wrote it, or a later one",
+        "{} has format {found}, but this binary supports formats up to {known}; start the Bramah release \
+         that wrote it, or a later one",
         path.display()
     )]
     Version {
@@ -67,7 +67,7 @@ pub enum LogError {
         path: PathBuf,
         /// The format that was found.
         found: u32,
-        /// The newest format that this program knows.
+        /// The newest format that this binary knows.
         known: u32,
     },
 }

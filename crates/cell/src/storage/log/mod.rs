@@ -1,4 +1,5 @@
-//! The log of a replica: entries, the vote and the purge point. They are on disk before anybody is told so.
+//! The log of a replica: entries, the vote and the purge point. They are on disk before they are
+//! acknowledged.
 //!
 //! The log consists of *segments*, files of fixed size that are filled with zeros in advance and reused after
 //! a purge, so that an append doesn't change the file system's metadata. A separate thread writes everything
@@ -44,13 +45,13 @@ use crate::storage::disk::{Disk, Lock, Wake};
 /// Which replica a log belongs to. A log of another cell or replica is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cell's number.
+    /// The cell ID.
     pub cell_id: u64,
     /// The replica's number in its cell.
     pub replica: u64,
 }
 
-/// The sizes and times of a log.
+/// The log's size limits and intervals.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// The length of a segment: a multiple of 4 KiB, at least 16 KiB. If it is large, the first segment of a
@@ -289,12 +290,12 @@ impl Log {
         self.handle.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)
     }
 
-    /// How many bytes wait for the disk.
+    /// The number of bytes waiting to be written to disk.
     pub fn bytes_waiting(&self) -> u64 {
         self.handle.shared.tail.lock().queued_bytes
     }
 
-    /// How long the oldest of the data that waits for the disk has waited.
+    /// How long the oldest unwritten data has been waiting for the disk.
     pub fn longest_wait(&self) -> Duration {
         self.handle.shared.tail.lock().waiting.since().map_or(Duration::ZERO, |since| since.elapsed())
     }

@@ -253,9 +253,9 @@ pub(super) fn decode_entry(header: &Header, payload: Bytes) -> Result<Entry, Str
         Kind::Normal => EntryPayload::Normal(EncodedBatch(payload)),
         Kind::Membership => EntryPayload::Membership(
             postcard::from_bytes(&payload)
-                .map_err(|error| format!("a change of members that cannot be read: {error}"))?,
+                .map_err(|error| format!("a membership entry that cannot be decoded: {error}"))?,
         ),
-        other => return Err(format!("a record of kind {other:?} in the place of an entry")),
+        other => return Err(format!("a record of kind {other:?} where an entry was expected")),
     };
     Ok(Entry { log_id: header.log_id(), payload })
 }

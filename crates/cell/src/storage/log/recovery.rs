@@ -45,7 +45,7 @@ pub(super) fn recover(
     }
     let names = match disk.list(folder) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Err(LogError::damaged(&folder.join(CONTROL_NAME), 0, "the folder of the log is missing"));
+            return Err(LogError::damaged(&folder.join(CONTROL_NAME), 0, "the log folder is missing"));
         }
         names => names.map_err(LogError::io("list", folder))?,
     };
@@ -53,7 +53,7 @@ pub(super) fn recover(
     sequences.sort_unstable();
     if !names.iter().any(|name| name == CONTROL_NAME) {
         if !create || !sequences.is_empty() {
-            let what = "the file with the vote is missing";
+            let what = "the control file, which holds the vote, is missing";
             return Err(LogError::damaged(&folder.join(CONTROL_NAME), 0, what));
         }
         let control = Control::create(disk, folder, identity)?;

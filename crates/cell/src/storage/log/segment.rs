@@ -100,7 +100,7 @@ pub(super) fn open(
     let mut page = [0; HEAD_BYTES];
     file.read_exact_at(&mut page, 0).map_err(LogError::io("read", path))?;
     if &page[..8] != MAGIC {
-        return Err(LogError::damaged(path, 0, "this is not a segment of a log"));
+        return Err(LogError::damaged(path, 0, "this is not a log segment"));
     }
     let u32_at = |at: usize| u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]);
     let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
@@ -112,8 +112,7 @@ pub(super) fn open(
     }
     check_owner(path, identity, u64_at(16), u64_at(24))?;
     if u64_at(32) != sequence {
-        let what =
-            format!("the file has the name of segment {sequence}, but contains segment {}", u64_at(32));
+        let what = format!("the file is named as segment {sequence}, but contains segment {}", u64_at(32));
         return Err(LogError::damaged(path, 32, what));
     }
     if u64_at(48) != length {

@@ -222,7 +222,7 @@ impl SpareMaker {
         if spares.shortage.is_none() {
             let reason =
                 if is_no_space(error) { "the disk is full" } else { "cannot create a spare segment" };
-            tracing::warn!(folder = %self.folder.display(), %error, free, needed = size, "{reason}: this replica will soon take no more writes; free some space, nothing else is needed");
+            tracing::warn!(folder = %self.folder.display(), %error, free, needed = size, "{reason}: this replica will soon stop accepting writes; free some space, no restart is needed");
         }
         spares.shortage = Some(shortage);
         drop(spares);

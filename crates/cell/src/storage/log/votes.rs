@@ -25,8 +25,8 @@ use super::writer::{WriteError, Writer};
 use super::{Handle, Log};
 
 impl Log {
-    /// Returns when a replica that starts from this disk would respect `vote` as if it had given it, or a
-    /// later one.
+    /// Returns once `vote` is durable: a replica that starts from this disk would behave as if it had cast
+    /// this vote or a later one.
     pub async fn prepare_vote(&self, vote: &Vote) -> io::Result<()> {
         if self.handle.shared.tail.lock().is_prepared(vote) {
             return Ok(());

@@ -482,7 +482,7 @@ impl Writer {
     fn hold(&mut self, error: &io::Error) {
         if !self.held {
             self.held = true;
-            tracing::warn!(folder = %self.folder.display(), %error, "the disk is full and the reserve of the log is used up: writes wait until there is space");
+            tracing::warn!(folder = %self.folder.display(), %error, "the disk is full and the log's reserved space is used up: writes wait until there is space");
         }
     }
 
@@ -501,7 +501,7 @@ impl Writer {
                 tail.failed = Some(error.to_string());
                 if !tail.closing {
                     self.shared.broken.send_replace(Some(error.to_string()));
-                    tracing::error!(folder = %self.folder.display(), %error, "the log cannot be written any more; this replica must be stopped");
+                    tracing::error!(folder = %self.folder.display(), %error, "the log can no longer be written; this replica must be stopped");
                 }
             }
             std::mem::take(&mut tail.queue)

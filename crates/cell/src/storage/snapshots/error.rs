@@ -36,7 +36,7 @@ pub enum SnapshotError {
     },
     /// The snapshot belongs to another cell.
     #[error(
-        "the snapshot {} is of the cell {found:016x}, but this replica belongs to the cell {cell:016x}",
+        "the snapshot {} belongs to the cell {found:016x}, but this replica belongs to the cell {cell:016x}",
         path.display()
     )]
     Foreign {
@@ -47,10 +47,10 @@ pub enum SnapshotError {
         /// The cell that was expected.
         cell: u64,
     },
-    /// The snapshot was written in a format that this program doesn't know.
+    /// The snapshot was written in a format that this binary doesn't know.
     #[error(
-        "{} has format {found}, but this program supports formats up to {known}; start the version of the \
-         program that wrote it, or a later one",
+        "{} has format {found}, but this binary supports formats up to {known}; start the Bramah release \
+         that wrote it, or a later one",
         path.display()
     )]
     Version {
@@ -58,7 +58,7 @@ pub enum SnapshotError {
         path: PathBuf,
         /// The format that was found.
         found: u32,
-        /// The newest format that this program knows.
+        /// The newest format that this binary knows.
         known: u32,
     },
     /// The data received from another replica is not what that replica had announced. It has to be sent

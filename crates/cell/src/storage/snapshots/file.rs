@@ -62,7 +62,7 @@ impl SnapshotFile {
         self.inner.body_bytes
     }
 
-    /// The checksum of the whole file. Together with the meta data and the length, it identifies this exact
+    /// The checksum of the whole file. Together with the metadata and the length, it identifies this exact
     /// file.
     pub fn checksum(&self) -> u32 {
         self.inner.checksum

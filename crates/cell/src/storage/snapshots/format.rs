@@ -110,12 +110,12 @@ impl SnapshotReader {
         }
         let meta_bytes = u32_at(&head, 24);
         if meta_bytes > MAX_META_BYTES {
-            return Err(reader.damaged("the head does not match its checksum"));
+            return Err(reader.damaged("the header does not match its checksum"));
         }
         head.resize(HEAD_BYTES + meta_bytes as usize, 0);
         reader.read(&mut head)?;
         if u32_at(&head, 12) != head_checksum(&head) {
-            return Err(reader.damaged("the head does not match its checksum"));
+            return Err(reader.damaged("the header does not match its checksum"));
         }
         if u32_at(&head, 8) != VERSION {
             let (path, found) = (path.to_owned(), u32_at(&head, 8));
@@ -126,7 +126,7 @@ impl SnapshotReader {
             return Err(SnapshotError::Foreign { path, found, cell: cell_id });
         }
         let meta = postcard::from_bytes(&head[HEAD_BYTES..])
-            .map_err(|error| reader.damaged(format!("the head cannot be read: {error}")))?;
+            .map_err(|error| reader.damaged(format!("the header cannot be read: {error}")))?;
         reader.pass(&head);
         Ok((reader, meta))
     }
@@ -161,7 +161,7 @@ impl SnapshotReader {
         self.read(&mut bytes)?;
         let (expected, end) = encode_end(self.body_bytes, self.chunks, self.checksum);
         if bytes != expected || self.length != self.offset + END_BYTES as u64 {
-            return Err(self.damaged("the end does not match what comes before it"));
+            return Err(self.damaged("the trailer does not match the preceding data"));
         }
         Ok(end)
     }

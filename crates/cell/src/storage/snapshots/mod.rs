@@ -122,8 +122,8 @@ impl SnapshotStore {
         self.inner.placed.load(Ordering::Relaxed)
     }
 
-    /// What is wrong with the newest snapshot. If there is anything, another snapshot has to replace it. Does
-    /// not block.
+    /// The damage found in the newest snapshot, if any. A damaged snapshot must be replaced by another one.
+    /// Does not block.
     pub fn damage(&self) -> Option<String> {
         self.inner.damage.lock().clone()
     }
@@ -147,7 +147,7 @@ impl SnapshotStore {
             }
             other => other.to_string(),
         };
-        let damage = format!("{damage}; it is being written again from the state in memory");
+        let damage = format!("{damage}; it is being rewritten from the in-memory state");
         // While this lock is held, no other snapshot can be put in place.
         let newest = self.inner.newest.lock();
         if newest.as_ref().is_some_and(|newest| Arc::ptr_eq(&newest.inner.file, &file.inner.file)) {
@@ -160,7 +160,11 @@ impl SnapshotStore {
     /// How many more bytes can be written to the disk. Check this before writing a snapshot that could wait.
     pub fn free_bytes(&self) -> io::Result<u64> {
         let folder = &self.inner.folder;
-        Ok(self.inner.disk.free_bytes(folder).map_err(SnapshotError::io("ask for free space in", folder))?)
+        Ok(self
+            .inner
+            .disk
+            .free_bytes(folder)
+            .map_err(SnapshotError::io("check the free space in", folder))?)
     }
 
     /// Makes a received snapshot the newest one and removes older ones. Does nothing if it already is. A

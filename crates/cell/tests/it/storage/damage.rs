@@ -217,7 +217,7 @@ fn the_vote_is_never_forgotten() {
     let disk = disk.copy();
     bramah_cell::disk::Disk::remove(&*disk, &control).expect("a removal");
     let error = reopen(&disk).err().expect("the vote is gone").to_string();
-    assert!(error.contains("the file with the vote is missing"), "{error}");
+    assert!(error.contains("the control file, which holds the vote, is missing"), "{error}");
 }
 
 /// The next sync of a segment fails once it is armed.

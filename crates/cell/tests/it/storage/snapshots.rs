@@ -273,7 +273,7 @@ fn damage_is_told_until_it_is_mended() {
     let damage = snapshots.look_for_damage(&file).expect("it is found");
     assert!(
         damage.contains("/snapshots/snapshot-10-3 is damaged at byte")
-            && damage.contains("is being written again"),
+            && damage.contains("is being rewritten"),
         "{damage}"
     );
     assert_eq!(snapshots.damage(), Some(damage));
