@@ -5,13 +5,14 @@ use std::time::Duration;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code as Wire;
 
-/// Why a call failed. The text says what happened, to what, and what to do next.
+/// Why a call failed. The message says what happened, what was affected, and what to do next.
 ///
-/// [`Error::may_have_been_done`] distinguishes calls that certainly had no effect from those whose answer is missing.
+/// [`Error::may_have_been_done`] distinguishes calls that definitely had no effect from calls whose outcome
+/// is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The call itself is wrong: it has a malformed path, or an option that is out of range.
+    /// The call is invalid, for example because of a malformed path or an out-of-range option.
     #[error("{message}")]
     InvalidArgument {
         /// What is wrong.
@@ -32,7 +33,7 @@ pub enum Error {
     /// The call needs a node of another kind.
     #[error("{message}")]
     WrongKind {
-        /// Which node, and of what kind it is.
+        /// The node and its actual kind.
         message: String,
     },
     /// The directory has children.
@@ -46,7 +47,7 @@ pub enum Error {
     GenerationMismatch {
         /// Which node.
         message: String,
-        /// The current generation; 0: the node does not exist.
+        /// The current generation. 0 means that the node does not exist.
         current: Option<u64>,
     },
     /// The counter's value is not the one that the caller expected.
@@ -57,7 +58,7 @@ pub enum Error {
         /// The current value.
         current: Option<i64>,
     },
-    /// The sum would be outside of the given floor and ceiling, or need more than 64 bits.
+    /// The result would be below the floor or above the ceiling, or would overflow 64 bits.
     #[error("{message}")]
     OutOfRange {
         /// Which counter.
@@ -65,68 +66,68 @@ pub enum Error {
         /// The current value.
         current: Option<i64>,
     },
-    /// The contents, or the whole call, are larger than a limit.
+    /// The contents or the whole request exceed a size limit.
     #[error("{message}")]
     TooLarge {
         /// Which limit.
         message: String,
     },
-    /// The session ended before the call's answer was known.
+    /// The session ended before the call's outcome was known.
     #[error("{message}")]
     SessionExpired {
         /// Which session, and why it ended.
         message: String,
-        /// Whether the call may have been done.
+        /// Whether the call may have been executed.
         may_have_been_done: bool,
     },
-    /// This is a copy of a command that was done before, and its answer is no longer known.
+    /// The command is a duplicate of one that was already executed, and the cell no longer has its response.
     #[error("{message}")]
     StaleDuplicate {
         /// Which command.
         message: String,
     },
-    /// The cell is overloaded, and the client's budget for retries is spent.
+    /// The cell is overloaded, and the client's retry budget is exhausted.
     #[error("{message}")]
     Overloaded {
         /// What is overloaded.
         message: String,
-        /// Whether the call may have been done.
+        /// Whether the call may have been executed.
         may_have_been_done: bool,
-        /// How long to wait before the next try; zero: unknown.
+        /// How long to wait before the next attempt, or zero if unknown.
         retry_after: Duration,
     },
-    /// The disk of a replica is full, or the cell has used up its space.
+    /// A replica's disk is full, or the cell has run out of space.
     #[error("{message}")]
     NoSpace {
         /// What is full.
         message: String,
-        /// Whether another copy of the call may have been done.
+        /// Whether another copy of the call may have been executed.
         may_have_been_done: bool,
     },
-    /// The cell cannot work now: it has no leader or no majority, or the client reaches no replica.
+    /// The cell has no leader or no majority, or the client cannot reach any replica.
     #[error("{message}")]
     Unavailable {
         /// What is missing.
         message: String,
-        /// Whether the call may have been done.
+        /// Whether the call may have been executed.
         may_have_been_done: bool,
-        /// How long to wait before the next try; zero: unknown.
+        /// How long to wait before the next attempt, or zero if unknown.
         retry_after: Duration,
     },
-    /// The deadline passed before an answer came.
+    /// The deadline passed before a response arrived.
     #[error("{message}")]
     DeadlineExceeded {
         /// What the client tried, and the results.
         message: String,
-        /// Whether the call may have been done.
+        /// Whether the call may have been executed.
         may_have_been_done: bool,
     },
-    /// An internal error of the cell or of this client. Please report it.
+    /// An internal error in the cell or in this client. Please report it.
     #[error("{message}")]
     Internal {
         /// What is broken.
         message: String,
-        /// Whether the call may have been done.
+        /// Whether the call may have been executed.
         may_have_been_done: bool,
     },
     /// The client was closed.
@@ -134,17 +135,18 @@ pub enum Error {
     Closed {
         /// Whether the client was closed before the call or during it.
         message: String,
-        /// Whether the call may have been done.
+        /// Whether the call may have been executed.
         may_have_been_done: bool,
     },
-    /// The ACL does not allow this to the client's principal. Add the principal to the node's ACL file, or use
+    /// The ACL denies this call to the client's principal. Add the principal to the node's ACL file, or use
     /// another token.
     #[error("{message}")]
     PermissionDenied {
-        /// Which principal may not do what.
+        /// The principal and the denied operation.
         message: String,
     },
-    /// The token is missing, malformed, expired, or of another cell; or the session belongs to another principal.
+    /// The token is missing, malformed, expired or for another cell, or the session belongs to another
+    /// principal.
     #[error("{message}")]
     Unauthenticated {
         /// What is wrong.
@@ -168,7 +170,7 @@ pub enum Error {
         /// Which right is missing.
         message: String,
     },
-    /// Another session has the lock, or the lock-delay of its last holder is not over.
+    /// Another session holds the lock, or the previous holder's lock-delay has not ended.
     #[error("{message}")]
     LockHeld {
         /// Which lock.
@@ -186,25 +188,25 @@ pub enum Error {
         /// Which lock.
         message: String,
     },
-    /// The lock is not held any more as the sequencer says. Whoever sent the sequencer has lost the lock.
+    /// The sequencer is no longer valid: its sender has lost the lock.
     #[error("{message}")]
     SequencerInvalid {
         /// Which sequencer.
         message: String,
     },
-    /// The limit of handles, waiters or watches is reached: close some first.
+    /// The limit on handles, waiters or watches has been reached: close some first.
     #[error("{message}")]
     TooMany {
-        /// What there are too many of.
+        /// Which limit was reached.
         message: String,
     },
-    /// A quota of nodes or bytes is used up: delete something, or raise the quota.
+    /// A node or byte quota is exhausted: delete something, or raise the quota.
     #[error("{message}")]
     QuotaExceeded {
         /// Which quota, and how much of it is used.
         message: String,
     },
-    /// The cell no longer keeps the requested revision: begin again with the newest one.
+    /// The cell no longer keeps the requested revision: start again at the newest revision.
     #[error("{message}")]
     RevisionGone {
         /// Which revision.
@@ -219,7 +221,7 @@ pub enum Error {
     /// An operation of a transaction was refused, so the transaction changed nothing.
     #[error("{error}")]
     InTransaction {
-        /// The index of the operation, from 0.
+        /// The zero-based index of the operation.
         part: u32,
         /// Why it was refused.
         error: Box<Error>,
@@ -303,7 +305,7 @@ impl Error {
         }
     }
 
-    /// Whether the call may have had its effect. `false`: it certainly had none.
+    /// Whether the call may have taken effect. If this is `false`, it definitely had no effect.
     #[must_use]
     pub fn may_have_been_done(&self) -> bool {
         match self {
@@ -322,7 +324,7 @@ impl Error {
 
     /// Whether the same call may succeed later, without any other change.
     ///
-    /// If [`Error::may_have_been_done`] returns true, a second call may have the effect a second time.
+    /// If [`Error::may_have_been_done`] returns true, a retry may apply the change twice.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(
@@ -384,7 +386,7 @@ impl Error {
     pub(crate) fn unexpected(asked: &str) -> Self {
         Self::Internal {
             message: format!(
-                "the cell answered {asked} in a way that this client does not know: are their versions far apart?"
+                "the cell answered {asked} with a response that this client does not recognise: check that their versions are compatible"
             ),
             may_have_been_done: true,
         }
@@ -400,7 +402,7 @@ impl Error {
     /// The session's task has ended.
     pub(crate) fn closed(may_have_been_done: bool) -> Self {
         let message = if may_have_been_done {
-            "the client was closed while the call waited for its answer"
+            "the client was closed while the call was in flight"
         } else {
             "the client is closed: connect another one"
         };
@@ -408,8 +410,8 @@ impl Error {
     }
 }
 
-/// The text of an error, followed by those of its causes. Libraries such as tonic say only "transport error" in the
-/// first one. A cause that is already part of the text is left out.
+/// Formats an error followed by its causes. This helps with libraries such as tonic, whose top-level message
+/// is only "transport error". A cause that already appears in the text is omitted.
 #[must_use]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();

@@ -1,4 +1,5 @@
-//! The client library of Bramah: a client has a session with a cell, which outlives its connections.
+//! The Bramah client library. A client holds a session with a cell, and the session survives lost
+//! connections.
 //!
 //! ```no_run
 //! use bramah_client::{Client, Error};
@@ -25,32 +26,35 @@
 //! }
 //! ```
 //!
-//! # What a client does by itself
+//! # What the client does automatically
 //!
-//! * It finds the leader, or stays at the replica that it is connected to: see [`Route`].
-//! * If the connection breaks, or the replica does not answer any more, the client connects to the next address and
-//!   sends its unanswered calls again. Calls have numbers, and the cell remembers its answers, so it does no call
-//!   twice.
-//! * If the cell is overloaded, or has no leader, it refuses calls. The client tries them again until their
-//!   deadlines, within a budget: in the long run one retry for five calls, and ten a second.
-//! * The client extends the lease of its session. If the session expires, the client opens another one. Calls that
-//!   were certainly not done go to the new session. Calls that may have been done fail with
+//! * It finds the leader, or stays connected to its current replica: see [`Route`].
+//! * If the connection breaks or the replica stops responding, the client connects to the next address and
+//!   resends its pending calls. Calls are numbered and the cell remembers its responses, so no call is
+//!   executed twice.
+//! * A cell that is overloaded or has no leader refuses calls. The client retries them until their deadlines,
+//!   within a retry budget. In the long run, the budget allows one retry for every five calls, plus ten
+//!   retries per second.
+//! * The client renews its session lease. If the session expires, the client opens a new one. Calls that were
+//!   definitely not executed move to the new session. Calls that may have been executed fail with
 //!   [`Error::SessionExpired`].
-//! * After a minute without an open handle, a watch, a cached node or a call, the client ends the session. The next call opens
-//!   another one.
-//! * After a lost connection or session, a watch continues where it stopped. If events are missing, it reports a gap.
+//! * The client ends its session after a minute with no open handles, watches, cached nodes or calls. The
+//!   next call opens a new session.
+//! * After a lost connection or session, a watch resumes where it stopped. If it missed events, it reports a
+//!   gap.
 //!
-//! The client does not replace what depends on an expired session: every further call on its [`Handle`]s and
-//! [`Lock`]s fails with [`Error::SessionExpired`], and none of them goes to another session.
-//! [`Client::session_events`] tells when the client no longer knows whether its session is alive (*jeopardy*), and
-//! how that ends. Calls wait meanwhile.
+//! The client does not restore state that belonged to an expired session. Every later call on that session's
+//! [`Handle`]s and [`Lock`]s fails with [`Error::SessionExpired`], and is never sent in another session.
+//! [`Client::session_events`] reports when the client no longer knows whether its session is alive
+//! (*jeopardy*), and whether the session then recovers or expires. Calls wait while the session is in
+//! jeopardy.
 //!
-//! Waiting for a lock or an event has no time limit, and ends with the session. Set a limit with
-//! [`LockRequest::within`], [`Handle::acquire_within`] or a timeout of your own: if you drop the future, nothing is
-//! left behind in the cell.
+//! Waiting for a lock or an event has no timeout. A lock wait ends with the session. Set a timeout with
+//! [`LockRequest::within`] or [`Handle::acquire_within`], or use your own: dropping the future leaves nothing
+//! behind in the cell.
 //!
-//! Every call ends by its deadline, which is 10 s by default. Every error says whether the call [may have been
-//! done](Error::may_have_been_done).
+//! Every other call ends by its deadline, which is 10 s by default. Every error says whether the call [may
+//! have been executed](Error::may_have_been_done).
 //!
 //! # Features
 //!
@@ -58,9 +62,9 @@
 //! |---|---|---|
 //! | `recipes` | elections, semaphores, queues, barriers, latches, copies of subtrees (`TreeCache`), ephemeral nodes that outlive a session | yes |
 //! | `discovery` | services: registering, following and checking instances, and calling them through tower or gRPC | yes |
-//! | `tls` | encrypted connections to the cell, and certificates that prove who the client is | yes |
+//! | `tls` | TLS connections to the cell, and authentication with client certificates | yes |
 //! | `http` | calls to services over HTTP/1.1 (`discovery::HttpChannel`); includes `discovery` | no |
-//! | `opentelemetry` | calls belong to the trace of the present `tracing` span, and have spans of their own; without it, see [`in_trace`] | no |
+//! | `opentelemetry` | calls belong to the trace of the current `tracing` span, and get their own spans; without it, see [`in_trace`] | no |
 //!
 //! Files, counters, handles, locks, watches, transactions and the [`Cache`] need no feature.
 
@@ -121,15 +125,15 @@ pub use session::settings::Route;
 pub use session::trace::in_trace;
 pub use session::watch_events::{Change, Event, EventKind, WatchEvent};
 
-/// The place of a call in a trace, for [`in_trace`].
+/// The trace context of a call, for [`in_trace`].
 pub use bramah_wire::trace_context::{InvalidTraceContext, TraceContext};
 
-/// What is wrong with a cell, given the status of its replicas.
+/// Diagnoses a cell's problems from the status of its replicas.
 pub use bramah_wire::diagnosis;
 
-/// How the client makes connections. A simulation can replace the network.
+/// The transport that opens the client's connections. A simulation can replace the network here.
 pub use bramah_wire::transport;
 
-/// Certificates, and connections by TLS.
+/// TLS certificates and connections.
 #[cfg(feature = "tls")]
 pub use bramah_wire::tls;

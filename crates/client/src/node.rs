@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Kind {
-    /// It has children.
+    /// A node that has children.
     Directory,
-    /// It has contents.
+    /// A node that has contents.
     File,
-    /// It has a value.
+    /// A node that holds an integer.
     Counter,
     /// A kind that this version of the client does not know.
     Unknown,
@@ -24,32 +24,34 @@ pub enum Kind {
 pub struct Stat {
     /// The kind of the node.
     pub kind: Kind,
-    /// The number of this instance. It is greater than that of every earlier node with the same name.
+    /// The instance number. It is greater than that of every earlier node with the same name.
     pub instance: u64,
-    /// Grows with each change of the contents.
+    /// Increases with each change to the contents.
     pub content_generation: u64,
-    /// Grows each time that a session takes the free lock of the node.
+    /// Increases each time the node's lock goes from free to held.
     pub lock_generation: u64,
-    /// Grows with each change of the ACL names.
+    /// Increases with each change to the ACL names.
     pub acl_generation: u64,
-    /// The XXH3-64 checksum of a file's contents; that of empty contents for other kinds.
+    /// The XXH3-64 checksum of a file's contents. Other kinds have the checksum of empty contents.
     pub checksum: u64,
     /// The number of bytes in a file; 8 for a counter, and 0 for a directory.
     pub length: u64,
     /// The number of children of a directory.
     pub children: u64,
-    /// The cell's revision that created the node.
+    /// The revision at which the node was created.
     pub created_revision: u64,
-    /// The cell's revision that last changed the node.
+    /// The revision at which the node was last changed.
     pub modified_revision: u64,
-    /// The cell deletes the node when no handle is open on it; a directory only when it is empty, too.
+    /// Whether the cell deletes the node when no handle is open on it. An ephemeral directory must also be
+    /// empty.
     pub ephemeral: bool,
-    /// Who may do what with the node.
+    /// The ACL names that control access to the node.
     pub acl: AclNames,
 }
 
 impl Stat {
-    /// Whether the caller may not read the node. The listing of its directory then has only the kind; all else is 0.
+    /// Whether the caller lacks read permission on the node. A directory listing then reports only the node's
+    /// kind, and all other fields are 0.
     pub fn is_hidden(&self) -> bool {
         // No existing node has instance 0.
         self.instance == 0
@@ -98,8 +100,8 @@ impl From<v1::Stat> for Stat {
     }
 }
 
-/// The ACL names of a node. Each is the name of a file in the cell's `/acl`, with one principal in each line. An
-/// empty name allows everybody.
+/// The ACL names of a node. Each names a file in the cell's `/acl` directory that lists one principal per
+/// line. An empty name allows everyone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AclNames {
     /// Who may read the node.

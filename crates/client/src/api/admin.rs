@@ -11,26 +11,26 @@ use super::request::{Request, Target};
 use crate::error::Error;
 use crate::node::AclNames;
 
-/// The result of a change of ACL names.
+/// The result of changing a node's ACL names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct AclSet {
     /// The new ACL generation of the node.
     pub generation: u64,
-    /// The cell's revision of the change.
+    /// The cell revision of the change.
     pub revision: u64,
 }
 
-/// How much a directory may contain; `None` means no limit.
+/// The limits on a directory's contents. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct QuotaLimits {
     /// The maximum number of nodes below the directory.
     pub nodes: Option<u64>,
-    /// The maximum number of bytes of contents below the directory. A counter has 8 bytes.
+    /// The maximum total size of the contents below the directory, in bytes. A counter counts as 8 bytes.
     pub bytes: Option<u64>,
 }
 
-/// The quota of a directory, and how much of it is used.
+/// A directory's quota and its current usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Quota {
@@ -38,7 +38,7 @@ pub struct Quota {
     pub limits: QuotaLimits,
     /// The number of nodes below the directory.
     pub used_nodes: u64,
-    /// The number of bytes of contents below the directory.
+    /// The total size of the contents below the directory, in bytes.
     pub used_bytes: u64,
 }
 
@@ -46,63 +46,63 @@ pub struct Quota {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct LockParty {
-    /// The session of the handle.
+    /// The handle's session.
     pub session: u64,
-    /// The number of the handle.
+    /// The handle ID.
     pub handle: u64,
-    /// The name of the client.
+    /// The client name.
     pub client: String,
-    /// The principal of the client.
+    /// The client's principal.
     pub principal: String,
     /// How long the handle has held the lock, or has waited for it, by the cell's clock.
     pub for_ms: u64,
-    /// Whether the handle shares the lock, or would share it.
+    /// Whether the handle holds or requests the lock in shared mode.
     pub shared: bool,
 }
 
-/// A lock that a handle holds or waits for, or that a lock-delay keeps free.
+/// A lock that is held, has waiters, or is blocked by a lock-delay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct LockInfo {
-    /// The path of the node.
+    /// The node's path.
     pub path: String,
-    /// Whether the holders share the lock.
+    /// Whether the lock is held in shared mode.
     pub shared: bool,
     /// The lock generation.
     pub generation: u64,
     /// The holders, at most 100.
     pub holders: Vec<LockParty>,
-    /// The waiting handles in their order, at most 100.
+    /// The waiting handles in queue order, at most 100.
     pub waiters: Vec<LockParty>,
     /// The number of holders.
     pub holder_count: u64,
     /// The number of waiting handles.
     pub waiter_count: u64,
-    /// How much longer the lock-delay keeps the lock free.
+    /// The remaining lock-delay.
     pub delay_left_ms: u64,
 }
 
-/// A page of a list of locks, ordered by path.
+/// One page of locks, ordered by path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct LockPage {
-    /// The locks in this part.
+    /// The locks in this page.
     pub locks: Vec<LockInfo>,
     /// Whether there are more locks after these.
     pub more: bool,
 }
 
-/// A session of the cell, of any client.
+/// A summary of one session, which may belong to any client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SessionEntry {
-    /// The number of the session.
+    /// The session ID.
     pub session: u64,
-    /// The name of the client.
+    /// The client name.
     pub client: String,
-    /// The principal of the client.
+    /// The client's principal.
     pub principal: String,
-    /// The length of the lease.
+    /// The lease duration.
     pub lease_ms: u32,
     /// The number of open handles.
     pub handles: u64,
@@ -114,11 +114,11 @@ pub struct SessionEntry {
     pub open_for_ms: u64,
 }
 
-/// A page of a list of sessions, oldest first.
+/// One page of sessions, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SessionPage {
-    /// The sessions in this part.
+    /// The sessions in this page.
     pub sessions: Vec<SessionEntry>,
     /// Whether there are more sessions after these.
     pub more: bool,
@@ -155,8 +155,8 @@ impl From<v1::SessionInfo> for SessionEntry {
 }
 
 impl Request<'_, AclSet> {
-    /// Only if the node has this ACL generation. Otherwise the call fails with [`Error::GenerationMismatch`], which
-    /// has the current one. `None` means no condition.
+    /// Applies the change only if the node has this ACL generation. Otherwise the call fails with
+    /// [`Error::GenerationMismatch`], which contains the current generation. `None` means no condition.
     pub fn if_generation(self, generation: impl Into<Option<u64>>) -> Self {
         self.refine(|operation| {
             if let Operation::SetAcl(set) = operation {
@@ -167,7 +167,7 @@ impl Request<'_, AclSet> {
 }
 
 impl Request<'_, LockPage> {
-    /// Only the lock of this node, and those of the nodes below it. Default: all locks.
+    /// Lists only the locks at and below this path. Default: all locks.
     pub fn below(self, path: impl Into<String>) -> Self {
         self.refine(|operation| {
             if let Operation::ListLocks(list) = operation {
@@ -176,7 +176,7 @@ impl Request<'_, LockPage> {
         })
     }
 
-    /// Only locks after that of this path. Default: from the first one.
+    /// Starts the page after this path. Default: at the first lock.
     pub fn after(self, path: impl Into<String>) -> Self {
         self.refine(|operation| {
             if let Operation::ListLocks(list) = operation {
@@ -185,7 +185,7 @@ impl Request<'_, LockPage> {
         })
     }
 
-    /// Only locks for which somebody waits. Replicas with an older version return all.
+    /// Lists only locks that have waiters. Older replicas ignore this filter.
     pub fn waited_for(self) -> Self {
         self.refine(|operation| {
             if let Operation::ListLocks(list) = operation {
@@ -205,7 +205,7 @@ impl Request<'_, LockPage> {
 }
 
 impl Request<'_, SessionPage> {
-    /// Only sessions after the one with this number. Default: from the first one.
+    /// Starts the page after the session with this ID. Default: at the first session.
     pub fn after(self, session: u64) -> Self {
         self.refine(|operation| {
             if let Operation::ListSessions(list) = operation {
@@ -225,7 +225,7 @@ impl Request<'_, SessionPage> {
 }
 
 impl Client {
-    /// Sets the ACL names of a node, which say who may do what with it. [`Request::if_generation`] adds a condition.
+    /// Sets the ACL names of a node, which control access to it. [`Request::if_generation`] adds a condition.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::PermissionDenied`].
@@ -234,7 +234,7 @@ impl Client {
         Request::new(Target::Client(self), Operation::SetAcl(set), acl_set)
     }
 
-    /// Sets the ACL names of a node. `if_generation`: the ACL generation that the node must have.
+    /// Sets the ACL names of a node. If `if_generation` is given, the node must have that ACL generation.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::PermissionDenied`], [`Error::GenerationMismatch`].
@@ -248,7 +248,7 @@ impl Client {
         self.set_acl_names(path, names).if_generation(if_generation).await
     }
 
-    /// Limits how much a directory may contain. The limits never prevent a deletion.
+    /// Sets a directory's quota. A quota never prevents a deletion.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::WrongKind`], [`Error::PermissionDenied`].
@@ -257,7 +257,7 @@ impl Client {
         done(self.call(Operation::SetQuota(v1::SetQuota { path: path.into(), nodes, bytes })).await?)
     }
 
-    /// The quota of a directory, and how much of it is used.
+    /// Returns a directory's quota and its current usage.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::WrongKind`].
@@ -270,7 +270,7 @@ impl Client {
         }
     }
 
-    /// Deletes a node and all nodes below it in one step.
+    /// Atomically deletes a node and all nodes below it.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::PermissionDenied`].
@@ -278,8 +278,8 @@ impl Client {
         deleted(self.call(Operation::DeleteTree(v1::DeleteTree { path: path.into() })).await?)
     }
 
-    /// A part of the locks that are held, waited for, or kept free by a lock-delay, ordered by path.
-    /// [`Request::below`], [`Request::after`] and [`Request::limit`] select the part.
+    /// Lists one page of the locks that are held, have waiters, or are blocked by a lock-delay, ordered by
+    /// path. [`Request::below`], [`Request::after`] and [`Request::limit`] select the page.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`], [`Error::PermissionDenied`].
@@ -287,11 +287,12 @@ impl Client {
         Request::new(Target::Client(self), Operation::ListLocks(v1::ListLocks::default()), locks)
     }
 
-    /// As [`Client::lock_page`]: the locks at and below `below` (empty: all), after the path `after` (empty: from the
-    /// first one), at most `limit` (0: 100; at most 1,000).
+    /// Like [`Client::lock_page`], with the options as arguments. Lists the locks at and below `below`,
+    /// starting after the path `after`. An empty string disables either filter. `limit` is at most 1,000, and
+    /// 0 selects the default of 100.
     ///
     /// # Errors
-    /// As [`Client::lock_page`].
+    /// The errors of [`Client::lock_page`].
     #[deprecated(note = "use `lock_page().below(path).after(path).limit(100)`")]
     pub async fn list_locks(
         &self,
@@ -302,7 +303,8 @@ impl Client {
         self.lock_page().below(below).after(after).limit(limit).await
     }
 
-    /// A part of the cell's sessions, oldest first. [`Request::after`] and [`Request::limit`] select the part.
+    /// Lists one page of the cell's sessions, oldest first. [`Request::after`] and [`Request::limit`] select
+    /// the page.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`].
@@ -310,11 +312,11 @@ impl Client {
         Request::new(Target::Client(self), Operation::ListSessions(v1::ListSessions::default()), sessions)
     }
 
-    /// As [`Client::session_page`]: the sessions after the one with the number `after` (0: from the first one), at
-    /// most `limit` (0: 100; at most 1,000).
+    /// Like [`Client::session_page`], with the options as arguments. Starts after the session ID `after`, or
+    /// at the first session if `after` is 0. `limit` is at most 1,000, and 0 selects the default of 100.
     ///
     /// # Errors
-    /// As [`Client::session_page`].
+    /// The errors of [`Client::session_page`].
     #[deprecated(note = "use `session_page().after(session).limit(100)`")]
     pub async fn list_sessions(&self, after: u64, limit: u32) -> Result<SessionPage, Error> {
         self.session_page().after(after).limit(limit).await

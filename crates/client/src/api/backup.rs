@@ -21,7 +21,7 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 /// How long the replica may take for the next piece. It writes a backup much faster.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The bytes of a backup while they arrive.
+/// A backup that is being streamed from a replica.
 pub struct BackupStream {
     address: String,
     pieces: Streaming<BackupFetchResponse>,
@@ -34,7 +34,7 @@ impl fmt::Debug for BackupStream {
 }
 
 impl BackupStream {
-    /// The next bytes, or `None` when the backup is complete.
+    /// Returns the next chunk, or `None` when the backup is complete.
     ///
     /// # Errors
     /// [`Error::Unavailable`] or [`Error::DeadlineExceeded`] if the rest does not arrive. The bytes received so far are
@@ -48,12 +48,12 @@ impl BackupStream {
 }
 
 impl ClientBuilder {
-    /// Asks the replica at `address` for a backup of the whole cell, which contains everything that was acknowledged
-    /// before the call. The deadline of this builder is for the beginning of the answer.
+    /// Requests a backup of the whole cell from the replica at `address`. The backup contains every write
+    /// that was acknowledged before the call. The response must start within this builder's deadline.
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] and [`Error::Unauthenticated`] if the token is not sufficient: once the cell uses
-    /// ACLs, it must be that of a superuser. [`Error::Unavailable`], [`Error::Overloaded`] and
+    /// [`Error::PermissionDenied`] and [`Error::Unauthenticated`] if the token is not sufficient: a cell that
+    /// uses ACLs requires a superuser's token. [`Error::Unavailable`], [`Error::Overloaded`] and
     /// [`Error::DeadlineExceeded`] if no backup can be made now.
     pub async fn backup_from(&self, address: &str) -> Result<BackupStream, Error> {
         let deadline = self.deadline;
@@ -85,7 +85,7 @@ fn late(address: &str) -> Error {
 
 fn failed(address: &str, status: &Status) -> Error {
     let message = match status.code() {
-        Code::Unimplemented => format!("{address}: this replica cannot make backups; upgrade its program"),
+        Code::Unimplemented => format!("{address}: this replica cannot make backups; upgrade its binary"),
         _ => format!("{address}: {}", link::describe(status)),
     };
     let may_have_been_done = false;

@@ -24,8 +24,8 @@ const MAX_GRACE: Duration = Duration::from_secs(600);
 /// The default size of the cache.
 const CACHE_BYTES: usize = 64 << 20;
 
-/// The addresses of a cell's replicas, each as `host:port`. With `https://` before one of them, the client connects to
-/// all by TLS.
+/// The addresses of a cell's replicas, each as `host:port`. If any address starts with `https://`, the client
+/// uses TLS for all of them.
 pub trait IntoAddresses {
     /// The addresses, in the order in which the client tries them.
     fn into_addresses(self) -> Vec<String>;
@@ -73,7 +73,7 @@ impl<T: AsRef<str>, const N: usize> IntoAddresses for [T; N] {
     }
 }
 
-/// The settings of a new [`Client`]; made by [`Client::builder`].
+/// The settings of a new [`Client`], created by [`Client::builder`].
 #[derive(Clone)]
 #[must_use]
 pub struct ClientBuilder {
@@ -111,10 +111,10 @@ impl Default for ClientBuilder {
 }
 
 impl Client {
-    /// Connects to the cell with replicas at these addresses, with the default settings.
+    /// Connects to a cell through these replica addresses, with the default settings.
     ///
     /// # Errors
-    /// As [`ClientBuilder::connect`].
+    /// The errors of [`ClientBuilder::connect`].
     pub async fn connect(addresses: impl IntoAddresses) -> Result<Self, Error> {
         Self::builder().addresses(addresses).connect().await
     }
@@ -126,72 +126,74 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// The addresses of replicas. One is enough, because the replica names the others.
+    /// Sets the replica addresses. One is enough, because the client learns the others from that replica.
     pub fn addresses(mut self, addresses: impl IntoAddresses) -> Self {
         self.addresses = addresses.into_addresses();
         self
     }
 
-    /// The name of this client in lists of sessions and locks; at most 256 bytes.
+    /// Sets the client name that session and lock listings show, at most 256 bytes.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// How long the session lives after its last sign of life: 1 to 60 s. Zero, the default, leaves the choice to the
-    /// cell, which gives 12 s.
+    /// Sets the session lease, from 1 to 60 s. This is how long the session survives without contact from the
+    /// client. The default, zero, lets the cell choose, and the cell grants 12 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
     }
 
-    /// How long the client keeps a session whose lease has run out, because the cell may still know it. So a session
-    /// survives a change of leader (guarantee S-4; Chubby §2.8). Default: 45 s; at most 10 min.
+    /// Sets the grace period: how long the client keeps a session after its lease has run out, because the
+    /// session may still exist in the cell. This lets a session survive a leader change (guarantee S-4;
+    /// Chubby §2.8). Default: 45 s; at most 10 min.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// The signed token that proves who this client is; at most 1,024 bytes. Default: none.
+    /// Sets the signed token that authenticates this client, at most 1,024 bytes. Default: none.
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Token::Given(token.into().into());
         self
     }
 
-    /// As [`ClientBuilder::token`], from a file. The client reads the file for each connection, so the token can be
-    /// renewed.
+    /// Like [`ClientBuilder::token`], but reads the token from a file. The file is read again for each
+    /// connection, so the token can be rotated.
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.token = Token::File(Arc::new(path.into()));
         self
     }
 
-    /// The time limit for each call and for [`ClientBuilder::connect`]. Default: 10 s; at most 60 s.
+    /// Sets the timeout for each call and for [`ClientBuilder::connect`]. Default: 10 s; at most 60 s.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// Which replica the client connects to. By default that is the leader for the first 30 s, and whenever the client makes
-    /// ten writes in 30 s. At other times it is a replica that the client has chosen at random.
+    /// Selects the replica that the client connects to. By default, the client uses the leader for the first
+    /// 30 s, and whenever it makes ten writes in 30 s. At other times it uses a random replica.
     pub fn route(mut self, route: Route) -> Self {
         self.route = Some(route);
         self
     }
 
-    /// How the client makes connections. Default: by TCP.
+    /// Sets the transport that opens connections. Default: TCP.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.transport = transport;
         self
     }
 
-    /// How much memory all [caches](Client::cache) of the client may take together. Default: 64 MiB.
+    /// Sets the total memory limit for all of the client's [caches](Client::cache). Default: 64 MiB.
     pub fn cache_bytes(mut self, bytes: usize) -> Self {
         self.cache_bytes = bytes;
         self
     }
 
-    /// The clock by which the lease of the cache ends. It returns the time since any fixed moment, never goes back, and
-    /// must run on while the machine is suspended. Default: `CLOCK_BOOTTIME` on Linux, [`std::time::Instant`] elsewhere.
+    /// Sets the clock that times the cache lease. The clock returns the time since an arbitrary fixed point.
+    /// It must be monotonic, and must keep running while the machine is suspended. Default: `CLOCK_BOOTTIME`
+    /// on Linux, [`std::time::Instant`] elsewhere.
     pub fn cache_clock(mut self, clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         self.cache_clock = Arc::new(clock);
         self
@@ -204,22 +206,23 @@ impl ClientBuilder {
         self
     }
 
-    /// Opens a session. This must be called in a tokio runtime, which also runs the task of the client.
+    /// Opens a session. This must be called in a tokio runtime, which also runs the client's background task.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a wrong setting, and outside of a runtime; [`Error::Unavailable`] if no replica
-    /// opened a session within the deadline. The text says what happened at each address.
+    /// [`Error::InvalidArgument`] if a setting is invalid or there is no tokio runtime;
+    /// [`Error::Unavailable`] if no replica opened a session within the deadline. The message says what
+    /// happened at each address.
     pub async fn connect(self) -> Result<Client, Error> {
         let (runtime, deadline) = (Runtime::here()?, self.deadline);
         Client::start(runtime, self.settings().await?, deadline).await
     }
 
-    /// Makes a client without a session, which connects for each call. Use it for occasional calls, or if a cell cannot
-    /// open a session because its disks are full. As with a session, the cell does each call only once. Handles, locks
-    /// and watches need a session. This must be called in a tokio runtime.
+    /// Creates a client that has no session and connects for each call. Use it for occasional calls, or when
+    /// the cell cannot open a session because its disks are full. As with a session, the cell executes each
+    /// call only once. Handles, locks and watches need a session. This must be called in a tokio runtime.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a wrong setting, and outside of a runtime.
+    /// [`Error::InvalidArgument`] if a setting is invalid or there is no tokio runtime.
     pub async fn without_session(self) -> Result<Client, Error> {
         let (runtime, deadline) = (Runtime::here()?, self.deadline);
         Ok(Client::start_without_session(runtime, self.settings().await?, deadline))
@@ -262,7 +265,7 @@ impl ClientBuilder {
 
     fn check(&self) -> Result<(), Error> {
         if self.addresses.is_empty() {
-            return invalid("no address of a replica was given: give at least one HOST:PORT".into());
+            return invalid("no address was given: give the HOST:PORT of at least one replica".into());
         }
         for address in &self.addresses {
             check_address(address)?;
@@ -270,7 +273,7 @@ impl ClientBuilder {
         if self.name.len() > MAX_CLIENT_NAME_BYTES {
             let length = self.name.len();
             return invalid(format!(
-                "the name of the client has {length} bytes; at most {MAX_CLIENT_NAME_BYTES} are allowed"
+                "the client name has {length} bytes; at most {MAX_CLIENT_NAME_BYTES} are allowed"
             ));
         }
         if !self.lease.is_zero() && !(MIN_LEASE..=MAX_LEASE).contains(&self.lease) {
@@ -306,7 +309,7 @@ mod tests {
         let good = || Client::builder().addresses("127.0.0.1:1");
         let wrong = [
             (Client::builder(), "no address"),
-            (Client::builder().addresses("localhost"), "\"localhost\" is not the address"),
+            (Client::builder().addresses("localhost"), "\"localhost\" is not a replica address"),
             (Client::builder().addresses("host:99999"), "host:99999"),
             (Client::builder().addresses("http://host:1"), "http://host:1"),
             (good().name("n".repeat(257)), "257 bytes"),

@@ -30,11 +30,11 @@ const MAX_PATH_BYTES: usize = 4096;
 /// 10,000 handles.
 const HANDLE_BYTES: usize = 16 << 10;
 
-/// Reads the nodes of a subtree from the memory of the client; made by [`Client::cache`]. Clones are cheap.
+/// A client-side read cache for a subtree, created by [`Client::cache`]. Clones are cheap.
 ///
-/// These reads are linearizable, like all others: the cell holds a write back until every client has dropped what it
-/// changes, or until the lease of that client's cache is over, which takes up to 5 s. What is not in the cache is read from
-/// the cell.
+/// Cached reads are linearizable, like all other reads. The cell delays a write until every client has
+/// invalidated the affected entries or its cache lease has expired, which takes up to 5 s. A cache miss reads
+/// from the cell.
 #[derive(Clone)]
 pub struct Cache(Arc<Subtree>);
 
@@ -56,15 +56,15 @@ impl Drop for Subtree {
     }
 }
 
-/// How much is cached; see [`Cache::usage`].
+/// Cache statistics, returned by [`Cache::usage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheUsage {
-    /// The number of paths in all caches of the client.
+    /// The number of paths in all of the client's caches.
     pub paths: usize,
     /// Their size, which [`ClientBuilder::cache_bytes`](crate::ClientBuilder::cache_bytes) limits.
     pub bytes: usize,
-    /// How many reads of this cache and its clones had to ask the cell.
+    /// The number of cache misses in this cache and its clones.
     pub misses: u64,
 }
 
@@ -82,8 +82,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::PermissionDenied`] without the right to read the node; [`Error::InvalidArgument`] for a client without a
-    /// session, for more than 16 subtrees in a session, and if the version of the cell has no caching.
+    /// [`Error::PermissionDenied`] if the client may not read the node; [`Error::InvalidArgument`] if the
+    /// client has no session, the session would cache more than 16 subtrees, or the cell version does not
+    /// support caching.
     pub async fn cache(&self, subtree: impl AsRef<str>) -> Result<Cache, Error> {
         let Some(store) = self.shared.cache.clone() else {
             let message = "a client without a session cannot cache: use one with a session".into();
@@ -98,63 +99,65 @@ impl Client {
 }
 
 impl Cache {
-    /// As [`Client::get`]. That the file does not exist is cached, too.
+    /// Like [`Client::get`]. The absence of a file is cached too.
     ///
     /// # Errors
-    /// As [`Client::get`]. Every read fails with [`Error::InvalidArgument`] if the path is outside the subtree.
+    /// The errors of [`Client::get`]. Every read fails with [`Error::InvalidArgument`] if the path is outside
+    /// the subtree.
     pub async fn get(&self, path: &str) -> Result<Arc<File>, Error> {
         self.0.read(path).await?.map_err(Absent::error)
     }
 
-    /// As [`Client::stat`].
+    /// Like [`Client::stat`].
     ///
     /// # Errors
-    /// As [`Client::stat`].
+    /// The errors of [`Client::stat`].
     pub async fn stat(&self, path: &str) -> Result<Arc<Stat>, Error> {
         self.0.read(path).await?.map_err(Absent::error)
     }
 
-    /// Whether the node exists. Unlike [`Error::NotFound`], the answer allocates nothing.
+    /// Returns whether the node exists. Unlike an [`Error::NotFound`], a negative result does not allocate.
     ///
     /// # Errors
-    /// Those of [`Client::stat`] other than [`Error::NotFound`].
+    /// The errors of [`Client::stat`], except [`Error::NotFound`].
     pub async fn exists(&self, path: &str) -> Result<bool, Error> {
         Ok(self.0.read::<Stat>(path).await?.is_ok())
     }
 
-    /// As [`Client::list`].
+    /// Like [`Client::list`].
     ///
     /// # Errors
-    /// As [`Client::list`].
+    /// The errors of [`Client::list`].
     pub async fn list(&self, path: &str) -> Result<Arc<[DirectoryEntry]>, Error> {
         self.0.read(path).await?.map(Arc::unwrap_or_clone).map_err(Absent::error)
     }
 
-    /// As [`Counter::get`](crate::Counter::get).
+    /// Like [`Counter::get`](crate::Counter::get).
     ///
     /// # Errors
-    /// As [`Counter::get`](crate::Counter::get).
+    /// The errors of [`Counter::get`](crate::Counter::get).
     pub async fn value(&self, path: &str) -> Result<i64, Error> {
         self.0.read(path).await?.map(Arc::unwrap_or_clone).map_err(Absent::error)
     }
 
-    /// Opens a handle for reading. While the node does not change, all callers share one handle, and only the first one
-    /// asks the cell. A handle on an ephemeral node is never shared or kept, because it keeps the node alive (guarantee C-4).
+    /// Opens a read-only handle. As long as the node does not change, all callers share one handle, and only
+    /// the first call contacts the cell. A handle on an ephemeral node is never shared or cached, because it
+    /// keeps the node alive (guarantee C-4).
     ///
     /// # Errors
-    /// As [`Client::open`].
+    /// The errors of [`Client::open`].
     pub async fn open(&self, path: &str) -> Result<CachedHandle, Error> {
         let node = self.0.read::<OpenNode>(path).await?.map_err(Absent::error)?;
         Ok(CachedHandle { cache: self.clone(), handle: Arc::clone(&node.handle) })
     }
 
-    /// The top of the subtree, without the name of the cell.
+    /// The root path of the subtree, without the cell name.
     #[must_use]
     pub fn subtree(&self) -> &str {
         &self.0.path
     }
 
-    /// How much is cached, and how often that was not enough.
+    /// Returns the cache size and the number of misses.
     #[must_use]
     pub fn usage(&self) -> CacheUsage {
         let (paths, bytes) = self.0.store.size();
@@ -338,9 +341,9 @@ impl Cached for OpenNode {
     }
 }
 
-/// A handle for reading that callers may share; made by [`Cache::open`]. It cannot take a lock, be bound to one, or be
-/// poisoned, because the others would notice (guarantee C-4). Like a [`Handle`], it belongs to one session and to one
-/// instance of its node.
+/// A read-only handle that callers may share, created by [`Cache::open`]. It cannot acquire a lock, be bound
+/// to one, or be poisoned, because that would affect the other callers (guarantee C-4). Like a [`Handle`], it
+/// belongs to one session and to one instance of its node.
 #[derive(Clone, Debug)]
 pub struct CachedHandle {
     cache: Cache,
@@ -348,28 +351,28 @@ pub struct CachedHandle {
 }
 
 impl CachedHandle {
-    /// As [`Handle::path`].
+    /// Like [`Handle::path`].
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle.path()
     }
 
-    /// As [`Handle::instance`].
+    /// Like [`Handle::instance`].
     #[must_use]
     pub fn instance(&self) -> u64 {
         self.handle.instance()
     }
 
-    /// As [`Handle::number`].
+    /// Like [`Handle::number`].
     #[must_use]
     pub fn number(&self) -> u64 {
         self.handle.number()
     }
 
-    /// As [`Handle::contents`], from the cache.
+    /// Like [`Handle::contents`], from the cache.
     ///
     /// # Errors
-    /// As [`Handle::contents`].
+    /// The errors of [`Handle::contents`].
     pub async fn contents(&self) -> Result<Arc<File>, Error> {
         match self.cache.get(self.path()).await {
             Ok(file) if file.stat.instance == self.instance() => {
@@ -380,10 +383,10 @@ impl CachedHandle {
         }
     }
 
-    /// As [`Handle::stat`], from the cache.
+    /// Like [`Handle::stat`], from the cache.
     ///
     /// # Errors
-    /// As [`Handle::stat`].
+    /// The errors of [`Handle::stat`].
     pub async fn stat(&self) -> Result<Arc<Stat>, Error> {
         match self.cache.stat(self.path()).await {
             Ok(stat) if stat.instance == self.instance() => self.handle.lock_state.check().map(|()| stat),

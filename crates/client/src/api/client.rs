@@ -30,11 +30,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long it may wait for background work before that, even if the client's deadline is shorter.
 const MIN_FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A client with a session in a cell. Clones are cheap and share the session. Any number of calls can run at the same
-/// time, under any executor: the tokio runtime in which the client was connected does their work, as long as it runs.
+/// A client with a session in a cell. Clones are cheap and share the session. Any number of calls can run
+/// concurrently, on any executor. Their I/O runs on the tokio runtime in which the client connected, so that
+/// runtime must keep running.
 ///
-/// If you drop the future of a call, you stop waiting for the answer, and the call may still be done. When the last
-/// clone is dropped, the client ends the session in the background. [`Client::close`] also waits for that.
+/// Dropping a call's future stops the wait for the response, but the cell may still execute the call. When
+/// the last clone is dropped, the client ends the session in the background. Use [`Client::close`] to wait
+/// until it has ended.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
@@ -69,19 +71,19 @@ impl Drop for Shared {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SessionInfo {
-    /// The number of the session in its cell.
+    /// The session ID, unique within the cell.
     pub session: u64,
-    /// The name of the cell.
+    /// The cell name.
     pub cell: String,
-    /// The replica to which the client is connected, or was last.
+    /// The replica that the client is connected to, or was last connected to.
     pub replica: u64,
     /// The address of this replica.
     pub address: String,
     /// Whether the client is connected now.
     pub connected: bool,
-    /// How long the session will certainly live; zero: it may have expired (*jeopardy*).
+    /// How long the session is guaranteed to stay alive. Zero means that it may have expired (*jeopardy*).
     pub lease_left: Duration,
-    /// Whether the session is certainly alive.
+    /// Whether the session is known to be alive.
     pub state: SessionState,
 }
 
@@ -147,8 +149,9 @@ impl Client {
         client
     }
 
-    /// Opens another session with the same settings. It lives and ends by itself, but shares its connections with this
-    /// one, so that an application can have very many. It begins at a random one of the given addresses.
+    /// Opens another session with the same settings. The new session has its own lifetime but shares
+    /// connections with this one, so an application can have a large number of sessions. It first connects to
+    /// one of the configured addresses at random.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no replica opened a session within the deadline.
@@ -161,7 +164,8 @@ impl Client {
         Self::start(self.runtime().clone(), settings, self.deadline).await
     }
 
-    /// A client with the same session and another deadline for its calls: more than 0, at most 60 s.
+    /// Returns a client that shares this session but has a different call deadline. The deadline must be more
+    /// than 0 and at most 60 s.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for any other deadline.
@@ -170,7 +174,7 @@ impl Client {
         Ok(Self { shared: self.shared.clone(), deadline })
     }
 
-    /// How long a call may take.
+    /// The deadline for each call.
     #[must_use]
     pub fn deadline(&self) -> Duration {
         self.deadline
@@ -196,11 +200,12 @@ impl Client {
         })
     }
 
-    /// Ends the session for all clones, and waits for that, 2.5 s at most. Earlier calls have a second to finish.
-    /// Later calls fail with [`Error::Closed`].
+    /// Ends the session for all clones, and waits up to 2.5 s for it to end. Calls in flight get one second
+    /// to finish. Later calls fail with [`Error::Closed`].
     ///
-    /// If an item is being taken from a [queue](Client::queue) or put back, it first waits for that, so that the item is
-    /// not lost. This wait ends after the client's deadline or after a second, whichever is longer.
+    /// If an item is being taken from a [queue](Client::queue) or put back, this first waits for that to
+    /// finish, so that the item is not lost. It waits for up to the client's deadline or one second,
+    /// whichever is longer.
     pub async fn close(self) {
         let closing = async {
             let finished =

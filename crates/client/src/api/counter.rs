@@ -10,19 +10,19 @@ use super::client::Client;
 use super::request::{Request, Target};
 use crate::error::Error;
 
-/// How to add to a counter.
+/// Options for [`Counter::add`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IncrementOptions {
-    /// Create the counter, with the value 0, and its missing ancestors.
+    /// Whether to create a missing counter, with the value 0, and its missing ancestors.
     pub create: bool,
-    /// The sum must not be less than this.
+    /// The minimum allowed result.
     pub floor: Option<i64>,
-    /// The sum must not be greater than this.
+    /// The maximum allowed result.
     pub ceiling: Option<i64>,
 }
 
-/// A counter of a cell; made by [`Client::counter`]. Increments do not conflict, so any number of them can run at the
-/// same time.
+/// A counter of a cell, created by [`Client::counter`]. Increments do not conflict, so any number of them can
+/// run at the same time.
 #[derive(Clone, Debug)]
 pub struct Counter {
     client: Client,
@@ -40,7 +40,7 @@ impl Counter {
     /// does not exist.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if the sum does not fit into 64 bits. The counter then keeps its value.
+    /// [`Error::OutOfRange`] if the result overflows 64 bits. The counter is then unchanged.
     pub async fn increment(&self, delta: i64) -> Result<i64, Error> {
         self.add(delta, IncrementOptions { create: true, ..Default::default() }).await
     }
@@ -48,8 +48,8 @@ impl Counter {
     /// Adds `delta` with these options, and returns the new value.
     ///
     /// # Errors
-    /// As [`Counter::increment`]; [`Error::OutOfRange`] also if the sum is outside of the floor and the ceiling;
-    /// [`Error::NotFound`] if the counter does not exist and is not to be created.
+    /// The errors of [`Counter::increment`]; [`Error::OutOfRange`] also if the result is below the floor or
+    /// above the ceiling; [`Error::NotFound`] if the counter does not exist and `create` is false.
     pub async fn add(&self, delta: i64, options: IncrementOptions) -> Result<i64, Error> {
         let IncrementOptions { create, floor, ceiling } = options;
         let path = self.path.to_string();
@@ -57,7 +57,7 @@ impl Counter {
         value(self.client.call(operation).await?)
     }
 
-    /// The value at some moment during the call.
+    /// Returns the counter's value. The read is linearizable.
     ///
     /// # Errors
     /// [`Error::NotFound`]; [`Error::WrongKind`] if the node is not a counter.
@@ -76,10 +76,10 @@ impl Counter {
         Request::new(Target::Client(&self.client), Operation::ResetCounter(set), self::value)
     }
 
-    /// As [`Counter::set`].
+    /// Like [`Counter::set`].
     ///
     /// # Errors
-    /// As [`Counter::set`].
+    /// The errors of [`Counter::set`].
     #[deprecated(note = "renamed to `set`")]
     pub async fn reset(&self, value: i64) -> Result<i64, Error> {
         self.set(value).await
@@ -96,8 +96,9 @@ impl Counter {
 }
 
 impl Request<'_, i64> {
-    /// Only if the counter exists and has this value. Otherwise the call fails with [`Error::NotFound`], or with
-    /// [`Error::ValueMismatch`], which has the current value. `None` means no condition.
+    /// Sets the counter only if it exists and has this value. Otherwise the call fails with
+    /// [`Error::NotFound`], or with [`Error::ValueMismatch`], which contains the current value. `None` means
+    /// no condition.
     pub fn if_value(self, value: impl Into<Option<i64>>) -> Self {
         self.refine(|operation| {
             if let Operation::ResetCounter(set) = operation {
@@ -109,7 +110,7 @@ impl Request<'_, i64> {
 }
 
 impl Client {
-    /// The counter at `path`. It need not exist.
+    /// Returns the counter at `path`, which need not exist yet.
     #[must_use]
     pub fn counter(&self, path: impl Into<String>) -> Counter {
         let path: String = path.into();

@@ -30,7 +30,7 @@ pub struct File {
 pub struct Written {
     /// The new content generation of the node.
     pub generation: u64,
-    /// The cell's revision of the change.
+    /// The cell revision of the change.
     pub revision: u64,
     /// Whether the write created the node.
     pub created: bool,
@@ -40,7 +40,7 @@ pub struct Written {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Deleted {
-    /// The cell's revision of the change.
+    /// The cell revision of the change.
     pub revision: u64,
 }
 
@@ -54,30 +54,30 @@ pub struct DirectoryEntry {
     pub stat: Stat,
 }
 
-/// A part of a directory, ordered by name.
+/// One page of a directory listing, ordered by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct DirectoryPage {
-    /// The children in this part.
+    /// The children in this page.
     pub entries: Vec<DirectoryEntry>,
     /// Whether the directory has more children after these.
     pub more: bool,
-    /// The revision that this part shows. Request the next part at the same revision, within 30 s.
+    /// The revision at which this page was read. Request the next page at the same revision, within 30 s.
     pub revision: u64,
 }
 
-/// Options of [`Client::set_with`].
+/// Options for [`Client::set_with`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetOptions {
-    /// The content generation that the file must have; 0: the node must not exist.
+    /// The content generation that the file must have. 0 means that the node must not exist.
     pub if_generation: Option<u64>,
-    /// Create missing ancestors, too.
+    /// Whether to create missing ancestors.
     pub parents: bool,
 }
 
 impl Request<'_, Written> {
-    /// Only if the file has this content generation. Otherwise the call fails with [`Error::GenerationMismatch`],
-    /// which has the current one. `None` means no condition.
+    /// Writes only if the file has this content generation. Otherwise the call fails with
+    /// [`Error::GenerationMismatch`], which contains the current generation. `None` means no condition.
     pub fn if_generation(self, generation: impl Into<Option<u64>>) -> Self {
         self.refine(|operation| {
             if let Operation::SetContents(set) = operation {
@@ -86,13 +86,14 @@ impl Request<'_, Written> {
         })
     }
 
-    /// Only if the node does not exist. Otherwise the call fails with [`Error::GenerationMismatch`].
+    /// Writes only if the node does not exist. Otherwise the call fails with [`Error::GenerationMismatch`].
     pub fn if_absent(self) -> Self {
         // No existing node has generation 0.
         self.if_generation(0)
     }
 
-    /// Creates missing ancestors, too. For a handle this changes nothing, because its node exists.
+    /// Also creates missing ancestors. This has no effect on a write through a handle, whose node already
+    /// exists.
     pub fn parents(self) -> Self {
         self.refine(|operation| {
             if let Operation::SetContents(set) = operation {
@@ -103,8 +104,8 @@ impl Request<'_, Written> {
 }
 
 impl Request<'_, Deleted> {
-    /// Only if the node has this content generation. Otherwise the call fails with [`Error::GenerationMismatch`],
-    /// which has the current one. `None` means no condition.
+    /// Deletes the node only if it has this content generation. Otherwise the call fails with
+    /// [`Error::GenerationMismatch`], which contains the current generation. `None` means no condition.
     pub fn if_generation(self, generation: impl Into<Option<u64>>) -> Self {
         self.refine(|operation| {
             if let Operation::Delete(delete) = operation {
@@ -115,7 +116,7 @@ impl Request<'_, Deleted> {
 }
 
 impl Request<'_, DirectoryPage> {
-    /// Only children whose names come after this one. Default: from the first one.
+    /// Starts the page after the child with this name. Default: at the first child.
     pub fn after(self, name: impl Into<String>) -> Self {
         self.refine(|operation| {
             if let Operation::ReadDirectory(read) = operation {
@@ -133,8 +134,8 @@ impl Request<'_, DirectoryPage> {
         })
     }
 
-    /// The directory as it was at the revision of an earlier part. The call fails with [`Error::RevisionGone`] if the
-    /// cell no longer keeps this revision. Default: the current state.
+    /// Reads the directory at the revision of an earlier page. The call fails with [`Error::RevisionGone`] if
+    /// the cell no longer keeps this revision. Default: the current state.
     pub fn at_revision(self, revision: u64) -> Self {
         self.refine(|operation| {
             if let Operation::ReadDirectory(read) = operation {
@@ -159,7 +160,7 @@ impl Client {
     /// Sets the contents of a file with these options.
     ///
     /// # Errors
-    /// As [`Client::set`]; [`Error::GenerationMismatch`] with the current generation.
+    /// The errors of [`Client::set`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `set(path, contents).if_generation(7).parents()`")]
     pub async fn set_with(
         &self,
@@ -171,7 +172,7 @@ impl Client {
         if options.parents { set.parents().await } else { set.await }
     }
 
-    /// Reads a file as it is at some moment during the call.
+    /// Reads a file. The read is linearizable.
     ///
     /// # Errors
     /// [`Error::NotFound`]; [`Error::WrongKind`] if the node is not a file.
@@ -179,7 +180,7 @@ impl Client {
         file(self.call(Operation::GetContents(v1::GetContents { path: path.into() })).await?)
     }
 
-    /// The metadata of a node.
+    /// Returns a node's metadata.
     ///
     /// # Errors
     /// [`Error::NotFound`].
@@ -199,7 +200,7 @@ impl Client {
     /// Deletes a node if it has this content generation.
     ///
     /// # Errors
-    /// As [`Client::delete`]; [`Error::GenerationMismatch`] with the current generation.
+    /// The errors of [`Client::delete`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `delete(path).if_generation(7)`")]
     pub async fn delete_if(&self, path: impl Into<String>, generation: u64) -> Result<Deleted, Error> {
         self.delete(path).if_generation(generation).await
@@ -225,8 +226,8 @@ impl Client {
         written(self.call(Operation::CreateDirectory(v1::CreateDirectory { path, parents })).await?)
     }
 
-    /// All children of a directory, ordered by name, as they were at one moment (guarantee N-7). The client reads a
-    /// large directory in parts of 1,000 children, and each part has the client's deadline.
+    /// Lists all children of a directory at a single revision, ordered by name (guarantee N-7). The client
+    /// reads a large directory in pages of 1,000 children, and its deadline applies to each page separately.
     ///
     /// # Errors
     /// [`Error::NotFound`]; [`Error::WrongKind`] if the node is not a directory; [`Error::RevisionGone`] if the
@@ -240,21 +241,21 @@ impl Client {
         read_all(|| self.directory_page(path)).await
     }
 
-    /// A part of a directory's children, ordered by name. [`Request::after`], [`Request::limit`] and
-    /// [`Request::at_revision`] select the part.
+    /// Lists one page of a directory's children, ordered by name. [`Request::after`], [`Request::limit`] and
+    /// [`Request::at_revision`] select the page.
     ///
     /// # Errors
-    /// As [`Client::list`].
+    /// The errors of [`Client::list`].
     pub fn directory_page(&self, path: impl Into<String>) -> Request<'_, DirectoryPage> {
         let read = v1::ReadDirectory { path: path.into(), ..Default::default() };
         Request::new(Target::Client(self), Operation::ReadDirectory(read), page)
     }
 
-    /// The children of a directory whose names come after `after` (empty: from the first one), at most `limit` of
-    /// them (0: 1,000; at most 10,000).
+    /// Lists up to `limit` children of a directory, starting after the name `after`, or at the first child if
+    /// `after` is empty. `limit` is at most 10,000, and 0 selects the default of 1,000.
     ///
     /// # Errors
-    /// As [`Client::list`].
+    /// The errors of [`Client::list`].
     #[deprecated(note = "use `directory_page(path).after(name).limit(100)`")]
     pub async fn list_page(
         &self,
@@ -265,10 +266,11 @@ impl Client {
         self.directory_page(path).after(after).limit(limit).await
     }
 
-    /// As [`Client::list_page`], at the revision of an earlier part (0: the current state).
+    /// Like [`Client::list_page`], but reads at the revision of an earlier page. Revision 0 means the current
+    /// state.
     ///
     /// # Errors
-    /// As [`Client::list`]; [`Error::RevisionGone`] if the cell no longer keeps this revision.
+    /// The errors of [`Client::list`]; [`Error::RevisionGone`] if the cell no longer keeps this revision.
     #[deprecated(note = "use `directory_page(path).after(name).at_revision(page.revision)`")]
     pub async fn list_page_at(
         &self,

@@ -29,9 +29,10 @@ use crate::node::{Kind, Stat};
 use crate::session::lock_state::LockState;
 use crate::session::queue::TaskRequest;
 
-/// The settings of a new handle; made by [`Client::open`] and [`Handle::open`]. Awaiting it opens the handle.
+/// A request to open a handle, created by [`Client::open`] or [`Handle::open`]. Await it to open the handle.
 ///
-/// Without [`OpenRequest::read`], [`OpenRequest::write`] or [`OpenRequest::change_acl`] the handle can only read.
+/// Without [`OpenRequest::read`], [`OpenRequest::write`] or [`OpenRequest::change_acl`], the handle is
+/// read-only.
 #[derive(Clone, Debug)]
 #[must_use = "the handle is opened when this is awaited"]
 pub struct OpenRequest {
@@ -81,39 +82,39 @@ impl OpenRequest {
         self
     }
 
-    /// The kind of a node that is created. Default: a file.
+    /// Sets the kind of node to create. Default: a file.
     pub fn kind(mut self, kind: Kind) -> Self {
         self.creation.kind = kind.wire().into();
         self
     }
 
-    /// If the node is created, makes it ephemeral: the cell deletes it when no handle is open on it; a directory only
-    /// when it is empty, too (guarantee N-4).
+    /// Makes a newly created node ephemeral. The cell deletes an ephemeral node when no handle is open on it.
+    /// An ephemeral directory must also be empty (guarantee N-4).
     pub fn ephemeral(mut self) -> Self {
         self.creation.ephemeral = true;
         self
     }
 
-    /// The initial contents of a file that is created.
+    /// Sets the initial contents of a newly created file.
     pub fn contents(mut self, contents: impl Into<Bytes>) -> Self {
         self.creation.contents = contents.into();
         self
     }
 
-    /// The ACL names of a node that is created. Default: those of the parent.
+    /// Sets the ACL names of a newly created node. Default: inherited from the parent.
     pub fn acl(mut self, names: AclNames) -> Self {
         self.creation.acl = Some(names.into());
         self
     }
 
-    /// Creates missing ancestors, too.
+    /// Also creates missing ancestors.
     pub fn parents(mut self) -> Self {
         self.creation.parents = true;
         self
     }
 
-    /// How long nobody gets a lock that the handle held when its session expired; at most 60 s (guarantee L-5).
-    /// Default: zero.
+    /// Sets the lock-delay: how long the lock stays blocked if the session expires while this handle holds it
+    /// (guarantee L-5). Default: zero; at most 60 s.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
         self
@@ -176,17 +177,18 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NotFound`]; [`Error::AlreadyExists`]; [`Error::WrongKind`] if the node exists and is not of the kind
-    /// that is to be created; [`Error::PermissionDenied`]; [`Error::TooMany`] handles.
+    /// [`Error::NotFound`]; [`Error::AlreadyExists`]; [`Error::WrongKind`] if the node exists and differs
+    /// from the requested kind; [`Error::PermissionDenied`]; [`Error::TooMany`] if the handle limit is
+    /// reached.
     pub fn open(&self, path: impl Into<String>) -> OpenRequest {
         OpenRequest::new(self.clone(), path.into(), None)
     }
 }
 
-/// An open node. The handle belongs to the client's session: once the session has expired, every call on the handle
-/// fails with [`Error::SessionExpired`] (guarantee H-6). It also belongs to one instance of the node: once this is
-/// deleted, every call fails with [`Error::NodeDeleted`], even if there is a new node with the same name (guarantee
-/// H-3).
+/// An open node. The handle belongs to the client's session: once the session has expired, every call on the
+/// handle fails with [`Error::SessionExpired`] (guarantee H-6). It also belongs to one instance of the node:
+/// once that instance is deleted, every call fails with [`Error::NodeDeleted`], even if there is a new node
+/// with the same name (guarantee H-3).
 ///
 /// Dropping the handle closes it in the background, and so releases the lock that it holds.
 #[derive(Debug)]
@@ -203,7 +205,7 @@ impl Handle {
         self.created
     }
 
-    /// The path of the node, without the name of the cell.
+    /// The node's path, without the cell name.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.lock_state.path
@@ -215,7 +217,7 @@ impl Handle {
         self.lock_state.instance
     }
 
-    /// The number of the handle in its cell.
+    /// The handle ID, unique within the cell.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.lock_state.handle
@@ -258,7 +260,7 @@ impl Handle {
         self.call(Op::OnHandle(v1::OnHandle { handle: self.lock_state.handle, verb: Some(verb) })).await
     }
 
-    /// The contents and the metadata of a file.
+    /// Reads the file's contents and metadata.
     ///
     /// # Errors
     /// [`Error::WrongKind`] if the node is not a file. Every call on a handle can fail with [`Error::NodeDeleted`],
@@ -268,42 +270,42 @@ impl Handle {
         file(self.read_call(ReadVerb::Contents(v1::GetContents::default())).await?)
     }
 
-    /// The metadata of the node.
+    /// Returns the node's metadata.
     ///
     /// # Errors
-    /// Those of every call on a handle: see [`Handle::contents`].
+    /// The errors common to all calls on a handle: see [`Handle::contents`].
     pub async fn stat(&self) -> Result<Stat, Error> {
         stat(self.read_call(ReadVerb::Stat(v1::GetStat::default())).await?)
     }
 
-    /// The value of a counter.
+    /// Returns the counter's value.
     ///
     /// # Errors
-    /// [`Error::WrongKind`] if the node is not a counter; as [`Handle::contents`].
+    /// [`Error::WrongKind`] if the node is not a counter; the errors of [`Handle::contents`].
     pub async fn value(&self) -> Result<i64, Error> {
         value(self.read_call(ReadVerb::Counter(v1::GetCounter::default())).await?)
     }
 
-    /// All children of a directory, ordered by name, as they were at one moment.
+    /// Lists all children of the directory at a single revision, ordered by name.
     ///
     /// # Errors
-    /// As [`Client::list`] and [`Handle::contents`].
+    /// The errors of [`Client::list`] and [`Handle::contents`].
     pub async fn read_dir(&self) -> Result<Vec<DirectoryEntry>, Error> {
         Ok(read_all(|| self.directory_page()).await?.0)
     }
 
-    /// As [`Client::directory_page`].
+    /// Like [`Client::directory_page`].
     ///
     /// # Errors
-    /// As [`Handle::read_dir`].
+    /// The errors of [`Handle::read_dir`].
     pub fn directory_page(&self) -> Request<'_, DirectoryPage> {
         Request::new(self.through(), Op::ReadDirectory(v1::ReadDirectory::default()), page)
     }
 
-    /// As [`Client::list_page_at`].
+    /// Like [`Client::list_page_at`].
     ///
     /// # Errors
-    /// As [`Handle::read_dir`].
+    /// The errors of [`Handle::read_dir`].
     #[deprecated(note = "use `directory_page().after(name).limit(100)`")]
     pub async fn read_dir_page(
         &self,
@@ -317,7 +319,7 @@ impl Handle {
     /// Sets the contents of the file. [`Request::if_generation`] adds a condition.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::TooLarge`], [`Error::QuotaExceeded`].
+    /// The errors of [`Handle::contents`]; [`Error::TooLarge`], [`Error::QuotaExceeded`].
     pub fn set_contents(&self, contents: impl Into<Bytes>) -> Request<'_, Written> {
         let set = v1::SetContents { contents: contents.into(), ..Default::default() };
         Request::new(self.through(), Op::SetContents(set), written)
@@ -326,7 +328,7 @@ impl Handle {
     /// Sets the contents of the file if it has this content generation.
     ///
     /// # Errors
-    /// As [`Handle::set_contents`]; [`Error::GenerationMismatch`] with the current generation.
+    /// The errors of [`Handle::set_contents`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `set_contents(contents).if_generation(7)`")]
     pub async fn set_contents_if(
         &self,
@@ -339,15 +341,16 @@ impl Handle {
     /// Adds `delta` to the counter, and returns the new value.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::OutOfRange`].
+    /// The errors of [`Handle::contents`]; [`Error::OutOfRange`].
     pub async fn increment(&self, delta: i64) -> Result<i64, Error> {
         self.add(delta, IncrementOptions::default()).await
     }
 
-    /// Adds `delta` to the counter with these options. `create` has no effect, because the node of a handle exists.
+    /// Adds `delta` to the counter with these options. `create` has no effect, because the handle's node
+    /// already exists.
     ///
     /// # Errors
-    /// As [`Handle::increment`].
+    /// The errors of [`Handle::increment`].
     pub async fn add(&self, delta: i64, options: IncrementOptions) -> Result<i64, Error> {
         let IncrementOptions { floor, ceiling, .. } = options;
         let increment = v1::Increment { delta, floor, ceiling, ..Default::default() };
@@ -357,7 +360,7 @@ impl Handle {
     /// Sets the counter, and returns the value. [`Request::if_value`] adds a condition.
     ///
     /// # Errors
-    /// As [`Handle::contents`].
+    /// The errors of [`Handle::contents`].
     pub fn set_value(&self, value: i64) -> Request<'_, i64> {
         let set = v1::ResetCounter { value, ..Default::default() };
         Request::new(self.through(), Op::ResetCounter(set), self::value)
@@ -366,26 +369,26 @@ impl Handle {
     /// Sets the counter if its current value is `expect`; `None` means no condition.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::ValueMismatch`] with the current value.
+    /// The errors of [`Handle::contents`]; [`Error::ValueMismatch`] with the current value.
     #[deprecated(note = "use `set_value(new).if_value(expect)`")]
     pub async fn reset(&self, new: i64, expect: Option<i64>) -> Result<i64, Error> {
         self.set_value(new).if_value(expect).await
     }
 
-    /// Sets the ACL names of the node, which say who may do what with it. [`Request::if_generation`] adds a
+    /// Sets the ACL names of the node, which control access to it. [`Request::if_generation`] adds a
     /// condition.
     ///
     /// # Errors
-    /// As [`Handle::contents`].
+    /// The errors of [`Handle::contents`].
     pub fn set_acl_names(&self, names: AclNames) -> Request<'_, AclSet> {
         let set = v1::SetAcl { names: Some(names.into()), ..Default::default() };
         Request::new(self.through(), Op::SetAcl(set), acl_set)
     }
 
-    /// Sets the ACL names of the node. `if_generation`: the ACL generation that the node must have.
+    /// Sets the ACL names of the node. If `if_generation` is given, the node must have that ACL generation.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::GenerationMismatch`].
+    /// The errors of [`Handle::contents`]; [`Error::GenerationMismatch`].
     #[deprecated(note = "use `set_acl_names(names).if_generation(7)`")]
     pub async fn set_acl(&self, names: AclNames, if_generation: Option<u64>) -> Result<AclSet, Error> {
         self.set_acl_names(names).if_generation(if_generation).await
@@ -395,7 +398,7 @@ impl Handle {
     /// [`Error::NodeDeleted`]. [`Request::if_generation`] adds a condition.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::NotEmpty`].
+    /// The errors of [`Handle::contents`]; [`Error::NotEmpty`].
     pub fn delete(&self) -> Request<'_, Deleted> {
         Request::new(self.through(), Op::Delete(v1::Delete::default()), deleted)
     }
@@ -403,28 +406,29 @@ impl Handle {
     /// Deletes the node if it has this content generation.
     ///
     /// # Errors
-    /// As [`Handle::delete`]; [`Error::GenerationMismatch`] with the current generation.
+    /// The errors of [`Handle::delete`]; [`Error::GenerationMismatch`] with the current generation.
     #[deprecated(note = "use `delete().if_generation(7)`")]
     pub async fn delete_if(&self, generation: u64) -> Result<Deleted, Error> {
         self.delete().if_generation(generation).await
     }
 
-    /// Watches the path of the node. The watch also reports events of later nodes with this path.
+    /// Watches the node's path. The watch also reports events for nodes that are later created at this path.
     pub fn watch(&self) -> WatchRequest {
         self.client.watch(self.path())
     }
 
-    /// Makes all current and later calls on the handle fail with [`Error::Poisoned`], without closing the handle
-    /// (guarantee H-4). The cell may still do what was requested. The handle keeps a lock that it holds.
+    /// Makes all current and later calls on the handle fail with [`Error::Poisoned`], without closing the
+    /// handle (guarantee H-4). The cell may still execute calls that were already sent. The handle keeps any
+    /// lock that it holds.
     pub fn poison(&self) {
         self.lock_state.poison();
     }
 
-    /// Binds the handle to a lock: its calls fail with [`Error::SequencerInvalid`] once the lock is not held any more
-    /// as the sequencer says. `None` removes the binding.
+    /// Binds the handle to a lock. Once the sequencer is no longer valid, calls on the handle fail with
+    /// [`Error::SequencerInvalid`]. `None` removes the binding.
     ///
     /// # Errors
-    /// As [`Handle::contents`].
+    /// The errors of [`Handle::contents`].
     pub async fn set_sequencer(&self, sequencer: Option<&Sequencer>) -> Result<(), Error> {
         let sequencer = sequencer.map(v1::Sequencer::from);
         let tie = v1::SetSequencer { handle: self.lock_state.handle, sequencer };
@@ -438,8 +442,9 @@ impl Handle {
         let _ = self.lock_state.changes().wait_for(|state| state.ended.is_some()).await;
     }
 
-    /// Closes the handle, and waits until the cell has confirmed it, for the client's deadline at most. This never
-    /// fails: if no answer comes, the client closes the handle in the background, or it ends with the session.
+    /// Closes the handle, and waits up to the client's deadline for the cell to confirm it. This never fails.
+    /// If there is no response, the client closes the handle in the background, or the handle ends with the
+    /// session.
     pub async fn close(self) {
         let (sender, closed) = oneshot::channel();
         let (client, deadline) = (self.client.clone(), self.client.deadline());

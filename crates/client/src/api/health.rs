@@ -16,21 +16,22 @@ use crate::session::settings::check_deadline;
 /// Longer reports are cut off.
 const MAX_REPORT_BYTES: usize = 16 << 10;
 
-/// What to check.
+/// The kind of health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HealthCheck {
-    /// Whether the replica works, even if it waits for others. One that does not must be started again.
+    /// Liveness: the replica is working, even if it is waiting for other replicas. A replica that fails this
+    /// check must be restarted.
     Live,
-    /// Whether it serves linearizable reads now.
+    /// Readiness: the replica can serve linearizable reads now.
     Ready,
 }
 
 impl ClientBuilder {
-    /// Asks the replica at `address` for a health check, which needs no token.
+    /// Runs a health check on the replica at `address`. No token is needed.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the check fails, with what is wrong, or if nothing answers within the deadline of this
-    /// builder.
+    /// [`Error::Unavailable`] with the reason if the check fails, or if there is no response within this
+    /// builder's deadline.
     pub async fn check_health(&self, address: &str, check: HealthCheck) -> Result<(), Error> {
         check_deadline(self.deadline)?;
         let (address, transport) = self.way_to(address).await?;
@@ -47,7 +48,7 @@ impl ClientBuilder {
             let response = channel.call(request).await.map_err(|error| with_causes(&error))?;
             // A program without these checks answers as to an unknown gRPC method.
             if response.headers().contains_key("grpc-status") {
-                return Err(format!("this replica has no {path}; upgrade its program"));
+                return Err(format!("this replica has no {path}; upgrade its binary"));
             }
             match response.status() {
                 http::StatusCode::OK => Ok(()),

@@ -23,7 +23,7 @@ enum WaitLimit {
     AtMost(Duration),
 }
 
-/// The settings of a new lock; made by [`Client::lock`]. Awaiting it acquires the lock.
+/// A request for a lock, created by [`Client::lock`]. Await it to acquire the lock.
 #[derive(Clone, Debug)]
 #[must_use = "the lock is acquired when this is awaited"]
 pub struct LockRequest {
@@ -39,7 +39,7 @@ pub struct LockRequest {
 }
 
 impl LockRequest {
-    /// Shares the lock with other sessions that also share it.
+    /// Acquires the lock in shared mode, so that other sessions can hold it in shared mode too.
     pub fn shared(mut self) -> Self {
         self.mode = LockMode::Shared;
         self
@@ -51,45 +51,46 @@ impl LockRequest {
         self
     }
 
-    /// As [`LockRequest::at_once`].
+    /// Like [`LockRequest::at_once`].
     #[deprecated(note = "renamed to `at_once`")]
     pub fn try_(self) -> Self {
         self.at_once()
     }
 
-    /// Limits the wait. If the lock was not free in this time, the call fails with [`Error::LockHeld`].
+    /// Sets a timeout. If the lock is not acquired in this time, the call fails with [`Error::LockHeld`].
     pub fn within(mut self, limit: Duration) -> Self {
         self.wait_limit = WaitLimit::AtMost(limit);
         self
     }
 
-    /// How long nobody gets the lock if this session expires while it holds the lock; at most 60 s (guarantee L-5).
-    /// Default: zero.
+    /// Sets the lock-delay: how long the lock stays blocked if this session expires while holding it
+    /// (guarantee L-5). Default: zero; at most 60 s.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
         self
     }
 
-    /// If the lock file is created, makes it ephemeral: the cell deletes it when no handle is open on it. Default: the
-    /// file stays.
+    /// Makes a newly created lock file ephemeral, so that the cell deletes it when no handle is open on it.
+    /// Default: the file is permanent.
     pub fn ephemeral(mut self) -> Self {
         self.ephemeral = true;
         self
     }
 
-    /// Creates missing directories, too.
+    /// Also creates missing directories.
     pub fn parents(mut self) -> Self {
         self.parents = true;
         self
     }
 
-    /// Lets [`Lock::handle`] also read the node, which needs the right to read it. Default: it can only write.
+    /// Also opens [`Lock::handle`] for reading, which requires read permission on the node. Default: write
+    /// access only.
     pub fn read(mut self) -> Self {
         self.read = true;
         self
     }
 
-    /// The initial contents of a lock file that is created. Default: none.
+    /// Sets the initial contents of a newly created lock file. Default: empty.
     pub fn contents(mut self, contents: impl Into<Bytes>) -> Self {
         self.contents = contents.into();
         self
@@ -153,7 +154,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::open`] and [`Handle::acquire`]; [`Error::LockHeld`] if the lock was not free in time.
+    /// The errors of [`Client::open`] and [`Handle::acquire`]; [`Error::LockHeld`] if the lock was not free
+    /// in time.
     pub fn lock(&self, path: impl Into<String>) -> LockRequest {
         LockRequest {
             client: self.clone(),
@@ -169,8 +171,8 @@ impl Client {
     }
 }
 
-/// A lock that a client has acquired. It is advisory: show [`Lock::sequencer`] to those who act for the holder, or
-/// make their writes depend on it. Dropping the lock releases it in the background.
+/// A lock that a client has acquired. Locks are advisory: pass [`Lock::sequencer`] to the services that act
+/// for the holder, or make their writes conditional on it. Dropping the lock releases it in the background.
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it at once"]
 pub struct Lock {
@@ -179,7 +181,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Describes the lock at the moment at which it was acquired (guarantee L-4).
+    /// The fencing token for this acquisition of the lock (guarantee L-4).
     #[must_use]
     pub fn sequencer(&self) -> &Sequencer {
         &self.sequencer
@@ -191,7 +193,7 @@ impl Lock {
         &self.handle
     }
 
-    /// The status of the lock, as far as the client knows. This does not ask the cell.
+    /// The status of the lock, as far as the client knows. This does not contact the cell.
     #[must_use]
     pub fn status(&self) -> LockStatus {
         self.handle.lock_status()
@@ -208,11 +210,12 @@ impl Lock {
         self.handle.lost().await
     }
 
-    /// Reports when another session waits for the lock, even if it is already waiting. So a holder can keep the lock
-    /// between two uses, and release it when it is wanted (guarantee L-7).
+    /// Subscribes to notifications that another session is waiting for the lock, including one that is
+    /// already waiting. A holder can use this to keep the lock between uses, and release it on demand
+    /// (guarantee L-7).
     ///
     /// # Errors
-    /// As [`Client::watch`], which needs the right to read the node, and [`Client::lock_page`].
+    /// The errors of [`Client::watch`], which needs read permission on the node, and [`Client::lock_page`].
     pub async fn wanted(&self) -> Result<Wanted, Error> {
         let watch = self.handle.watch().kinds([EventKind::LockWanted]).await?;
         let locks = self.handle.client().lock_page().below(self.handle.path()).limit(1).await?.locks;
@@ -224,13 +227,13 @@ impl Lock {
     /// Releases the lock, which then goes to the next waiter.
     ///
     /// # Errors
-    /// As [`Handle::release`], if the lock was already lost.
+    /// The errors of [`Handle::release`], if the lock was already lost.
     pub async fn release(self) -> Result<(), Error> {
         self.handle.release().await
     }
 }
 
-/// Reports when another session wants a lock; made by [`Lock::wanted`].
+/// Reports when another session wants a lock, created by [`Lock::wanted`].
 #[derive(Debug)]
 pub struct Wanted {
     watch: Watch,
@@ -239,11 +242,12 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Waits until another session waits for the lock. The first call returns at once if one already does. Later
-    /// calls return once for each new one, or once for several if events are missing. Cancel-safe.
+    /// Waits until another session is waiting for the lock. The first call returns immediately if there is
+    /// already a waiter. Later calls return once for each new waiter, or once for several if events were
+    /// missed. Cancel-safe.
     ///
     /// # Errors
-    /// As [`Watch::next`].
+    /// The errors of [`Watch::next`].
     pub async fn next(&mut self) -> Result<(), Error> {
         if !std::mem::take(&mut self.already_wanted) {
             self.watch.next().await?;

@@ -27,13 +27,14 @@ pub enum LockMode {
 /// The status of a lock, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockStatus {
-    /// The handle holds the lock. The session is certainly alive, and the cell has not said that the lock is lost.
-    /// The news that the node was deleted, or that an ACL has taken the right away, may still be on its way.
+    /// The handle holds the lock: the session is known to be alive, and the cell has not reported the lock as
+    /// lost. A notification that the node was deleted, or that an ACL change revoked access, may still be in
+    /// transit.
     Held,
     /// The lease of the session has run out, so the lock may be lost. Do not rely on the lock until the status is
     /// `Held` again.
     InJeopardy,
-    /// The lock is lost for good.
+    /// The lock is lost permanently.
     Lost(LostReason),
 }
 
@@ -73,31 +74,34 @@ impl Handle {
         let _ = self.client.shared.queue.request(TaskRequest::Call((self.lock_state.clone(), operation)));
     }
 
-    /// Acquires the lock. Waits for it without a time limit; handles get the lock in the order in which they asked.
-    /// If you drop the future, the handle stays open, and stops waiting or releases the lock (guarantees H-4, L-2).
+    /// Acquires the lock, waiting without a timeout. Handles are granted the lock in request order. If you
+    /// drop the future, the handle stays open, but cancels its wait or releases the lock (guarantees H-4,
+    /// L-2).
     ///
     /// If the handle already holds the lock in this mode, this returns the same sequencer again.
     ///
     /// # Errors
-    /// As [`Handle::contents`]; [`Error::LockInUse`] if the handle holds the lock, or waits for it, in the other
-    /// mode; [`Error::TooMany`] waiters.
+    /// The errors of [`Handle::contents`]; [`Error::LockInUse`] if the handle holds the lock, or waits for
+    /// it, in the other mode; [`Error::TooMany`] if the waiter limit is reached.
     pub async fn acquire(&self, mode: LockMode) -> Result<Sequencer, Error> {
         // `take` returns no lock only if it may not wait.
         self.take(mode, true).await?.ok_or_else(|| Error::unexpected("acquire"))
     }
 
-    /// Acquires the lock if that is possible at once. None: it is not, or this handle already waits for the lock.
+    /// Acquires the lock without waiting. Returns `None` if the lock is not available, or if this handle is
+    /// already waiting for it.
     ///
     /// # Errors
-    /// As [`Handle::acquire`].
+    /// The errors of [`Handle::acquire`].
     pub async fn try_acquire(&self, mode: LockMode) -> Result<Option<Sequencer>, Error> {
         self.take(mode, false).await
     }
 
-    /// As [`Handle::acquire`], with a time limit. None: the limit has passed, and the handle does not wait any more.
+    /// Like [`Handle::acquire`], with a timeout. If the timeout expires, this cancels the wait and returns
+    /// `None`.
     ///
     /// # Errors
-    /// As [`Handle::acquire`].
+    /// The errors of [`Handle::acquire`].
     pub async fn acquire_within(&self, mode: LockMode, limit: Duration) -> Result<Option<Sequencer>, Error> {
         let acquiring = async { timeout(limit, self.acquire(mode)).await };
         match self.client.runtime().run(acquiring).await {
@@ -144,10 +148,11 @@ impl Handle {
     }
 
     /// Releases the lock, which then goes to the next waiter. It is released even if you drop the future, or
-    /// if no answer comes.
+    /// if no response comes.
     ///
     /// # Errors
-    /// [`Error::LockNotHeld`]; [`Error::DeadlineExceeded`] if no answer came in time; as [`Handle::contents`].
+    /// [`Error::LockNotHeld`]; [`Error::DeadlineExceeded`] if no response arrived in time; the errors of
+    /// [`Handle::contents`].
     pub async fn release(&self) -> Result<(), Error> {
         self.lock_state.check()?;
         let Some(operation) = self.lock_state.begin_release() else {
@@ -175,7 +180,7 @@ impl Handle {
     /// Asks the cell for the sequencer of the lock that this handle holds.
     ///
     /// # Errors
-    /// [`Error::LockNotHeld`]; as [`Handle::contents`].
+    /// [`Error::LockNotHeld`]; the errors of [`Handle::contents`].
     pub async fn get_sequencer(&self) -> Result<Sequencer, Error> {
         match self.read_call(ReadVerb::Sequencer(v1::GetSequencer {})).await? {
             Outcome::Sequencer(sequencer) => Ok(sequencer.into()),
@@ -188,7 +193,8 @@ impl Handle {
         Sequencer { path, instance, generation, shared }
     }
 
-    /// The status of the lock that this handle has acquired, as far as the client knows. This does not ask the cell.
+    /// The status of the lock that this handle has acquired, as far as the client knows. This does not
+    /// contact the cell.
     #[must_use]
     pub fn lock_status(&self) -> LockStatus {
         let state = self.lock_state.now();

@@ -21,44 +21,45 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 /// The addresses of a replica, each as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAddresses {
-    /// The number of the replica.
+    /// The replica number.
     pub replica: u64,
-    /// The address for other replicas.
+    /// The peer address.
     pub peer_address: String,
-    /// The address for clients.
+    /// The client address.
     pub client_address: String,
 }
 
-/// A change of a cell's members. It does no harm to request the same change again.
+/// A membership change. Repeating the same change is safe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberChange {
-    /// Adds a replica as a learner, which does not vote yet. No earlier member of the cell may have had its number.
+    /// Adds a replica as a learner, which does not vote yet. The replica number must not have been used by an
+    /// earlier member.
     Add(MemberAddresses),
-    /// Lets these learners vote as soon as they have caught up.
+    /// Promotes these learners to voters as soon as they have caught up.
     Promote(Vec<u64>),
-    /// Turns these voters into learners.
+    /// Demotes these voters to learners.
     Demote(Vec<u64>),
-    /// Removes these members for good.
+    /// Removes these members permanently.
     Remove(Vec<u64>),
-    /// Puts a new member in the place of an old one, and gives it the vote of the old one, if that has one. Then it
-    /// removes the old one.
+    /// Replaces a member. If the old member is a voter, the new member takes over its vote. The old member is
+    /// then removed.
     Replace {
         /// The member that leaves.
         old: u64,
         /// The member that takes its place.
         new: u64,
-        /// The addresses of the new member for replicas and for clients, if it must be added first.
+        /// The new member's peer address and client address, if it must be added first.
         addresses: Option<(String, String)>,
     },
     /// Changes the addresses of a member.
     SetAddress(MemberAddresses),
-    /// Gives exactly these members a vote.
+    /// Makes exactly these members the voters.
     Voters(Vec<u64>),
 }
 
 impl Client {
-    /// Asks the replica at `address` to change the members of its cell. Returns the new list of members.
+    /// Submits a membership change to the replica at `address`. Returns the new member list.
     ///
     /// # Errors
     /// [`Error::NotFound`], [`Error::AlreadyExists`], [`Error::OutOfRange`] and [`Error::InvalidArgument`] if the
@@ -72,10 +73,10 @@ impl Client {
         Self::change_members_over(Arc::new(Tcp), address, change, deadline).await
     }
 
-    /// As [`Client::change_members`], with connections made by `transport`.
+    /// Like [`Client::change_members`], with connections made by `transport`.
     ///
     /// # Errors
-    /// As [`Client::change_members`].
+    /// The errors of [`Client::change_members`].
     pub async fn change_members_over(
         transport: Arc<dyn Transport>,
         address: &str,
@@ -87,11 +88,11 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// As [`Client::change_members`], with the deadline, token and transport of this builder.
+    /// Like [`Client::change_members`], with the deadline, token and transport of this builder.
     ///
     /// # Errors
-    /// As [`Client::change_members`]; [`Error::Unauthenticated`] and [`Error::PermissionDenied`] if the token is not
-    /// sufficient.
+    /// The errors of [`Client::change_members`]; [`Error::Unauthenticated`] and [`Error::PermissionDenied`]
+    /// if the token is not sufficient.
     pub async fn change_members(&self, address: &str, change: MemberChange) -> Result<Vec<Member>, Error> {
         let deadline = self.deadline;
         check_deadline(deadline)?;

@@ -20,23 +20,24 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SessionDetails {
-    /// The number of the session.
+    /// The session ID.
     pub session: u64,
-    /// The name of the client.
+    /// The client name.
     pub client: String,
-    /// The principal of the client.
+    /// The client's principal.
     pub principal: String,
-    /// The length of the lease.
+    /// The lease duration.
     pub lease_ms: u32,
     /// How long the session has been open, by the cell's clock.
     pub open_for_ms: u64,
-    /// Where the client last connected to this replica from, if it did and the caller may end the session.
+    /// The address from which the client last connected to this replica. It is reported only if the client
+    /// has connected here and the caller may end the session.
     pub address: Option<String>,
     /// Whether the client is connected to this replica now.
     pub connected: bool,
-    /// The first 1,000 handles on nodes that the caller may read, those with a lock first.
+    /// The first 1,000 handles on nodes that the caller may read. Handles with a lock come first.
     pub handles: Vec<OpenHandle>,
-    /// Whether it has further handles.
+    /// Whether the session has more handles.
     pub more: bool,
 }
 
@@ -44,7 +45,7 @@ pub struct SessionDetails {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct OpenHandle {
-    /// The path of the node.
+    /// The node's path.
     pub path: String,
     /// Whether it holds the lock.
     pub holding: bool,
@@ -91,8 +92,8 @@ impl ClientBuilder {
     /// Ends a session as if its lease had run out, so lock-delays apply. Returns what it held.
     ///
     /// # Errors
-    /// As [`ClientBuilder::show_session`]. [`Error::PermissionDenied`] unless the caller is the principal of the session,
-    /// or may change the members.
+    /// The errors of [`ClientBuilder::show_session`]. [`Error::PermissionDenied`] unless the caller is the
+    /// session's principal or may change the membership.
     pub async fn end_session(&self, address: &str, session: u64) -> Result<SessionDetails, Error> {
         self.ask_about(address, session, true).await
     }
@@ -116,7 +117,7 @@ impl ClientBuilder {
 
 fn failed(address: &str, status: &Status, may_have_been_done: bool) -> Error {
     let message = match status.code() {
-        Code::Unimplemented => format!("{address}: this replica cannot show sessions; upgrade its program"),
+        Code::Unimplemented => format!("{address}: this replica cannot show sessions; upgrade its binary"),
         _ => format!("{address}: {}", link::describe(status)),
     };
     match status.code() {

@@ -16,7 +16,7 @@ use super::client::Client;
 use crate::error::Error;
 use crate::session::lock_state::LockState;
 
-/// A call that can still be refined. It is made when this is awaited.
+/// A call that has not been sent yet. Set its options, then await it to send it.
 ///
 /// ```no_run
 /// # async fn example(client: bramah_client::Client) -> Result<(), bramah_client::Error> {

@@ -13,8 +13,8 @@ use super::client::Client;
 use crate::error::Error;
 use crate::node::canonical;
 
-/// Describes a lock at the moment at which a client acquired it. As text it is `<path>#x<instance>.<generation>`, or
-/// `#s` instead of `#x` for a shared lock.
+/// A fencing token that identifies one acquisition of a lock. Its text form is
+/// `<path>#x<instance>.<generation>`, with `#s` instead of `#x` for a shared lock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Sequencer {
@@ -22,7 +22,7 @@ pub struct Sequencer {
     pub path: String,
     /// The instance of the node. It is greater than that of every earlier node with the same name.
     pub instance: u64,
-    /// The lock generation. It grows each time that a session takes the free lock.
+    /// The lock generation. It increases each time the lock goes from free to held.
     pub generation: u64,
     /// Whether the lock is shared.
     pub shared: bool,
@@ -40,7 +40,7 @@ impl From<Sequencer> for String {
     }
 }
 
-/// A text that is not a sequencer.
+/// The error for a string that is not a valid sequencer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a sequencer: write <path>#x<instance>.<generation>, such as /shop/till#x12.3, with #s if shared"
@@ -78,7 +78,7 @@ impl From<v1::Sequencer> for Sequencer {
 }
 
 impl Client {
-    /// Checks that the lock is held as the sequencer says.
+    /// Checks that the sequencer is still valid, which means that the lock it describes is still held.
     ///
     /// # Errors
     /// [`Error::SequencerInvalid`] if it is not.
@@ -98,9 +98,9 @@ pub struct StaleSequencer {
     pub newest: Sequencer,
 }
 
-/// Remembers the newest sequencer of each lock, for servers without a session: they can refuse requests that come
-/// with an older one (guarantee L-4). This needs no network. But it cannot know that a holder has lost the lock
-/// before another one came; [`Client::check_sequencer`] does.
+/// Tracks the newest sequencer of each lock, so that a server without a session can reject requests that
+/// carry an older one (guarantee L-4). The check is local. It therefore cannot detect that a holder has lost
+/// the lock until it sees a newer sequencer. [`Client::check_sequencer`] does detect that.
 #[derive(Debug)]
 pub struct SequencerCheck {
     newest: HashMap<String, (Sequencer, u64)>,
@@ -119,8 +119,9 @@ impl Default for SequencerCheck {
 }
 
 impl SequencerCheck {
-    /// Remembers this many locks, at least one. If there are more, it forgets the least recently used one, and would
-    /// then accept an old sequencer of it. So choose a limit above the number of locks that you have.
+    /// Tracks up to this many locks, and at least one. Beyond the limit, it evicts the least recently used
+    /// lock, and would then accept a stale sequencer for that lock. Choose a limit above the number of locks
+    /// that you use.
     #[must_use]
     pub fn with_limit(limit: usize) -> Self {
         Self {
@@ -132,7 +133,8 @@ impl SequencerCheck {
         }
     }
 
-    /// For the locks of this cell: `/ls/<cell>/a` is then the same lock as `/a`. `/ls/local/a` always is.
+    /// Sets the cell name, so that `/ls/<cell>/a` is treated as the same lock as `/a`. `/ls/local/a` is
+    /// always treated that way.
     #[must_use]
     pub fn of_cell(mut self, cell: impl Into<String>) -> Self {
         self.cell = cell.into();

@@ -5,13 +5,13 @@ use tokio::sync::broadcast;
 use super::client::Client;
 use crate::session::events::SessionEvent;
 
-/// Reports the events of a session; made by [`Client::session_events`].
+/// Reports the events of a session, created by [`Client::session_events`].
 #[derive(Debug)]
 pub struct SessionEvents(broadcast::Receiver<SessionEvent>);
 
 impl SessionEvents {
-    /// Waits for the next event; `None` if the client is closed. If more than 64 events wait, the oldest are dropped.
-    /// Cancel-safe.
+    /// Waits for the next event. Returns `None` if the client is closed. If more than 64 events are pending,
+    /// the oldest are dropped. Cancel-safe.
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {
             match self.0.recv().await {
@@ -24,7 +24,7 @@ impl SessionEvents {
 }
 
 impl Client {
-    /// Reports the events of the session from now on.
+    /// Subscribes to future session events.
     #[must_use]
     pub fn session_events(&self) -> SessionEvents {
         let closed = || broadcast::channel(1).1;

@@ -21,35 +21,35 @@ use crate::session::security::is_refusal;
 use crate::session::settings::check_deadline;
 use crate::session::token::Token;
 
-/// The status of a replica, as it reports it.
+/// The status that a replica reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ReplicaStatus {
-    /// The name of the cell.
+    /// The cell name.
     pub cell: String,
-    /// The number of the cell, which was chosen when the cell was created.
+    /// The cell ID, which was chosen when the cell was created.
     pub cell_id: u64,
-    /// The version of the replica's program.
+    /// The version of the replica's binary.
     pub version: String,
-    /// The version of the cell's rules, according to the replica's state.
+    /// The cell version, according to the replica's state.
     pub cell_version: u32,
-    /// The newest version of the rules that the program supports.
+    /// The newest cell version that the binary supports.
     pub newest_version: u32,
-    /// The number of the replica.
+    /// The replica number.
     pub replica: u64,
     /// `leader`, `follower`, `candidate` or `learner`.
     pub role: String,
     /// The leader, as far as the replica knows.
     pub leader: Option<Leader>,
-    /// The newest entry in the log.
+    /// The index of the last log entry.
     pub last_log_index: u64,
-    /// The newest entry that a majority has, as far as the replica knows.
+    /// The index of the last committed log entry, as far as the replica knows.
     pub committed_index: u64,
-    /// The newest entry that the replica has applied to its state.
+    /// The index of the last log entry that the replica has applied.
     pub applied_index: u64,
-    /// The newest entry that the snapshot contains.
+    /// The index of the last log entry that the snapshot includes.
     pub snapshot_index: u64,
-    /// The newest entry that was removed from the log.
+    /// The index of the last entry that was purged from the log.
     pub purged_index: u64,
     /// The revision of the state.
     pub revision: u64,
@@ -61,7 +61,7 @@ pub struct ReplicaStatus {
     pub log_bytes: u64,
     /// The size of the snapshots on disk.
     pub snapshot_bytes: u64,
-    /// The free space on the disk.
+    /// The free disk space.
     pub disk_free_bytes: u64,
     /// The resident memory of the process.
     pub memory_bytes: u64,
@@ -69,40 +69,41 @@ pub struct ReplicaStatus {
     pub uptime_ms: u64,
     /// The replicas of the cell.
     pub members: Vec<Member>,
-    /// What is wrong with the replica; empty: nothing.
+    /// A description of the replica's problem, or empty if there is none.
     pub trouble: String,
     /// How many elections the replica has seen since it started.
     pub elections: u64,
     /// The XXH3-64 digest of the state, if it was requested.
     pub digest: Option<u64>,
-    /// The newest entry in the state from which the digest was computed.
+    /// The applied index at which the digest was computed.
     pub digest_index: u64,
     /// The CPU time of the process.
     pub cpu_us: u64,
-    /// How long the disk usually takes for a sync; `None` if the replica's version does not measure this.
+    /// The typical disk sync latency, or `None` if the replica's version does not measure it.
     pub sync_us: Option<u64>,
-    /// Differs after each start of the replica, and between copies of it that run at the same time; 0: the replica's
-    /// version does not report this.
+    /// Identifies the replica's process. It changes with each restart, and differs between copies of the
+    /// replica that run at the same time. It is 0 if the replica's version does not report it.
     pub process: u64,
-    /// What an operator should know although the replica works, such as that it listens in plain text.
+    /// Warnings about a working replica, such as that it listens in plain text.
     pub warnings: Vec<Warning>,
     /// The scheduled backups of the replica; `None` if there is no schedule, or the replica's version does not report
     /// this.
     pub scheduled_backups: Option<ScheduledBackups>,
-    /// The time of day on the replica's machine when it answered, in milliseconds since 1970; `None` if the replica's
-    /// version does not report this.
+    /// The replica's wall-clock time when it responded, in milliseconds since the Unix epoch; `None` if the
+    /// replica's version does not report this.
     pub clock_ms: Option<u64>,
-    /// The replica's settings for elections; `None` if the replica's version does not report them.
+    /// The replica's election settings; `None` if the replica's version does not report them.
     pub election_times: Option<ElectionTimes>,
-    /// What clients have asked of the replica since it started; `None` if the replica's version does not count this.
+    /// Client request statistics since the replica started; `None` if the replica's version does not collect
+    /// them.
     pub traffic: Option<Traffic>,
-    /// The keyspace that clients of etcd use; `None` if the replica's version has none.
+    /// The status of the etcd keyspace; `None` if the replica's version has none.
     pub keyspace: Option<KeyspaceStatus>,
-    /// The random identity that the cell got when it was founded or restored; 0 before version 5 of the cell.
+    /// The random identity that the cell got when it was founded or restored; 0 before cell version 5.
     pub history: u64,
 }
 
-/// The keyspace that clients of etcd use, as one replica has it.
+/// The status of the etcd keyspace on one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct KeyspaceStatus {
@@ -116,27 +117,27 @@ pub struct KeyspaceStatus {
     pub bytes: u64,
     /// The part of that size that a compaction can free.
     pub history_bytes: u64,
-    /// The maximum of the size.
+    /// The maximum size of the keyspace.
     pub quota_bytes: u64,
     /// The number of leases.
     pub leases: u64,
-    /// The number of users of etcd's Auth.
+    /// The number of etcd users.
     pub users: u64,
-    /// The number of its roles.
+    /// The number of etcd roles.
     pub roles: u64,
-    /// Whether callers must be users.
+    /// Whether etcd authentication is enabled.
     pub auth_enabled: bool,
-    /// Whether an import is under way.
+    /// Whether an import is in progress.
     pub importing: bool,
 }
 
-/// What an operator should know about a replica that works.
+/// A warning about a replica that is otherwise working.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Warning {
     /// `plain_text`, `certificate`, `backup`, `audit_log`, `other_cell` or `panic`; later versions may add others.
     pub about: String,
-    /// The warning, for people.
+    /// The human-readable message.
     pub text: String,
 }
 
@@ -144,31 +145,32 @@ pub struct Warning {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ScheduledBackups {
-    /// The name of the newest one; empty: the replica knows of none.
+    /// The name of the newest backup, or empty if the replica knows of none.
     pub newest: String,
-    /// When it was made, in milliseconds since 1970.
+    /// When it was made, in milliseconds since the Unix epoch.
     pub newest_ms: u64,
-    /// Why the last attempt failed; empty: it did not.
+    /// Why the last attempt failed, or empty if it did not fail.
     pub failure: String,
-    /// The time from one backup to the next, in milliseconds; 0: the replica's version reports neither this nor the
-    /// fields below.
+    /// The backup interval in milliseconds. It is 0 if the replica's version reports neither this field nor
+    /// those below.
     pub every_ms: u64,
-    /// The age of the newest backup of the cell, in milliseconds; `None`: the replica knows of none.
+    /// The age of the newest backup of the cell, in milliseconds. `None` means that the replica knows of
+    /// none.
     pub age_ms: Option<u64>,
-    /// The archive of the log has all changes that are older than this, in milliseconds; `None` before version 5 of
-    /// the cell.
+    /// The archive lag in milliseconds: the log archive contains all changes older than this. It is `None`
+    /// before cell version 5.
     pub archive_lag_ms: Option<u64>,
 }
 
-/// The settings of a replica for elections, in microseconds.
+/// A replica's election settings, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ElectionTimes {
-    /// How often it sends heartbeats as the leader.
+    /// The interval between heartbeats while the replica is the leader.
     pub heartbeat_us: u64,
-    /// The minimum time without a heartbeat after which it starts an election.
+    /// The minimum election timeout: how long the replica waits for a heartbeat before it starts an election.
     pub election_min_us: u64,
-    /// The maximum of this time.
+    /// The maximum election timeout.
     pub election_max_us: u64,
 }
 
@@ -176,11 +178,11 @@ pub struct ElectionTimes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Member {
-    /// The number of the replica.
+    /// The replica number.
     pub replica: u64,
-    /// The address for clients.
+    /// The client address.
     pub client_address: String,
-    /// The address for other replicas.
+    /// The peer address.
     pub peer_address: String,
     /// Whether the replica votes. If not, it is a learner.
     pub voter: bool,
@@ -277,10 +279,11 @@ impl From<v1::Member> for Member {
 }
 
 impl Client {
-    /// The status of the replica to which the client is connected.
+    /// Returns the status of the replica that the client is connected to.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the client is not connected; [`Error::DeadlineExceeded`] if no answer came in time.
+    /// [`Error::Unavailable`] if the client is not connected; [`Error::DeadlineExceeded`] if no response
+    /// arrived in time.
     pub async fn status(&self) -> Result<ReplicaStatus, Error> {
         let (address, channel) = {
             let view = self.shared.view.lock();
@@ -300,19 +303,20 @@ impl Client {
         self.runtime().run(bounded(&address, self.deadline(), reply)).await
     }
 
-    /// The status of the replica at `address` (`host:port`), without a session. With `digest` it contains the digest
-    /// of the state, which takes the replica some time.
+    /// Returns the status of the replica at `address` (`host:port`), without opening a session. If `digest`
+    /// is true, the status includes the state digest, which takes the replica some time to compute.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the client cannot connect; [`Error::DeadlineExceeded`] if no answer came in time.
+    /// [`Error::Unavailable`] if the client cannot connect; [`Error::DeadlineExceeded`] if no response
+    /// arrived in time.
     pub async fn status_of(address: &str, digest: bool, deadline: Duration) -> Result<ReplicaStatus, Error> {
         Self::status_over(Arc::new(Tcp), address, digest, deadline).await
     }
 
-    /// As [`Client::status_of`], with connections made by `transport`.
+    /// Like [`Client::status_of`], with connections made by `transport`.
     ///
     /// # Errors
-    /// As [`Client::status_of`].
+    /// The errors of [`Client::status_of`].
     pub async fn status_over(
         transport: Arc<dyn Transport>,
         address: &str,
@@ -324,11 +328,12 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// As [`Client::status_of`], with the deadline, token and transport of this builder.
+    /// Like [`Client::status_of`], with the deadline, token and transport of this builder.
     ///
     /// # Errors
-    /// As [`Client::status_of`]; [`Error::Unauthenticated`] and [`Error::PermissionDenied`] if the token is not
-    /// sufficient. [`Error::Unauthenticated`] also means that something answers, but the two sides do not agree on TLS.
+    /// The errors of [`Client::status_of`]; [`Error::Unauthenticated`] and [`Error::PermissionDenied`] if the
+    /// token is not sufficient. [`Error::Unauthenticated`] also means that a server responded, but its TLS
+    /// settings do not match the client's.
     pub async fn status_of(&self, address: &str, digest: bool) -> Result<ReplicaStatus, Error> {
         check_deadline(self.deadline)?;
         let (address, transport) = self.way_to(address).await?;

@@ -13,17 +13,17 @@ pub struct Traffic {
     pub writes: Latencies,
     /// Reads.
     pub reads: Latencies,
-    /// Those of them that the cell did not answer, for example because it had no leader in time.
+    /// The number of requests that the cell could not serve, for example because it had no leader in time.
     pub failed: u64,
 }
 
-/// How many requests took how long.
+/// A histogram of request latencies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Latencies(Vec<u64>);
 
 impl Traffic {
-    /// What was added since an earlier report of the same process.
+    /// Returns the traffic since an earlier report from the same process.
     #[must_use]
     pub fn since(&self, earlier: &Traffic) -> Traffic {
         Traffic {
@@ -48,8 +48,8 @@ impl Latencies {
         self.0.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The latency within which this fraction of the requests was answered, such as 0.99, rounded up by at most a
-    /// third. `None` if there were no requests.
+    /// Returns a latency quantile, such as 0.99, rounded up by at most a third. Returns `None` if there were
+    /// no requests.
     #[must_use]
     pub fn quantile(&self, part: f64) -> Option<Duration> {
         bramah_metrics::quantile(&self.0, part)

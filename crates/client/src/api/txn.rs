@@ -46,18 +46,18 @@ impl Guard {
         Self::new(WireGuard::Absent(path.into()))
     }
 
-    /// The node has this content generation; 0: it does not exist.
+    /// The node has this content generation. 0 means that it does not exist.
     pub fn generation(path: impl Into<String>, generation: u64) -> Self {
         Self::new(WireGuard::Generation(v1::GenerationIs { path: path.into(), generation }))
     }
 
-    /// The lock is held as the sequencer says (guarantee L-4).
+    /// The sequencer is still valid (guarantee L-4).
     #[must_use]
     pub fn held(sequencer: &Sequencer) -> Self {
         Self::new(WireGuard::Held(sequencer.into()))
     }
 
-    /// The value of the counter compares to `value` in this way.
+    /// The counter's value satisfies `comparison` with `value`.
     pub fn counter(path: impl Into<String>, comparison: Comparison, value: i64) -> Self {
         use v1::counter_compares::Comparison as Wire;
         let comparison = match comparison {
@@ -82,13 +82,13 @@ impl TxnOp {
         Self(v1::TxnOperation { operation: Some(operation) })
     }
 
-    /// As [`Client::set`].
+    /// Like [`Client::set`].
     pub fn set(path: impl Into<String>, contents: impl Into<Bytes>) -> Self {
         let (path, contents) = (path.into(), contents.into());
         Self::new(WireOp::SetContents(v1::SetContents { path, contents, ..Default::default() }))
     }
 
-    /// As [`TxnOp::set`], and creates missing ancestors.
+    /// Like [`TxnOp::set`], and creates missing ancestors.
     pub fn set_with_parents(path: impl Into<String>, contents: impl Into<Bytes>) -> Self {
         let (path, contents) = (path.into(), contents.into());
         Self::new(WireOp::SetContents(v1::SetContents {
@@ -99,45 +99,45 @@ impl TxnOp {
         }))
     }
 
-    /// As [`Client::mkdir`].
+    /// Like [`Client::mkdir`].
     pub fn mkdir(path: impl Into<String>) -> Self {
         Self::new(WireOp::CreateDirectory(v1::CreateDirectory { path: path.into(), parents: false }))
     }
 
-    /// As [`Client::mkdir_all`].
+    /// Like [`Client::mkdir_all`].
     pub fn mkdir_all(path: impl Into<String>) -> Self {
         Self::new(WireOp::CreateDirectory(v1::CreateDirectory { path: path.into(), parents: true }))
     }
 
-    /// As [`Client::delete`].
+    /// Like [`Client::delete`].
     pub fn delete(path: impl Into<String>) -> Self {
         Self::new(WireOp::Delete(v1::Delete { path: path.into(), if_generation: None }))
     }
 
-    /// As [`Client::delete_tree`].
+    /// Like [`Client::delete_tree`].
     pub fn delete_tree(path: impl Into<String>) -> Self {
         Self::new(WireOp::DeleteTree(v1::DeleteTree { path: path.into() }))
     }
 
-    /// As [`Counter::increment`](crate::Counter::increment): creates the counter if it does not exist.
+    /// Like [`Counter::increment`](crate::Counter::increment): creates the counter if it does not exist.
     pub fn increment(path: impl Into<String>, delta: i64) -> Self {
         let increment = v1::Increment { path: path.into(), delta, create: true, ..Default::default() };
         Self::new(WireOp::Increment(increment))
     }
 
-    /// As [`Counter::set`](crate::Counter::set): creates the counter if it does not exist.
+    /// Like [`Counter::set`](crate::Counter::set): creates the counter if it does not exist.
     pub fn set_counter(path: impl Into<String>, value: i64) -> Self {
         let set = v1::ResetCounter { path: path.into(), value, create: true, expect: None };
         Self::new(WireOp::ResetCounter(set))
     }
 
-    /// As [`TxnOp::set_counter`].
+    /// Like [`TxnOp::set_counter`].
     #[deprecated(note = "renamed to `set_counter`")]
     pub fn reset_counter(path: impl Into<String>, value: i64) -> Self {
         Self::set_counter(path, value)
     }
 
-    /// As [`Client::set_acl_names`].
+    /// Like [`Client::set_acl_names`].
     pub fn set_acl(path: impl Into<String>, names: AclNames) -> Self {
         let names = Some(names.into());
         Self::new(WireOp::SetAcl(v1::SetAcl { path: path.into(), names, if_generation: None }))
@@ -157,55 +157,55 @@ pub enum TxnOutcome {
     Counter(i64),
     /// The ACL names were set.
     AclSet(AclSet),
-    /// The operation was done, and has no result.
+    /// The operation succeeded, and has no result.
     Done,
 }
 
 /// The result of a transaction.
-#[must_use = "`held` says whether the guards held: if not, the operations of `then` were not done"]
+#[must_use = "`held` says whether the guards held: if not, the `then` operations were not executed"]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct TxnResult {
-    /// Whether all guards held. If so, the operations of [`Txn::then`] were done, otherwise those of
-    /// [`Txn::otherwise`].
+    /// Whether all guards held. If so, the [`Txn::then`] operations were executed. If not, the
+    /// [`Txn::otherwise`] operations were.
     pub held: bool,
-    /// The results of the operations that were done.
+    /// The results of the operations that were executed.
     pub outcomes: Vec<TxnOutcome>,
 }
 
-/// A transaction that was not committed yet; made by [`Client::txn`]. It can have 272 KiB at most, with all names and
-/// contents.
+/// An uncommitted transaction, created by [`Client::txn`]. Its size is limited to 272 KiB, including all
+/// names and contents.
 #[derive(Clone, Debug)]
-#[must_use = "the transaction takes place when this is committed"]
+#[must_use = "a transaction does nothing until it is committed"]
 pub struct Txn {
     client: Client,
     txn: v1::Txn,
 }
 
 impl Txn {
-    /// Adds conditions, up to 128. All of them must hold.
+    /// Adds guards, up to 128. All of them must hold.
     pub fn when(mut self, guards: impl IntoIterator<Item = Guard>) -> Self {
         self.txn.guards.extend(guards.into_iter().map(|guard| guard.0));
         self
     }
 
-    /// Adds operations to do in this order if the conditions hold, up to 128.
+    /// Adds up to 128 operations, which are executed in order if all guards hold.
     pub fn then(mut self, operations: impl IntoIterator<Item = TxnOp>) -> Self {
         self.txn.then.extend(operations.into_iter().map(|operation| operation.0));
         self
     }
 
-    /// Adds operations to do in this order if a condition does not hold, up to 128. Default: none.
+    /// Adds up to 128 operations, which are executed in order if any guard fails. Default: none.
     pub fn otherwise(mut self, operations: impl IntoIterator<Item = TxnOp>) -> Self {
         self.txn.otherwise.extend(operations.into_iter().map(|operation| operation.0));
         self
     }
 
-    /// Commits the transaction. It is not an error if the conditions do not hold: see [`TxnResult::held`].
+    /// Commits the transaction. A failed guard is not an error: see [`TxnResult::held`].
     ///
     /// # Errors
-    /// [`Error::InTransaction`] if an operation was refused, and so none was done; [`Error::TooLarge`] if the
-    /// transaction has more than 272 KiB; [`Error::InvalidArgument`].
+    /// [`Error::InTransaction`] if an operation was refused, in which case none took effect;
+    /// [`Error::TooLarge`] if the transaction exceeds 272 KiB; [`Error::InvalidArgument`].
     pub async fn commit(self) -> Result<TxnResult, Error> {
         match self.client.call(Operation::Txn(self.txn)).await? {
             Outcome::Txn(v1::TxnDone { held, outcomes }) => {

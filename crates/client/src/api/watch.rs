@@ -20,7 +20,7 @@ use crate::session::watches::Interest;
 /// How many events can wait for the reader by default.
 const BUFFER: usize = 1024;
 
-/// The settings of a new watch; made by [`Client::watch`]. Awaiting it begins the watch.
+/// A request for a watch, created by [`Client::watch`]. Await it to start the watch.
 #[derive(Clone, Debug)]
 #[must_use = "the watch starts when this is awaited"]
 pub struct WatchRequest {
@@ -36,7 +36,7 @@ impl WatchRequest {
         self
     }
 
-    /// Reports only events of these kinds. Default: all changes of nodes, but no events of locks.
+    /// Reports only events of these kinds. Default: all node changes, but no lock events.
     pub fn kinds(mut self, kinds: impl IntoIterator<Item = EventKind>) -> Self {
         self.interest.kinds = kinds.into_iter().map(EventKind::wire).collect();
         self
@@ -48,7 +48,7 @@ impl WatchRequest {
         self
     }
 
-    /// How many events can wait for the reader. Default: 1,024.
+    /// Sets how many events are buffered for the reader. Default: 1,024.
     pub fn buffer(mut self, events: usize) -> Self {
         self.buffer = events.max(1);
         self
@@ -83,9 +83,9 @@ impl IntoFuture for WatchRequest {
     }
 }
 
-/// Reports what happens to a node, or to all nodes below it. The events come in order, and each comes once, even after
-/// lost connections, changes of leader and expired sessions. The client does not end its session as idle while it has a
-/// watch. Dropping the watch ends it.
+/// Reports the events of a node or a subtree. Events are delivered in order and without duplicates, even
+/// across lost connections, leader changes and expired sessions. A session with a watch is never ended as
+/// idle. Dropping the watch cancels it.
 ///
 /// It is a [`Stream`] that ends only with an error, and then returns this error each time.
 #[derive(Debug)]

@@ -73,7 +73,7 @@ pub(super) async fn run<F: Future<Output = ()>>(
         let observed = probe(&instance, check).await;
         drop(permit);
         if let Some(health) = state.observe(observed.health) {
-            info!(authority = %instance.authority(), %health, note = %observed.note, "the health of an instance changed");
+            info!(authority = %instance.authority(), %health, note = %observed.note, "an instance's health changed");
         }
         if state.health() != registered() {
             write(Verdict { health: state.health(), note: observed.note }).await;
@@ -196,7 +196,7 @@ async fn check_one(
 async fn write(client: &Client, registered: &Registered, verdict: Verdict) {
     let (service, id, health) = (&registered.service, &registered.id, verdict.health);
     if let Err(error) = write_once(client, registered, &verdict).await {
-        warn!(%service, %id, %health, %error, "the health of an instance was not stored; trying again");
+        warn!(%service, %id, %health, %error, "cannot store an instance's health; trying again");
     }
 }
 

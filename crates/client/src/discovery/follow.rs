@@ -16,10 +16,11 @@ use crate::session::runtime::Runtime;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// Always has the newest snapshot of the instances; made by [`Registry::follow`](super::Registry::follow). Clones
-/// share the work, which ends with the last of them.
+/// Keeps an up-to-date snapshot of the instances, created by [`Registry::follow`](super::Registry::follow).
+/// Clones share one background task, which stops when the last clone is dropped.
 ///
-/// If the client cannot reach the cell, the last snapshot stays. Afterwards the newest one follows.
+/// While the client cannot reach the cell, the follower keeps the last snapshot. It catches up when the cell
+/// is reachable again.
 #[derive(Clone)]
 pub struct Follower {
     snapshots: watch::Receiver<Arc<Snapshot>>,
@@ -73,7 +74,8 @@ impl Follower {
         Some(self.snapshots.borrow_and_update().clone())
     }
 
-    /// Why the snapshot may be old; none: no error has happened since it was read.
+    /// The error that may have left the snapshot stale, or `None` if there has been no error since it was
+    /// read.
     #[must_use]
     pub fn trouble(&self) -> Option<Error> {
         self.trouble.borrow().clone()

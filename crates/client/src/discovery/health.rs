@@ -4,10 +4,10 @@ use bramah_wire::registry::Health;
 
 /// The health of an instance, according to its latest checks.
 ///
-/// The health gets worse after `fall` checks in a row that were worse than it, and better after `rise` checks in a
-/// row that were better. So a single failure changes nothing, nor does an instance whose checks alternate. If the
-/// checks in a row differ, the health changes only as far as all of them agree: after a warning and two failures it
-/// is a warning.
+/// The health drops after `fall` consecutive worse results, and improves after `rise` consecutive better
+/// results. A single failure therefore changes nothing, and neither do alternating results. If the
+/// consecutive results differ, the health changes only as far as all of them agree. For example, a warning
+/// followed by two failures gives a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthState {
     health: Health,
@@ -26,7 +26,7 @@ struct Streak {
 }
 
 impl HealthState {
-    /// Begins with this health.
+    /// Creates a state with this initial health.
     #[must_use]
     pub fn new(health: Health, rise: u32, fall: u32) -> Self {
         Self { health, rise: rise.max(1), fall: fall.max(1), streak: None }
@@ -38,7 +38,7 @@ impl HealthState {
         self.health
     }
 
-    /// Takes the result of a check. Returns the new health if it has changed.
+    /// Records a check result. Returns the new health if it has changed.
     pub fn observe(&mut self, seen: Health) -> Option<Health> {
         if seen == self.health {
             self.streak = None;

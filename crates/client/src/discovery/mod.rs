@@ -1,9 +1,9 @@
-//! Services, whose instances register themselves, and are found, followed, checked and called by the name of the
-//! service (guarantees R-1 to R-4, F-1).
+//! Service discovery: registers instances, and finds, follows, checks and calls them by service name
+//! (guarantees R-1 to R-4, F-1).
 //!
-//! An instance is the file `/services/<service>/<id>`, which contains an [`Instance`]. If a process registers itself,
-//! this is an ephemeral file, which ends with the session of the process. If an operator registers an instance, the
-//! file stays.
+//! Each instance is a file, `/services/<service>/<id>`, that contains an [`Instance`]. If a process registers
+//! itself, the file is ephemeral and ends with that process's session. If an operator registers the instance,
+//! the file is permanent.
 //!
 //! ```no_run
 //! # async fn example(client: bramah_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -21,9 +21,9 @@
 //! # }
 //! ```
 //!
-//! * [`Registry::lookup`] reads the instances once. [`Registry::watch`] reports all instances and then the changes,
-//!   and can be resumed. [`Registry::follow`] always has the newest [`Snapshot`], for those who do not need the
-//!   single changes.
+//! * [`Registry::lookup`] reads the instances once. [`Registry::watch`] reports all instances and then the
+//!   changes, and can be resumed. [`Registry::follow`] keeps an up-to-date [`Snapshot`], for callers that do
+//!   not need the individual changes.
 //! * [`Balanced`] is a `tower` service that sends each call to an instance of a service. [`GrpcChannel`] does the
 //!   same as a channel for tonic's generated clients.
 //! * [`Registration::run_checks`] and [`Registry::check_all`] check the health of instances.
@@ -78,7 +78,7 @@ use crate::error::Error;
 /// How often [`Registry::put`] tries again because others have written the instance meanwhile.
 const MOST_CONFLICTS: usize = 8;
 
-/// The registry of services in a client's cell; made by [`Client::registry`].
+/// The registry of services in a client's cell, created by [`Client::registry`].
 #[derive(Clone, Debug)]
 pub struct Registry {
     client: Client,
@@ -93,15 +93,15 @@ impl Client {
 }
 
 impl Registry {
-    /// Registers an instance as long as this client's session lives (guarantee R-2). If the session expires, the
-    /// client registers the instance again in the next one; see [`Registration::state`].
+    /// Registers an instance for the lifetime of this client's session (guarantee R-2). If the session
+    /// expires, the client registers the instance again in the next one; see [`Registration::state`].
     ///
-    /// The registration replaces an earlier one with the same id. So a process that was started again need not wait
-    /// until the session of its predecessor has expired.
+    /// The registration replaces an earlier one with the same ID, so a restarted process need not wait for
+    /// its predecessor's session to expire.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if a name or the instance is not valid; [`Error::AlreadyExists`] if an operator has
-    /// registered this id permanently; as [`Client::open`].
+    /// [`Error::InvalidArgument`] if a name or the instance is not valid; [`Error::AlreadyExists`] if an
+    /// operator has registered this ID permanently; the errors of [`Client::open`].
     pub async fn register(&self, service: &str, id: &str, instance: Instance) -> Result<Registration, Error> {
         let registering = Registration::begin(self.client.clone(), instance_path(service, id)?, instance);
         self.client.runtime().run(registering).await
@@ -110,8 +110,8 @@ impl Registry {
     /// Registers an instance permanently, without a session. It stays until somebody deregisters it.
     ///
     /// # Errors
-    /// [`Error::AlreadyExists`] if a process has registered itself with this id, because the file would end with its
-    /// session; as [`Client::set`].
+    /// [`Error::AlreadyExists`] if a process has registered itself with this ID, because the file would end
+    /// with its session; the errors of [`Client::set`].
     pub async fn put(&self, service: &str, id: &str, instance: &Instance) -> Result<Written, Error> {
         let path = instance_path(service, id)?;
         let contents = bytes::Bytes::from(instance.encode()?);
@@ -135,11 +135,11 @@ impl Registry {
         }
     }
 
-    /// Removes an instance, no matter who registered it. A process that registered itself does not do so again.
-    /// Returns whether there was such an instance.
+    /// Removes an instance, no matter who registered it. A process that registered itself does not register
+    /// again. Returns whether there was such an instance.
     ///
     /// # Errors
-    /// As [`Client::delete`].
+    /// The errors of [`Client::delete`].
     pub async fn deregister(&self, service: &str, id: &str) -> Result<bool, Error> {
         match self.client.delete(instance_path(service, id)?).await {
             Ok(_) => Ok(true),
@@ -151,7 +151,7 @@ impl Registry {
     /// The names of all services, including those without instances.
     ///
     /// # Errors
-    /// As [`Client::list`].
+    /// The errors of [`Client::list`].
     pub async fn services(&self) -> Result<Vec<String>, Error> {
         let (entries, _) = scan::list(&self.client, ROOT).await?;
         Ok(entries.into_iter().map(|entry| entry.name).filter(|name| is_name(name)).collect())
@@ -159,10 +159,10 @@ impl Registry {
 
     /// Reads all instances of a service once. There are none if the service does not exist.
     ///
-    /// The list of instances is from one moment. The description of an instance may be newer.
+    /// The list of instances is read at a single revision. An instance's description may be newer.
     ///
     /// # Errors
-    /// As [`Client::list`].
+    /// The errors of [`Client::list`].
     pub async fn lookup(&self, service: &str) -> Result<Arc<Snapshot>, Error> {
         self.read(Scope::Service(valid_service(service)?)).await
     }
@@ -170,7 +170,7 @@ impl Registry {
     /// Reads all instances of all services once.
     ///
     /// # Errors
-    /// As [`Client::list`].
+    /// The errors of [`Client::list`].
     pub async fn lookup_all(&self) -> Result<Arc<Snapshot>, Error> {
         self.read(Scope::All).await
     }
@@ -183,41 +183,42 @@ impl Registry {
     /// Reports all instances of a service, and then the changes (guarantees R-1, R-4).
     ///
     /// # Errors
-    /// As [`Client::watch`].
+    /// The errors of [`Client::watch`].
     pub async fn watch(&self, service: &str) -> Result<ServiceWatch, Error> {
         ServiceWatch::begin(self.client.clone(), Scope::Service(valid_service(service)?), None).await
     }
 
-    /// As [`Registry::watch`], without the first list: reports the changes at and after this [`Update::revision`]. If
-    /// the cell no longer keeps them, the full list comes first all the same.
+    /// Like [`Registry::watch`], but skips the initial list and reports the changes from this
+    /// [`Update::revision`] onwards. If the cell no longer keeps those changes, the watch starts with the
+    /// full list.
     ///
     /// # Errors
-    /// As [`Client::watch`].
+    /// The errors of [`Client::watch`].
     pub async fn resume(&self, service: &str, revision: u64) -> Result<ServiceWatch, Error> {
         let scope = Scope::Service(valid_service(service)?);
         ServiceWatch::begin(self.client.clone(), scope, Some(revision)).await
     }
 
-    /// As [`Registry::watch`], for all services.
+    /// Like [`Registry::watch`], for all services.
     ///
     /// # Errors
-    /// As [`Client::watch`].
+    /// The errors of [`Client::watch`].
     pub async fn watch_all(&self) -> Result<ServiceWatch, Error> {
         ServiceWatch::begin(self.client.clone(), Scope::All, None).await
     }
 
-    /// Follows all instances of a service. Returns when the first list was read.
+    /// Follows all instances of a service. Returns once the initial list has been read.
     ///
     /// # Errors
-    /// As [`Client::watch`] and [`Client::list`].
+    /// The errors of [`Client::watch`] and [`Client::list`].
     pub async fn follow(&self, service: &str) -> Result<Follower, Error> {
         Follower::begin(self.watch(service).await?).await
     }
 
-    /// As [`Registry::follow`], for all services.
+    /// Like [`Registry::follow`], for all services.
     ///
     /// # Errors
-    /// As [`Registry::follow`].
+    /// The errors of [`Registry::follow`].
     pub async fn follow_all(&self) -> Result<Follower, Error> {
         Follower::begin(self.watch_all().await?).await
     }
@@ -225,7 +226,7 @@ impl Registry {
     /// A channel for tonic's generated clients that sends each call to an instance of the service (guarantee F-1).
     ///
     /// # Errors
-    /// As [`Registry::follow`].
+    /// The errors of [`Registry::follow`].
     pub async fn grpc(&self, service: &str, settings: CallSettings) -> Result<GrpcChannel, Error> {
         Ok(GrpcChannel::new(service, self.follow(service).await?, settings))
     }
@@ -233,15 +234,15 @@ impl Registry {
     /// A `tower` service that sends each HTTP request to an instance of the service (guarantee F-1).
     ///
     /// # Errors
-    /// As [`Registry::follow`].
+    /// The errors of [`Registry::follow`].
     #[cfg(feature = "http")]
     pub async fn http(&self, service: &str, settings: CallSettings) -> Result<HttpChannel, Error> {
         Ok(HttpChannel::new(service, self.follow(service).await?, settings))
     }
 
-    /// Checks all permanent instances of a service that describe a check, and writes their health, as long as the
-    /// future is polled (guarantees R-2, R-3). If several clients do this, one of them checks, and another one takes
-    /// over when it ends.
+    /// Runs the health checks of a service's permanent instances and stores the results, for as long as the
+    /// future is polled (guarantees R-2, R-3). Instances without a configured check are skipped. If several
+    /// clients call this, only one runs the checks, and another takes over when it stops.
     ///
     /// # Errors
     /// An error that a retry cannot fix, such as [`Error::PermissionDenied`] or [`Error::Closed`].

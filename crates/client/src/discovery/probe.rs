@@ -23,7 +23,7 @@ const MAX_HEAD_BYTES: usize = 16 << 10;
 pub struct Observed {
     /// The health of the instance, according to this check.
     pub health: Health,
-    /// The reason, for people.
+    /// The human-readable reason.
     pub note: String,
 }
 
@@ -33,7 +33,7 @@ impl Observed {
     }
 }
 
-/// Checks an instance once. If no answer comes in time, the check has failed.
+/// Checks an instance once. A timeout counts as a failure.
 pub async fn probe(instance: &Instance, check: &Check) -> Observed {
     let authority = instance.authority();
     let asked = async {

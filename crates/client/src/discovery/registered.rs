@@ -10,17 +10,18 @@ use crate::error::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Registered {
-    /// The name of the service.
+    /// The service name.
     pub service: Arc<str>,
-    /// The id, which no other instance of the service has.
+    /// The instance ID, unique within the service.
     pub id: Arc<str>,
     /// The description of the instance.
     pub instance: Instance,
-    /// The cell's revision that last changed the instance.
+    /// The revision at which the instance was last changed.
     pub revision: u64,
     /// The content generation of its file.
     pub generation: u64,
-    /// Whether the instance stays until somebody deregisters it. If not, it ends with the session that registered it.
+    /// Whether the instance stays until it is deregistered. If not, it ends with the session that registered
+    /// it.
     pub permanent: bool,
 }
 

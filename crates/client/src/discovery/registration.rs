@@ -24,17 +24,17 @@ pub enum RegistrationState {
         /// The session to which the registration belongs.
         session: u64,
     },
-    /// The session expired, or the client cannot reach the cell. The instance may be missing, or have an old
-    /// description. The client tries again until it succeeds.
+    /// The session expired, or the client cannot reach the cell. The instance may be missing, or have a stale
+    /// description. The client retries until it succeeds.
     Away {
         /// The last error.
         error: Error,
     },
     /// Somebody deregistered the instance. The client does not register it again.
     Removed,
-    /// Another process has registered itself with the same id since.
+    /// Another process has since registered with the same ID.
     Replaced,
-    /// The cell refuses the registration, and will refuse it again.
+    /// The cell refused the registration, and a retry would not help.
     Refused {
         /// Why the cell refuses it.
         error: Error,
@@ -51,7 +51,7 @@ impl RegistrationState {
     }
 }
 
-/// The registration of an instance; made by [`Registry::register`](super::Registry::register). Dropping this
+/// The registration of an instance, created by [`Registry::register`](super::Registry::register). Dropping it
 /// deregisters the instance in the background.
 #[derive(Debug)]
 #[must_use = "dropping it deregisters the instance at once"]
@@ -110,7 +110,7 @@ impl Registration {
         &self.path
     }
 
-    /// The description that the instance should have.
+    /// The instance's desired description.
     #[must_use]
     pub fn instance(&self) -> Instance {
         self.desired.borrow().value.clone()
@@ -129,7 +129,7 @@ impl Registration {
         set_health(&self.desired, health);
     }
 
-    /// Checks the instance from this process as long as it is registered, and writes each change of its health
+    /// Checks the instance from this process for as long as it is registered, and stores each health change
     /// (guarantee R-3).
     pub fn run_checks(&self, check: Check) {
         let (desired, mut state) = (self.desired.clone(), self.states());
@@ -149,8 +149,9 @@ impl Registration {
         }
     }
 
-    /// Deregisters the instance, and waits until this is done, for the client's deadline at most. This never fails:
-    /// if no answer comes, the client deregisters the instance in the background, or it ends with the session.
+    /// Deregisters the instance, and waits up to the client's deadline for that to finish. This never fails.
+    /// If there is no response, the client deregisters the instance in the background, or the registration
+    /// ends with the session.
     pub async fn deregister(mut self) {
         self.end();
         let deadline = self.client.deadline();

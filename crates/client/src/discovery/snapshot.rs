@@ -8,13 +8,13 @@ use bramah_wire::registry::Invalid;
 use super::registered::Registered;
 use super::scan::{Entry, Table};
 
-/// The instances of a service, by id.
+/// The instances of a service, by ID.
 pub type Instances = Arc<BTreeMap<Arc<str>, Arc<Registered>>>;
 
-/// Files that do not contain a valid instance, by service and id.
+/// Files that do not contain a valid instance, by service and ID.
 pub type InvalidFiles = BTreeMap<(Arc<str>, Arc<str>), Invalid>;
 
-/// The instances of services at one moment. A snapshot never changes.
+/// An immutable, point-in-time view of service instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Snapshot {
@@ -22,14 +22,14 @@ pub struct Snapshot {
     pub revision: u64,
     /// The services that have at least one instance, by name.
     pub services: BTreeMap<Arc<str>, Instances>,
-    /// Files that do not contain a valid instance, by service and id, with the reason.
+    /// Files that do not contain a valid instance, by service and ID, with the reason.
     pub invalid: Arc<InvalidFiles>,
 }
 
 /// What a [`ServiceWatch`](super::ServiceWatch) reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// All instances: at the beginning, and whenever changes may be missing.
+    /// All instances. This is reported first, and again whenever changes may have been missed.
     Full(Arc<Snapshot>),
     /// The changes since the last update.
     Delta {
@@ -40,16 +40,16 @@ pub enum Update {
     },
 }
 
-/// The change of an instance.
+/// A change to an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The instance was registered, or its description has changed.
     Put(Arc<Registered>),
-    /// The instance was removed, or its file does not contain a valid instance any more.
+    /// The instance was removed, or its file no longer contains a valid instance.
     Removed {
-        /// The name of the service.
+        /// The service name.
         service: Arc<str>,
-        /// The id of the instance.
+        /// The instance ID.
         id: Arc<str>,
     },
 }
@@ -66,7 +66,7 @@ impl Update {
 }
 
 impl Snapshot {
-    /// The instances of a service, ordered by id.
+    /// The instances of a service, ordered by ID.
     pub fn instances(&self, service: &str) -> impl Iterator<Item = &Arc<Registered>> {
         self.services.get(service).into_iter().flat_map(|instances| instances.values())
     }

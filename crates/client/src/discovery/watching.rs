@@ -20,10 +20,12 @@ const BUFFER: usize = 32_768;
 /// The most instances in one update.
 const BATCH: usize = 8_192;
 
-/// Reports all instances of a service, and then the changes; made by [`Registry::watch`](super::Registry::watch).
+/// Reports all instances of a service, and then the changes, created by
+/// [`Registry::watch`](super::Registry::watch).
 ///
-/// One update contains all changes that came while the watch was reading the earlier ones. The watch reads only the
-/// instances that have changed, many at the same time. It reads the whole list again only if events may be missing.
+/// Changes that arrive while the watch is reading earlier ones are batched into one update. The watch reads
+/// only the changed instances, and reads them concurrently. It reads the whole list again only if events may
+/// have been missed.
 #[derive(Debug)]
 pub struct ServiceWatch {
     client: Client,
@@ -112,7 +114,7 @@ impl ServiceWatch {
     /// [retryable](Error::is_retryable), the watch continues where it was.
     ///
     /// # Errors
-    /// As [`Client::watch`], [`Client::list`] and [`Client::get`].
+    /// The errors of [`Client::watch`], [`Client::list`] and [`Client::get`].
     pub async fn next(&mut self) -> Result<Update, Error> {
         loop {
             if let Some(update) = self.step().await? {

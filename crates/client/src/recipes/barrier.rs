@@ -9,12 +9,14 @@ use crate::error::Error;
 use crate::node::Kind;
 use crate::session::watch_events::EventKind;
 
-/// A double barrier for a number of parties; made by [`Client::barrier`].
+/// A double barrier for a fixed number of parties, created by [`Client::barrier`].
 ///
 /// * [`Barrier::enter`] returns after this number of parties has entered, and [`Entered::leave`] after all have left.
-/// * A party whose session ends has left. If that happens before all have entered, the others wait for another party.
-/// * The barrier can be used again. All its nodes are ephemeral except for one counter, the number of the last
-///   complete round. It stays, so that parties which learn of it late still find it.
+/// * A party whose session ends counts as having left. If that happens before all have entered, the others
+///   wait for another party.
+/// * The barrier is reusable. All its nodes are ephemeral, except for a counter that holds the number of the
+///   last completed round. The counter is permanent, so that slow parties can still see that their round
+///   completed.
 /// * Each party is woken once when all have entered, and once when all have left.
 #[derive(Clone, Debug)]
 pub struct Barrier {
@@ -23,7 +25,7 @@ pub struct Barrier {
     parties: u64,
 }
 
-/// A party that has entered. Dropping this leaves the barrier without waiting for the others.
+/// A party that has entered. Dropping it leaves the barrier without waiting for the others.
 #[derive(Debug)]
 #[must_use = "dropping it leaves the barrier at once"]
 pub struct Entered {
@@ -32,7 +34,7 @@ pub struct Entered {
 }
 
 impl Client {
-    /// A barrier in the directory at `path`. All parties must give the same number.
+    /// A barrier in the directory at `path`. All parties must pass the same `parties` value.
     pub fn barrier(&self, path: impl Into<String>, parties: u64) -> Barrier {
         Barrier { client: self.clone(), path: path.into(), parties }
     }
@@ -42,7 +44,7 @@ impl Barrier {
     /// Enters the barrier, and waits until all parties have entered.
     ///
     /// # Errors
-    /// As [`Client::open`] and [`Client::watch`].
+    /// The errors of [`Client::open`] and [`Client::watch`].
     pub async fn enter(&self) -> Result<Entered, Error> {
         let round = self.client.open(format!("{}/round", self.path)).read().write().create();
         let round = round.kind(Kind::Directory).ephemeral().parents().await?;
@@ -94,7 +96,7 @@ impl Entered {
     /// Leaves the barrier, and waits until all parties have left.
     ///
     /// # Errors
-    /// As [`Client::watch`]; the party has left even then.
+    /// The errors of [`Client::watch`]. The party has left the barrier even if the call fails.
     pub async fn leave(self) -> Result<(), Error> {
         let Self { round, member } = self;
         let client = round.client().clone();

@@ -15,14 +15,14 @@ use crate::error::Error;
 use crate::session::lock_state::LostReason;
 use crate::session::watch_events::EventKind;
 
-/// An election on a lock file; made by [`Client::election`].
+/// An election on a lock file, created by [`Client::election`].
 ///
-/// * The cell has at most one leader at a time. Candidates become leader in the order in which they began to
-///   campaign. When the leader changes, only the next candidate is woken.
-/// * Each leadership has a term, which is the lock generation. It is greater than all terms before.
-/// * A client may not know yet that it no longer leads. So show [`Leadership::sequencer`] to those who act for the
-///   leader, or make writes depend on it.
-/// * The first line of the file contains the term. The value of the leader follows.
+/// * The election has at most one leader at a time. Candidates become leader in the order in which they began
+///   to campaign. When the leader changes, only the next candidate is woken.
+/// * Each leadership has a term, which is the lock generation. It is greater than all earlier terms.
+/// * A client may not know yet that it has lost the leadership. Pass [`Leadership::sequencer`] to the
+///   services that act for the leader, or make writes conditional on it.
+/// * The first line of the file contains the term. The leader's value follows.
 #[derive(Clone, Debug)]
 pub struct Election {
     client: Client,
@@ -50,18 +50,20 @@ impl Client {
 }
 
 impl Election {
-    /// How long there is no leader after the session of a leader has expired; at most 60 s. Default: zero.
+    /// Sets the lock-delay: how long the election stays without a leader after the leader's session expires.
+    /// Default: zero; at most 60 s.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
         self
     }
 
-    /// Waits until this client is the leader, without a time limit, and publishes `value`. If you drop the future,
-    /// the client does not stand for election any more.
+    /// Waits until this client is the leader, without a timeout, and publishes `value`. If you drop the
+    /// future, the client withdraws from the election.
     ///
     /// # Errors
-    /// As [`Client::lock`]; [`Error::LockNotHeld`] if the leadership was lost before `value` was published.
+    /// The errors of [`Client::lock`]; [`Error::LockNotHeld`] if the leadership was lost before `value` was
+    /// published.
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         let lock = self.client.lock(&*self.path).lock_delay(self.lock_delay).parents().await?;
         let leadership = Leadership { client: self.client.clone(), lock };
@@ -72,7 +74,7 @@ impl Election {
     /// The current leader; `None` if there is no leader, or it has not published a value yet.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// The errors of [`Client::get`].
     pub async fn leader(&self) -> Result<Option<Elected>, Error> {
         let file = match self.client.get(&*self.path).await {
             Err(Error::NotFound { .. }) => return Ok(None),
@@ -89,7 +91,7 @@ impl Election {
     /// Reports the current leader, and then each change.
     ///
     /// # Errors
-    /// As [`Client::watch`].
+    /// The errors of [`Client::watch`].
     pub async fn observe(&self) -> Result<Observer, Error> {
         use EventKind::{ContentsModified, Created, Deleted, LockLost, LockReleased};
         let kinds = [Created, ContentsModified, Deleted, LockReleased, LockLost];
@@ -98,7 +100,7 @@ impl Election {
     }
 }
 
-/// Reports the leader; made by [`Election::observe`].
+/// Reports the leader, created by [`Election::observe`].
 #[derive(Debug)]
 pub struct Observer {
     election: Election,
@@ -109,11 +111,11 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// The first call returns the current leader at once. Later calls wait until the leader has changed. Between two
-    /// calls the leader may change several times. Cancel-safe.
+    /// The first call returns the current leader immediately. Later calls wait until the leader has changed.
+    /// Between two calls the leader may change several times. Cancel-safe.
     ///
     /// # Errors
-    /// As [`Election::leader`] and [`Watch::next`].
+    /// The errors of [`Election::leader`] and [`Watch::next`].
     pub async fn next(&mut self) -> Result<Option<Elected>, Error> {
         loop {
             if !self.must_check {
@@ -130,7 +132,7 @@ impl Observer {
     }
 }
 
-/// The leadership. Dropping this resigns in the background.
+/// The leadership of an election. Dropping it resigns in the background.
 #[derive(Debug)]
 #[must_use = "dropping it resigns at once"]
 pub struct Leadership {
@@ -139,13 +141,13 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// The term, which is greater than all terms before.
+    /// The term, which is greater than all earlier terms.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.lock.sequencer().generation
     }
 
-    /// Proves the leadership to others.
+    /// The fencing token that proves the leadership to other services.
     #[must_use]
     pub fn sequencer(&self) -> &Sequencer {
         self.lock.sequencer()
@@ -162,10 +164,10 @@ impl Leadership {
         self.lock.lost().await
     }
 
-    /// Publishes another value, if this client still leads.
+    /// Publishes a new value, if this client is still the leader.
     ///
     /// # Errors
-    /// [`Error::LockNotHeld`] if this client no longer leads.
+    /// [`Error::LockNotHeld`] if this client is no longer the leader.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let sequencer = self.lock.sequencer();
         let contents = encode(self.term(), &value.into());
@@ -182,7 +184,7 @@ impl Leadership {
     /// Resigns. The next candidate becomes the leader.
     ///
     /// # Errors
-    /// As [`Lock::release`], if the leadership was already lost.
+    /// The errors of [`Lock::release`], if the leadership was already lost.
     pub async fn resign(self) -> Result<(), Error> {
         self.lock.release().await
     }

@@ -6,10 +6,10 @@ use crate::api::client::Client;
 use crate::api::handle::Handle;
 use crate::error::Error;
 
-/// An ephemeral file that its owner has open; made by [`Client::ephemeral_lock`]. Dropping this closes the file, and
-/// the cell deletes it.
+/// A simple lock, held by keeping an ephemeral file open. It is created by [`Client::ephemeral_lock`].
+/// Dropping it closes the file, and the cell deletes the file.
 ///
-/// * The cell has at most one such file at a time. While it exists, nobody else gets it.
+/// * Only one such file can exist at a path. While it exists, no other client can take the lock.
 /// * There is no queue, no sequencer and no lock-delay. [`Client::lock`] has all of them.
 /// * Others can open the file to read it. It then exists until they have closed it, too.
 #[derive(Debug)]
@@ -19,10 +19,11 @@ pub struct EphemeralLock {
 }
 
 impl Client {
-    /// Creates the ephemeral file at `path`. `contents` should say who the owner is. None: the file already exists.
+    /// Creates the ephemeral file at `path`. `contents` should identify the owner. Returns `None` if the file
+    /// already exists.
     ///
     /// # Errors
-    /// As [`Client::open`].
+    /// The errors of [`Client::open`].
     pub async fn ephemeral_lock(
         &self,
         path: impl Into<String>,
@@ -37,7 +38,7 @@ impl Client {
     /// The contents of the ephemeral file at `path`; `None` if it does not exist.
     ///
     /// # Errors
-    /// As [`Client::get`].
+    /// The errors of [`Client::get`].
     pub async fn ephemeral_lock_holder(&self, path: impl Into<String>) -> Result<Option<Bytes>, Error> {
         match self.get(path).await {
             Err(Error::NotFound { .. }) => Ok(None),

@@ -11,14 +11,14 @@ use crate::api::client::Client;
 use crate::ephemeral_file::{DesiredFile, FileStatus, OnConflict, Reconciler};
 use crate::error::Error;
 
-/// An ephemeral file that exists as long as its owner wants it; made by [`Client::ephemeral_node`]. The cell deletes
-/// it with each session, and the client creates it again in the next one, with its contents. Dropping this deletes
-/// the file in the background.
+/// An ephemeral file that is kept across sessions, created by [`Client::ephemeral_node`]. The cell deletes
+/// the file when a session ends, and the client recreates it with its contents in the next session. Dropping
+/// this value deletes the file in the background.
 ///
-/// * If two clients want the same path, the later one has it. The earlier one learns of this by
-///   [`EphemeralNodeState::Taken`], leaves the other file alone, and creates its own again once the path is free. The
-///   same holds for a file that another client creates between two sessions.
-/// * So a process that was started again need not wait until the session of its predecessor has expired.
+/// * If two clients claim the same path, the later one wins. The earlier client reports
+///   [`EphemeralNodeState::Taken`], leaves the other file alone, and recreates its own once the path is free.
+///   The same applies if another client creates the file between two sessions.
+/// * A restarted process therefore need not wait for its predecessor's session to expire.
 /// * If somebody deletes the file, the client creates it again.
 #[derive(Debug)]
 #[must_use = "dropping it removes the node"]
@@ -73,7 +73,8 @@ impl From<FileStatus> for EphemeralNodeState {
 }
 
 impl Client {
-    /// Keeps an ephemeral file with these contents at `path`, across sessions, until you drop what this returns.
+    /// Keeps an ephemeral file with these contents at `path`, across sessions, until you drop the returned
+    /// value.
     ///
     /// ```no_run
     /// # async fn example(client: bramah_client::Client) -> Result<(), bramah_client::Error> {
@@ -84,7 +85,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::AlreadyExists`] if there is a file that is not ephemeral; as [`Client::open`].
+    /// [`Error::AlreadyExists`] if there is a file that is not ephemeral; the errors of [`Client::open`].
     pub async fn ephemeral_node(
         &self,
         path: impl Into<String>,
@@ -133,8 +134,8 @@ impl EphemeralNode {
         });
     }
 
-    /// Deletes the file, and waits until this is done, for the client's deadline at most. This never fails: if no
-    /// answer comes, the client deletes the file in the background, or it ends with the session.
+    /// Deletes the file, and waits up to the client's deadline for that to finish. This never fails. If there
+    /// is no response, the client deletes the file in the background, or the file ends with the session.
     pub async fn remove(mut self) {
         self.end();
         let deadline = self.client.deadline();

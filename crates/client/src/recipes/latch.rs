@@ -6,11 +6,11 @@ use crate::api::txn::{Guard, TxnOp};
 use crate::error::Error;
 use crate::session::watch_events::{Change, EventKind, WatchEvent};
 
-/// A counter that goes down to zero once; made by [`Client::latch`].
+/// A single-use countdown latch, created by [`Client::latch`].
 ///
 /// * Each [`Latch::count_down`] counts exactly once (guarantee K-2), and the count never becomes negative.
-/// * Clients that wait learn the count from events. They only read it at the beginning and after a gap.
-/// * If a party fails before it counts down, nobody does it instead.
+/// * Waiting clients track the count through events. They read it only at the start and after a gap.
+/// * If a party fails before it counts down, nothing counts down on its behalf.
 #[derive(Clone, Debug)]
 pub struct Latch {
     client: Client,
@@ -25,10 +25,10 @@ impl Client {
 }
 
 impl Latch {
-    /// Sets the count if there is none yet. Returns false if there is one.
+    /// Sets the initial count. Returns false if the count is already set.
     ///
     /// # Errors
-    /// As [`Txn::commit`](crate::Txn::commit).
+    /// The errors of [`Txn::commit`](crate::Txn::commit).
     pub async fn create(&self, count: u32) -> Result<bool, Error> {
         let path = self.counter.path();
         let set = TxnOp::set_counter(path, count.into());
@@ -50,7 +50,7 @@ impl Latch {
     /// Waits until the count is zero.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if the count was not set; as [`Client::watch`].
+    /// [`Error::NotFound`] if the count was not set; the errors of [`Client::watch`].
     pub async fn wait(&self) -> Result<(), Error> {
         let kinds = [EventKind::CounterChanged, EventKind::Deleted];
         let mut watch = self.client.watch(self.counter.path()).kinds(kinds).await?;

@@ -18,15 +18,15 @@ use crate::session::watch_events::EventKind;
 /// How long a client waits for the lock before it checks again whether the queue has an item.
 const CHECK_AGAIN: Duration = Duration::from_millis(100);
 
-/// A queue in a directory, in which each item is a file; made by [`Client::queue`].
+/// A queue in a directory, in which each item is a file, created by [`Client::queue`].
 ///
-/// * Clients take the items in the order of their numbers. An item gets its number before it is written, so an item
-///   may appear after another one with a greater number.
-/// * At most one client takes an item, whatever fails: a client takes it in one step, and only while it holds the
-///   lock of the queue.
+/// * Clients take items in the order of their numbers. An item is numbered before it is written, so it may
+///   appear after an item with a higher number.
+/// * At most one client takes each item, even after failures. A client takes an item atomically, and only
+///   while it holds the queue's lock.
 /// * If a client fails before it has taken the item, the item stays in the queue. If it fails afterwards, the item is
 ///   gone. If you drop the future, the item keeps its place.
-/// * Clients wait for the lock in its queue, and only the first one watches for new items.
+/// * Consumers wait in line for the lock, and only the first one watches for new items.
 #[derive(Clone, Debug)]
 pub struct Queue {
     client: Client,
@@ -34,13 +34,13 @@ pub struct Queue {
 }
 
 /// An item that was taken.
-#[must_use = "no other client gets it any more"]
+#[must_use = "no other client will receive it"]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Item {
     /// The number of the item.
     pub number: u64,
-    /// What was put into the queue.
+    /// The item's contents.
     pub contents: Bytes,
 }
 
@@ -52,11 +52,11 @@ impl Client {
 }
 
 impl Queue {
-    /// Puts an item at the end, and returns its number.
+    /// Appends an item to the queue, and returns the item's number.
     ///
     /// # Errors
-    /// As [`Client::set`]. If the error [may have been done](Error::may_have_been_done), the item may be in the
-    /// queue.
+    /// The errors of [`Client::set`]. If the call [may have been executed](Error::may_have_been_done), the
+    /// item may be in the queue.
     pub async fn put(&self, contents: impl Into<Bytes>) -> Result<u64, Error> {
         let number = self.client.counter(format!("{}/last", self.path)).increment(1).await?;
         let item = format!("{}/{number:019}", self.items());
@@ -72,13 +72,13 @@ impl Queue {
         self.client.lock(format!("{}/lock", self.path)).parents()
     }
 
-    /// Takes the first item. Waits for one without a time limit; clients get items in the order in which they asked.
-    /// You can drop the future without losing an item: the client puts it back in the background, and
+    /// Takes the first item, waiting for one without a timeout. Clients receive items in request order. You
+    /// can drop the future without losing an item: the client puts the item back in the background, and
     /// [`Client::close`] waits for that until the client's deadline.
     ///
     /// # Errors
-    /// As [`Client::lock`] and [`Client::watch`]. If the error [may have been done](Error::may_have_been_done), an
-    /// item may have been taken.
+    /// The errors of [`Client::lock`] and [`Client::watch`]. If the call [may have been
+    /// executed](Error::may_have_been_done), an item may have been taken.
     pub async fn take(&self) -> Result<Item, Error> {
         let lock = Arc::new(self.lock().await?);
         if let Some(item) = self.take_first(&lock).await? {
@@ -94,11 +94,11 @@ impl Queue {
         }
     }
 
-    /// Takes the first item, if there is one. Waits for other clients that are taking an item, for the client's
-    /// deadline at most. You can drop the future, as with [`Queue::take`].
+    /// Takes the first item, if there is one. Waits up to the client's deadline for other clients that are
+    /// taking an item. You can drop the future, as with [`Queue::take`].
     ///
     /// # Errors
-    /// As [`Queue::take`].
+    /// The errors of [`Queue::take`].
     pub async fn try_take(&self) -> Result<Option<Item>, Error> {
         let until = Instant::now() + self.client.deadline();
         let mut request = self.lock().at_once();
@@ -127,7 +127,7 @@ impl Queue {
         let Some(name) = self.first().await? else { return Ok(None) };
         let path = format!("{}/{name}", self.items());
         let number = name.parse().map_err(|_| {
-            let message = format!("{path} is not an item of a queue: delete it");
+            let message = format!("{path} is not a queue item: delete it");
             Error::InvalidArgument { message }
         })?;
         let contents = self.client.get(&*path).await?.contents;

@@ -20,16 +20,16 @@ const MOST: usize = 64;
 /// The ephemeral file beside the permits that contains their number.
 const PERMITS_FILE: &str = "permits";
 
-/// A semaphore whose permits are lock files in a directory; made by [`Client::semaphore`].
+/// A semaphore whose permits are lock files in a directory, created by [`Client::semaphore`].
 ///
-/// * The cell never gives out more permits than there are. Each permit has a sequencer as a proof.
+/// * The cell never grants more than the configured number of permits. Each permit has a sequencer.
 /// * If the holder of a permit fails, the permit is free again when its session has expired and
 ///   [`Semaphore::lock_delay`] is over.
-/// * A client waits in the queues of all permits. So the next free permit goes to the client that has waited longest
-///   for it, and nobody else is woken.
-/// * All users share the lock of the directory. Whoever acquires this lock exclusively, as [`Client::lock`] does,
-///   waits for all users of the semaphore, and they wait for the lock. A client that may write the permits but not
-///   the directory can use the semaphore, too.
+/// * A client waits in the queue of every permit. The next free permit therefore goes to the client that has
+///   waited longest for it, and no other client is woken.
+/// * All users hold the directory's lock in shared mode. A client that acquires this lock exclusively, as
+///   [`Client::lock`] does, waits for all users of the semaphore, and blocks them while it holds the lock. A
+///   client that may write the permit files but not the directory can still use the semaphore.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     client: Client,
@@ -58,8 +58,8 @@ struct SharedHandles {
 }
 
 impl Client {
-    /// A semaphore with 1 to 64 permits, in the directory at `path`. All who use it at the same time must give the
-    /// same number.
+    /// A semaphore with 1 to 64 permits, in the directory at `path`. All concurrent users must pass the same
+    /// number.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for any other number of permits.
@@ -73,20 +73,22 @@ impl Client {
 }
 
 impl Semaphore {
-    /// How long nobody gets a permit that this session held when it expired; at most 60 s (guarantee L-5). Default:
-    /// zero. If there is only one permit, this also holds for the lock of the directory.
+    /// Sets the lock-delay: how long a permit stays blocked if this session expires while holding it
+    /// (guarantee L-5). Default: zero; at most 60 s. If there is only one permit, the delay also applies to
+    /// the directory's lock.
     #[must_use]
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = delay;
         self
     }
 
-    /// Waits for a permit, without a time limit. If you drop the future, the client leaves all queues, and releases a
-    /// permit that it was granted meanwhile.
+    /// Waits for a permit, without a timeout. If you drop the future, the client leaves all queues, and
+    /// releases a permit that it was granted meanwhile.
     ///
     /// # Errors
-    /// As [`Client::open`] and [`Handle::acquire`]; [`Error::WrongKind`] if the node at the path is not a directory;
-    /// [`Error::InvalidArgument`] if others use the semaphore with another number of permits.
+    /// The errors of [`Client::open`] and [`Handle::acquire`]; [`Error::WrongKind`] if the node at the path
+    /// is not a directory; [`Error::InvalidArgument`] if others use the semaphore with another number of
+    /// permits.
     pub async fn acquire(&self) -> Result<Permit, Error> {
         let (shared, mut handles) = self.open().await?;
         if let Some(directory) = &shared.directory {
@@ -102,10 +104,10 @@ impl Semaphore {
         Ok(Permit { sequencer: first?, handle: handles.swap_remove(index), shared })
     }
 
-    /// A permit, if one is free.
+    /// Acquires a permit if one is free.
     ///
     /// # Errors
-    /// As [`Semaphore::acquire`].
+    /// The errors of [`Semaphore::acquire`].
     pub async fn try_acquire(&self) -> Result<Option<Permit>, Error> {
         let (shared, mut handles) = self.open().await?;
         if let Some(directory) = &shared.directory
@@ -178,7 +180,7 @@ async fn try_all(handles: &mut Vec<Handle>) -> Result<Option<(Sequencer, Handle)
 }
 
 impl Permit {
-    /// Proves to others that the client has the permit.
+    /// The fencing token that proves to other services that the client holds the permit.
     #[must_use]
     pub fn sequencer(&self) -> &Sequencer {
         &self.sequencer
@@ -198,7 +200,7 @@ impl Permit {
     /// Releases the permit.
     ///
     /// # Errors
-    /// As [`Handle::release`].
+    /// The errors of [`Handle::release`].
     pub async fn release(self) -> Result<(), Error> {
         let SharedHandles { directory, number } = self.shared;
         let shared = join_all([directory, number].into_iter().flatten().map(Handle::close));

@@ -11,11 +11,11 @@ pub(crate) const BUFFER: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Leader {
-    /// The number of the replica.
+    /// The replica number.
     pub replica: u64,
-    /// The term in which it leads.
+    /// The leader's term.
     pub term: u64,
-    /// The address for clients.
+    /// The client address.
     pub address: String,
 }
 
@@ -26,7 +26,8 @@ pub struct Leader {
 pub enum SessionState {
     /// The lease is valid, so the session is alive.
     Healthy,
-    /// The lease has run out by the client's own, careful count, so the session may have expired. Calls wait.
+    /// The lease has run out by the client's conservative estimate, so the session may have expired. Calls
+    /// wait.
     Jeopardy,
 }
 
@@ -42,7 +43,7 @@ pub enum SessionEvent {
         /// How long the client waits before it gives the session up.
         grace: Duration,
     },
-    /// The session has survived the jeopardy, with all its handles and locks.
+    /// The session has recovered from jeopardy, with all its handles and locks.
     Safe {
         /// The session.
         session: u64,
@@ -51,10 +52,10 @@ pub enum SessionEvent {
     Expired {
         /// The session.
         session: u64,
-        /// Why.
+        /// Why the session expired.
         reason: String,
     },
-    /// Another replica leads the cell, or the same one in a new term.
+    /// The cell has a new leader, or the same leader in a new term.
     LeaderChanged {
         /// The new leader.
         leader: Leader,

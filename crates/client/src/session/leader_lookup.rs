@@ -93,7 +93,8 @@ async fn find(pool: Arc<Pool>, addresses: Vec<String>, term: u64) -> Option<Succ
 }
 
 async fn follow(pool: &Pool, address: String) -> Result<Reports, ()> {
-    let failed = |error: &dyn std::error::Error| tracing::debug!(%address, %error, "cannot ask who leads");
+    let failed =
+        |error: &dyn std::error::Error| tracing::debug!(%address, %error, "cannot look up the leader");
     let connection = pool.connection(&address);
     let channel = connection.connected().await.map_err(|error| failed(&error))?.channel;
     let response = LeadershipClient::new(channel).follow(FollowRequest {}).await;

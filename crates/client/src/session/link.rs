@@ -190,15 +190,13 @@ pub(crate) fn describe(status: &Status) -> String {
         // The text of the status itself is a dump of the structures of tonic.
         _ if is_refusal(status, &text) => std::error::Error::source(status).map_or(text, with_causes),
         Code::Unimplemented => {
-            format!(
-                "the program at this address is not a replica of Bramah, or this is its port for other replicas ({text})"
-            )
+            format!("the server at this address is not a Bramah replica, or this is its peer port ({text})")
         }
         // The library calls this a protocol error, too.
         _ if text.contains("error reading a body from connection") => "the connection broke".to_owned(),
         Code::Internal | Code::Unknown if garbled(&text) => {
             format!(
-                "the program at this address does not support Bramah's protocol, gRPC over HTTP/2 ({text})"
+                "the server at this address does not support Bramah's protocol, gRPC over HTTP/2 ({text})"
             )
         }
         _ => text,

@@ -213,7 +213,7 @@ impl Queue {
 fn too_large(operation: &v1::Operation, size: usize) -> Error {
     let asked = describe(operation);
     Error::TooLarge {
-        message: format!("{asked}: {size} bytes are more than a call can have, {MAX_BATCH_BYTES}"),
+        message: format!("{asked}: {size} bytes exceed the request size limit of {MAX_BATCH_BYTES}"),
     }
 }
 

@@ -38,7 +38,7 @@ impl Security {
     pub(crate) async fn secure(&self, transport: Arc<dyn Transport>) -> Result<Arc<dyn Transport>, Error> {
         match self.is_on {
             false => Ok(transport),
-            true => invalid("https:// needs the feature `tls` of the crate bramah-client".into()),
+            true => invalid("https:// needs the `tls` feature of the bramah-client crate".into()),
         }
     }
 }

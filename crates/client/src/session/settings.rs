@@ -12,16 +12,17 @@ use super::leader_lookup::LeaderLookups;
 use super::token::Token;
 use crate::error::Error;
 
-/// To which replica a client connects, instead of [choosing one by its calls](crate::ClientBuilder::route).
+/// Selects the replica that a client connects to, overriding the [automatic
+/// choice](crate::ClientBuilder::route).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Route {
-    /// To the leader, as soon as the client knows it. Calls then take the shortest way.
+    /// Connects to the leader as soon as it is known. Calls then take the shortest path.
     #[default]
     Leader,
-    /// To the first replica that answers, beginning with a random address. The client stays there until the
-    /// connection breaks or the replica is slow. This spreads the load.
+    /// Connects to the first replica that responds, starting with a random address. The client stays there
+    /// until the connection breaks or the replica is slow. This spreads the load.
     Any,
-    /// As [`Route::Any`], beginning with the address at this index. The index may be greater than the number of
+    /// Like [`Route::Any`], but starts with the address at this index. The index may exceed the number of
     /// addresses.
     Fixed(usize),
 }
@@ -60,7 +61,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), Error> {
         |(host, port): (&str, &str)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok();
     if !address.rsplit_once(':').is_some_and(is_good) {
         return invalid(format!(
-            "{address:?} is not the address of a replica: write HOST:PORT, such as 127.0.0.1:7501"
+            "{address:?} is not a replica address: write HOST:PORT, such as 127.0.0.1:7501"
         ));
     }
     Ok(())

@@ -44,7 +44,7 @@ impl Token {
         };
         let token = bare(&token);
         if token.starts_with("-----BEGIN") {
-            return Err("this is a certificate or a key, and not a token: give it as such".into());
+            return Err("this is a certificate or a key, not a token: use the TLS options for it".into());
         }
         if token.is_empty() || token.len() > MAX_TOKEN_BYTES {
             return Err(format!(
@@ -53,9 +53,8 @@ impl Token {
             ));
         }
         let value = MetadataValue::try_from(format!("Bearer {token}"));
-        let mut value = value.map_err(|_| {
-            "a token consists of printable ASCII characters, but this one does not".to_owned()
-        })?;
+        let mut value =
+            value.map_err(|_| "a token must contain only printable ASCII characters".to_owned())?;
         value.set_sensitive(true);
         request.metadata_mut().insert("authorization", value);
         Ok(request)

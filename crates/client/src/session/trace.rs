@@ -7,10 +7,10 @@ tokio::task_local! {
     static CONTEXT: TraceContext;
 }
 
-/// Makes the calls that `work` awaits part of a trace, such as that of the request which a server is answering.
-/// Calls of tasks that `work` spawns are not part of it.
+/// Attaches the calls that `work` awaits to a trace, such as the trace of a request that a server is
+/// handling. Calls from tasks that `work` spawns are not included.
 ///
-/// With the feature `opentelemetry`, the trace of the current `tracing` span takes precedence.
+/// With the `opentelemetry` feature, the trace of the current `tracing` span takes precedence.
 ///
 /// ```no_run
 /// # async fn example(client: bramah_client::Client) -> Result<(), Box<dyn std::error::Error>> {

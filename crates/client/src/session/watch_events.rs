@@ -7,13 +7,13 @@ use serde::Serialize;
 
 use crate::node::Kind;
 
-/// An event of a node. A read that begins after it shows this change, or a later one (guarantee E-2).
+/// An event on a node. A read that starts after the event sees this change or a later one (guarantee E-2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Event {
-    /// The cell's revision of the change. All changes of one command have the same revision.
+    /// The cell revision of the change. All changes of one command have the same revision.
     pub revision: u64,
-    /// The path of the node.
+    /// The node's path.
     pub path: String,
     /// What has happened.
     pub change: Change,
@@ -24,7 +24,7 @@ pub struct Event {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Change {
-    /// The node was created, with its first contents or value.
+    /// The node was created, with its initial contents or value.
     Created {
         /// The kind of the node.
         kind: Kind,
@@ -46,9 +46,9 @@ pub enum Change {
         /// The new ACL generation.
         generation: u64,
     },
-    /// A handle got the lock.
+    /// A handle acquired the lock.
     LockAcquired {
-        /// The session of the handle.
+        /// The handle's session.
         session: u64,
         /// The handle.
         handle: u64,
@@ -59,19 +59,19 @@ pub enum Change {
     },
     /// A session waits for the lock. A holder may want to release it (guarantee L-7).
     LockWanted {
-        /// Whether that session would share the lock.
+        /// Whether that session requests the lock in shared mode.
         shared: bool,
     },
     /// A handle released the lock, or lost it because its session ended.
     LockReleased {
-        /// The session of the handle.
+        /// The handle's session.
         session: u64,
         /// The handle.
         handle: u64,
     },
     /// The node was deleted while a handle held its lock, or waited for it.
     LockLost {
-        /// The session of the handle.
+        /// The handle's session.
         session: u64,
         /// The handle.
         handle: u64,
@@ -139,8 +139,8 @@ impl Event {
 pub enum WatchEvent {
     /// A node has changed. The watches of a client share the event.
     Happened(Arc<Event>),
-    /// Events may be missing: too many waited in the client or in the cell, or the cell no longer keeps them. Read
-    /// the watched nodes again. All later events follow.
+    /// Events may have been missed, because a buffer in the client or the cell overflowed, or the cell no
+    /// longer keeps them. Read the watched nodes again. All later events are delivered.
     Gap {
         /// Events up to this revision may be missing.
         resume: u64,

@@ -48,7 +48,7 @@ async fn a_web_server_is_no_replica() {
     let address = chatter(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n").await;
     let error = error_from(&address).await;
     assert!(matches!(error, Error::Unavailable { may_have_been_done: false, .. }), "{error:?}");
-    let expected = format!("{address}: the program at this address does not support Bramah's protocol");
+    let expected = format!("{address}: the server at this address does not support Bramah's protocol");
     assert!(error.to_string().contains(&expected), "{error}");
 }
 
@@ -58,7 +58,7 @@ async fn garbled_bytes_are_no_replica() {
     {
         let address = chatter(bytes).await;
         let error = error_from(&address).await;
-        let expected = format!("{address}: the program at this address does not support Bramah's protocol");
+        let expected = format!("{address}: the server at this address does not support Bramah's protocol");
         assert!(error.to_string().contains(&expected), "{error}");
     }
 }
@@ -71,7 +71,7 @@ async fn a_grpc_server_of_something_else_is_no_replica() {
     let routes = tonic::service::Routes::default();
     tokio::spawn(tonic::transport::Server::builder().add_routes(routes).serve_with_incoming(incoming));
     let error = error_from(&address).await;
-    let expected = format!("{address}: the program at this address is not a replica of Bramah");
+    let expected = format!("{address}: the server at this address is not a Bramah replica");
     assert!(error.to_string().contains(&expected), "{error}");
     let deadline = Duration::from_secs(1);
     let error =

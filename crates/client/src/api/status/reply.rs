@@ -9,11 +9,11 @@ use crate::session::link::{self, TIMEOUTS};
 use crate::session::settings::check_deadline;
 
 impl ClientBuilder {
-    /// As [`ClientBuilder::status_of`], but returns the whole reply, which includes the replica's links. A
+    /// Like [`ClientBuilder::status_of`], but returns the whole reply, which includes the replica's links. A
     /// [`Diagnosis`](crate::diagnosis::Diagnosis) is made from the replies of all replicas.
     ///
     /// # Errors
-    /// As [`ClientBuilder::status_of`].
+    /// The errors of [`ClientBuilder::status_of`].
     pub async fn status_reply_of(&self, address: &str, digest: bool) -> Result<v1::StatusReply, Error> {
         check_deadline(self.deadline)?;
         let (address, transport) = self.way_to(address).await?;

@@ -30,23 +30,22 @@ use crate::session::runtime::Runtime;
 /// often.
 const CHECK_AGAIN: Duration = Duration::from_millis(100);
 
-/// How calls are sent to a service.
+/// Settings for calls to a service.
 #[derive(Debug)]
 pub struct CallSettings {
-    /// Which instance gets a call, and which are left out. Give each process its own seed, unless you want the same
-    /// choices again.
+    /// The load balancer settings. Give each process its own seed, unless you want reproducible picks.
     pub balancer: Settings,
-    /// How often a call is tried, and how long each try may take if the call can be tried again.
+    /// The number of attempts, and the per-attempt timeout for calls that can be retried.
     pub tries: TrySettings,
-    /// How many retries there can be.
+    /// The retry budget.
     pub budget: BudgetSettings,
-    /// Whether a call that takes long is also sent to a second instance. This only concerns calls that may be done
-    /// twice. Default: no.
+    /// Hedging, which also sends a slow call to a second instance. It applies only to calls that are safe to
+    /// repeat. Default: off.
     pub hedging: Option<HedgeSettings>,
-    /// How long a call may take until its answer begins, with all tries. Default: 10 s.
+    /// The timeout until the response starts, across all attempts. Default: 10 s.
     pub deadline: Duration,
-    /// How long connecting to an instance may take. A call waits no longer than its own deadline allows, and other
-    /// calls can use the connection then. Default: 1 s.
+    /// The timeout for connecting to an instance. A call whose own deadline is earlier stops waiting, but
+    /// other calls can still use the connection once it is established. Default: 1 s.
     pub connect: Duration,
 }
 
@@ -63,13 +62,13 @@ impl Default for CallSettings {
     }
 }
 
-/// Sends each call to one of the instances that the service has at that moment. Clones share everything.
+/// Sends each call to one of the service's current instances. Clones share all state.
 ///
-/// * The first call to an instance makes the connection, which is dropped when the instance is removed. Calls that
-///   are running then continue.
-/// * A call that was certainly not sent is tried at another instance. A call that may have been sent is tried again
-///   only if its [`Connector`] [allows it](Connector::may_repeat). All retries share a budget.
-/// * If the client cannot reach the cell, calls go to the instances that were known last.
+/// * The first call to an instance opens the connection. The connection is dropped when the instance is
+///   removed, but calls in flight continue.
+/// * A call that was definitely not sent is retried on another instance. A call that may have been sent is
+///   retried only if its [`Connector`] [allows it](Connector::may_repeat). All retries share a budget.
+/// * If the client cannot reach the cell, calls go to the last known instances.
 pub struct Balanced<C: Connector<R>, R: Send + 'static> {
     inner: Arc<Inner<C, R>>,
     follow: Arc<FollowTask>,
@@ -128,7 +127,7 @@ impl<C: Connector<R>, R: Send + 'static> std::fmt::Debug for Balanced<C, R> {
 }
 
 impl<C: Connector<R>, R: Send + 'static> Balanced<C, R> {
-    /// Calls to the instances of `service`, which the follower must follow.
+    /// Creates a balanced service for the instances of `service`. `follower` must follow that service.
     pub fn new(service: &str, follower: Follower, connector: C, settings: CallSettings) -> Self {
         let inner = Arc::new(Inner::new(service, connector, settings));
         inner.update(&follower.snapshot());
@@ -137,8 +136,8 @@ impl<C: Connector<R>, R: Send + 'static> Balanced<C, R> {
         Self { inner, follow, runtime, if_no_instance: IfNoInstance::Fail }
     }
 
-    /// The same service, whose calls wait for an instance until their deadline, like gRPC's *wait for ready*. By
-    /// default they fail at once with [`CallError::NoInstance`].
+    /// Makes calls wait for an instance until their deadline, like gRPC's *wait for ready*. By default they
+    /// fail immediately with [`CallError::NoInstance`].
     #[must_use]
     pub fn wait_for_ready(self) -> Self {
         Self { if_no_instance: IfNoInstance::Wait, ..self }
@@ -153,7 +152,7 @@ impl<C: Connector<R>, R: Send + 'static> Balanced<C, R> {
     /// Sends a call.
     ///
     /// # Errors
-    /// [`CallError`] says whether the call [may have been done](CallError::may_have_been_done).
+    /// [`CallError`] says whether the call [may have been executed](CallError::may_have_been_done).
     pub async fn send(&self, request: R) -> Result<C::Response, CallError> {
         self.runtime.run(self.inner.call(request, self.if_no_instance)).await
     }

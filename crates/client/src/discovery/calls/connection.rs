@@ -28,7 +28,7 @@ impl<S: Clone> Attempt<S> {
         match self.0.wait_for(Option::is_some).await.ok().and_then(|connected| (*connected).clone()) {
             Some(Ok(service)) => Ok(service),
             Some(Err(error)) => Err((*error).into()),
-            None => Err("the attempt to connect panicked".into()),
+            None => Err("the connection attempt panicked".into()),
         }
     }
 }

@@ -11,10 +11,10 @@ use crate::discovery::registered::Registered;
 /// An error of any kind.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Connects to instances, and judges the results of calls.
+/// Connects to instances, and classifies the results of calls.
 ///
-/// Only [`Connector::connect`] is required. By default each answer is a success, each error is a failure, and no call
-/// is repeated that may have been sent.
+/// Only [`Connector::connect`] is required. By default, every response is a success, every error is a
+/// failure, and a call that may have been sent is not retried.
 pub trait Connector<Request>: Send + Sync + 'static {
     /// Sends requests to one instance.
     type Service: Service<Request, Response = Self::Response, Error = Self::Error, Future: Send>
@@ -22,13 +22,13 @@ pub trait Connector<Request>: Send + Sync + 'static {
         + Send
         + Sync
         + 'static;
-    /// The answer to a request.
+    /// The response to a request.
     type Response: Send + 'static;
     /// The error of a request.
     type Error: Into<BoxError> + Send + 'static;
 
-    /// Connects to an instance, when it gets its first call, and when its service is [not alive](Connector::is_alive)
-    /// any more.
+    /// Connects to an instance. This is called for the instance's first call, and again when its service is
+    /// [no longer alive](Connector::is_alive).
     fn connect(
         &self,
         instance: &Registered,
@@ -39,27 +39,27 @@ pub trait Connector<Request>: Send + Sync + 'static {
         true
     }
 
-    /// A copy of the request for another try; `None` if it cannot be copied.
+    /// A copy of the request for another attempt; `None` if it cannot be copied.
     fn copy(&self, _request: &Request) -> Option<Request> {
         None
     }
 
-    /// Whether the caller allows that the request is done twice.
+    /// Whether the request is safe to execute twice.
     fn may_repeat(&self, _request: &Request) -> bool {
         false
     }
 
-    /// The key of the request, for policies that send the same key to the same instance.
+    /// The request's key, for consistent hashing policies.
     fn key(&self, _request: &Request) -> Option<u64> {
         None
     }
 
-    /// The time limit of the caller; none: that of the settings.
+    /// The caller's timeout for this request. `None` uses the deadline in the settings.
     fn allowed(&self, _request: &Request) -> Option<Duration> {
         None
     }
 
-    /// The request, if the error says that it was not sent. It can then go to another instance.
+    /// Recovers the request from an error that shows it was not sent, so that it can go to another instance.
     ///
     /// # Errors
     /// The error itself, if the request may have been sent.
@@ -73,25 +73,26 @@ pub trait Connector<Request>: Send + Sync + 'static {
         false
     }
 
-    /// What the answer says of the health of the instance.
+    /// Classifies a response as a success or a failure of the instance.
     fn judge(&self, _response: &Self::Response) -> Verdict {
         Verdict::Well
     }
 
-    /// How long clients should wait after this failure before they try again. `None`: they should not try again.
+    /// How long clients should wait before they retry after this failure. `None` means that they should not
+    /// retry.
     fn pushback(&self, _response: &Self::Response) -> Option<Duration> {
         Some(Duration::ZERO)
     }
 
-    /// Passes the answer on. The instance counts as busy until `call` is ended or dropped. If the answer has a body
-    /// that is still to come, keep `call` in it.
+    /// Passes the response on to the caller. The instance counts as busy until `call` is ended or dropped. If
+    /// the response body is still streaming, store `call` in the body.
     fn finish(&self, response: Self::Response, call: InFlight) -> Self::Response {
         call.end(Outcome::Success);
         response
     }
 }
 
-/// What an answer says of the health of an instance.
+/// What a response indicates about an instance's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The instance works.
@@ -100,7 +101,7 @@ pub enum Verdict {
     Failed,
 }
 
-/// A call that an instance is processing. Dropping this means that the caller has given up.
+/// A call that an instance is processing. Dropping it means that the caller has given up.
 #[derive(Debug)]
 pub struct InFlight {
     call: Option<Call>,

@@ -28,7 +28,7 @@ const STREAM_WINDOW: u32 = 1024 * 1024;
 /// The largest window there is, so that an answer that nobody reads does not hold up the others.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
-/// Marks a request that may be done twice. If it fails, it is tried again at another instance. It can also be
+/// Marks a request as safe to execute twice. If it fails, it is retried on another instance. It can also be
 /// [hedged](CallSettings::hedging):
 ///
 /// ```
@@ -37,38 +37,38 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// request.extensions_mut().insert(Repeatable);
 /// ```
 ///
-/// Requests that stream, or are larger than 256 KiB, are never repeated.
+/// Streaming requests and requests larger than 256 KiB are never repeated.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Repeatable;
 
-/// The header with the key of a request, for policies of consistent hashing.
+/// The header that carries a request's key for consistent hashing policies.
 pub const KEY_HEADER: &str = "bramah-key";
 
-/// A channel for tonic's generated clients that sends each call to an instance of a service; made by
+/// A channel for tonic's generated clients that sends each call to an instance of a service, created by
 /// [`Registry::grpc`](crate::discovery::Registry::grpc). Clones share its connections.
 ///
-/// An instance counts as busy with a call until the answer has ended. The deadline is that of the request
-/// (`grpc-timeout`) or of the [settings](CallSettings::deadline), whichever is earlier. The answer must begin by
-/// then.
+/// A call counts towards an instance's load until the response has ended. The response must start before the
+/// request's deadline (`grpc-timeout`) or the deadline in the [settings](CallSettings::deadline), whichever
+/// is earlier.
 #[derive(Clone, Debug)]
 pub struct GrpcChannel {
     balanced: Balanced<GrpcConnector, GrpcRequest>,
 }
 
 impl GrpcChannel {
-    /// A channel to the instances of `service`, which the follower must follow.
+    /// Creates a channel to the instances of `service`. `follower` must follow that service.
     pub fn new(service: &str, follower: Follower, settings: CallSettings) -> Self {
         let timeout = settings.connect;
         Self { balanced: Balanced::new(service, follower, GrpcConnector { timeout }, settings) }
     }
 
-    /// The same channel, whose calls wait for an instance: see [`Balanced::wait_for_ready`].
+    /// Makes calls wait for an instance: see [`Balanced::wait_for_ready`].
     #[must_use]
     pub fn wait_for_ready(self) -> Self {
         Self { balanced: self.balanced.wait_for_ready() }
     }
 
-    /// The balanced service that does the work.
+    /// The underlying balanced service.
     #[must_use]
     pub fn balanced(&self) -> &Balanced<GrpcConnector, GrpcRequest> {
         &self.balanced

@@ -14,8 +14,7 @@ use tonic::body::Body;
 use super::connector::{BoxError, InFlight};
 use super::http_pool::Pool;
 
-/// The body of an answer, which implements `http_body::Body`. If you drop it before its end, the connection is
-/// closed.
+/// A response body, which implements `http_body::Body`. Dropping it before its end closes the connection.
 #[derive(Debug)]
 pub struct HttpBody {
     incoming: Incoming,

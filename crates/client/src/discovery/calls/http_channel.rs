@@ -24,7 +24,7 @@ use super::http_pool::{Pool, Unsent};
 use crate::discovery::follow::Follower;
 use crate::discovery::registered::Registered;
 
-/// A `tower` service that sends each HTTP request to an instance of a service; made by
+/// A `tower` service that sends each HTTP request to an instance of a service, created by
 /// [`Registry::http`](crate::discovery::Registry::http). Clones share its connections.
 ///
 /// ```no_run
@@ -40,15 +40,15 @@ use crate::discovery::registered::Registered;
 /// # }
 /// ```
 ///
-/// * Requests and answers have the same types as with hyper, with any body of `http_body`. With reqwest, convert them
-///   from `reqwest::Request` and to `reqwest::Response`.
+/// * Requests and responses use the same types as hyper, with any `http_body` body. With reqwest, convert
+///   them from `reqwest::Request` and to `reqwest::Response`.
 /// * The registry decides where a request goes. The authority of its URI only becomes the `Host` header, if there is
 ///   none yet.
-/// * A request that was certainly not sent is tried at another instance. A request that may have been sent, or was
-///   answered with 502, 503 or 504, is tried again if its method allows repetition (GET, HEAD, OPTIONS, TRACE, PUT,
-///   DELETE), or if it has the extension [`Repeatable`]. A request whose body streams, or is larger than 256 KiB, is
-///   sent only once.
-/// * The answer must begin within the [deadline](CallSettings::deadline).
+/// * A request that was definitely not sent is retried on another instance. A request that may have been
+///   sent, or that got a 502, 503 or 504 response, is retried if its method is idempotent (GET, HEAD,
+///   OPTIONS, TRACE, PUT, DELETE) or it has the [`Repeatable`] extension. A request whose body is streamed or
+///   larger than 256 KiB is sent only once.
+/// * The response must begin within the [deadline](CallSettings::deadline).
 /// * TLS and upgrades to other protocols are not supported.
 #[derive(Clone, Debug)]
 pub struct HttpChannel {
@@ -57,20 +57,20 @@ pub struct HttpChannel {
 }
 
 impl HttpChannel {
-    /// A channel to the instances of `service`, which the follower must follow.
+    /// Creates a channel to the instances of `service`. `follower` must follow that service.
     pub fn new(service: &str, follower: Follower, settings: CallSettings) -> Self {
         let timeout = settings.connect;
         let balanced = Balanced::new(service, follower, HttpConnector { timeout }, settings);
         Self { service: service.into(), balanced }
     }
 
-    /// The same channel, whose requests wait for an instance: see [`Balanced::wait_for_ready`].
+    /// Makes requests wait for an instance: see [`Balanced::wait_for_ready`].
     #[must_use]
     pub fn wait_for_ready(self) -> Self {
         Self { balanced: self.balanced.wait_for_ready(), ..self }
     }
 
-    /// The balanced service that does the work.
+    /// The underlying balanced service.
     #[must_use]
     pub fn balanced(&self) -> &Balanced<HttpConnector, HttpRequest> {
         &self.balanced
@@ -79,8 +79,9 @@ impl HttpChannel {
     /// Sends a request.
     ///
     /// # Errors
-    /// [`CallError`] says whether the request [may have been done](CallError::may_have_been_done). An answer with an
-    /// error status is not an error here. [`CallError::Unencrypted`] for a request to `https://`.
+    /// [`CallError`] says whether the request [may have been executed](CallError::may_have_been_done). A
+    /// response with an error status is not an error here. [`CallError::Unencrypted`] for a request to
+    /// `https://`.
     pub async fn send<B>(&self, request: http::Request<B>) -> Result<http::Response<HttpBody>, CallError>
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,

@@ -35,7 +35,7 @@ const LIST_EVERY: Duration = Duration::from_secs(300);
 /// How many changes can wait for a reader.
 const CHANGES: usize = 1_024;
 
-/// The settings of a new copy; made by [`Client::tree_cache`]. Awaiting it makes the first copy.
+/// A request for a [`TreeCache`], created by [`Client::tree_cache`]. Await it to load the initial copy.
 #[derive(Clone, Debug)]
 #[must_use = "the copy is made when this is awaited"]
 pub struct TreeCacheRequest {
@@ -45,17 +45,19 @@ pub struct TreeCacheRequest {
     list_every: Duration,
 }
 
-/// A copy of all nodes at and below a path, with their contents, that stays current; made by [`Client::tree_cache`].
-/// Reading it does not ask the cell. Clones share the copy, which ends with the last of them.
+/// A local copy of a subtree and its contents that is kept up to date, created by [`Client::tree_cache`].
+/// Reads do not contact the cell. Clones share the copy, which is updated until the last clone is dropped.
 ///
-/// * The copy never goes back to an older state. Each change reaches it unless a later one replaces it, even after
-///   lost connections, changes of leader and expired sessions.
-/// * Each node is as it was at one moment. Two nodes may be from different moments, even if one transaction wrote
-///   both.
-/// * [`TreeCache::state`] says how current the copy is. [`TreeCache::current`] waits until it contains all changes
-///   that were acknowledged before. If the client cannot reach the cell, the copy keeps the last known state.
-/// * Of nodes that the client may not read, the copy contains only the kind. If a changed ACL file shows or hides
-///   nodes, there is no event, and the copy changes within five minutes, or [as set](TreeCacheRequest::list_every).
+/// * The copy never reverts to an older state. Every change reaches it unless a later change supersedes it,
+///   even across lost connections, leader changes and expired sessions.
+/// * Each node is consistent in itself. Two nodes may reflect different points in time, even if one
+///   transaction wrote both.
+/// * [`TreeCache::state`] says how current the copy is. [`TreeCache::current`] waits until it contains all
+///   changes that were acknowledged before the call. If the client cannot reach the cell, the copy keeps the
+///   last known state.
+/// * For nodes that the client may not read, the copy contains only the kind. A change to an ACL file can
+///   reveal or hide nodes without an event. The copy picks this up within five minutes, or the [configured
+///   interval](TreeCacheRequest::list_every).
 #[derive(Clone)]
 #[must_use = "dropping it ends the copy"]
 pub struct TreeCache {
@@ -84,16 +86,16 @@ pub enum TreeState {
     Current,
     /// Nodes have changed, or may have changed, and the client is reading them.
     Behind {
-        /// The error of the last attempt, if it failed. The client tries again.
+        /// The error of the last attempt, if it failed. The client retries.
         error: Option<Error>,
     },
     /// The client is not connected, or has not heard from the cell for so long that its session is in jeopardy.
     Disconnected,
     /// The session has ended, and there is no new one yet.
     SessionLost,
-    /// The subtree has become larger than the copy may be. The copy shows the state before.
+    /// The subtree has outgrown the size limit. The copy keeps its previous state.
     TooLarge {
-        /// Contains both sizes.
+        /// The error, which states the size and the limit.
         error: Error,
     },
     /// The client was closed, and no longer updates the copy.
@@ -114,8 +116,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::watch`], [`Client::list`] and [`Client::get`]; [`Error::TooLarge`] if the subtree is larger than
-    /// the copy may be.
+    /// The errors of [`Client::watch`], [`Client::list`] and [`Client::get`]; [`Error::TooLarge`] if the
+    /// subtree exceeds the size limit.
     pub fn tree_cache(&self, path: impl Into<String>) -> TreeCacheRequest {
         let limits = Limits { nodes: NODES, bytes: BYTES };
         TreeCacheRequest { client: self.clone(), path: path.into(), limits, list_every: LIST_EVERY }
@@ -123,19 +125,20 @@ impl Client {
 }
 
 impl TreeCacheRequest {
-    /// The maximum number of nodes that the copy can contain. Default: 100,000.
+    /// Sets the maximum number of nodes in the copy. Default: 100,000.
     pub fn max_nodes(mut self, nodes: usize) -> Self {
         self.limits.nodes = nodes;
         self
     }
 
-    /// The maximum number of bytes that its paths and contents can have. Default: 64 MiB.
+    /// Sets the maximum total size of paths and contents, in bytes. Default: 64 MiB.
     pub fn max_bytes(mut self, bytes: u64) -> Self {
         self.limits.bytes = bytes;
         self
     }
 
-    /// How often the client lists all directories without an event. Default: every 5 minutes.
+    /// Sets how often the client lists all directories again, even without an event. Default: every 5
+    /// minutes.
     pub fn list_every(mut self, period: Duration) -> Self {
         // Tokio's clock cannot reach the longest `Duration`, which some use for "never".
         self.list_every = period.clamp(Duration::from_millis(10), FOREVER);
@@ -205,8 +208,8 @@ impl TreeCache {
         }
     }
 
-    /// Waits until the copy contains all changes that were acknowledged before this call, and returns it. The client
-    /// lists all directories for this, once for all callers who wait at the same time. Cancel-safe.
+    /// Waits until the copy contains all changes that were acknowledged before this call, and returns it.
+    /// This lists all directories, and concurrent callers share one listing. Cancel-safe.
     ///
     /// # Errors
     /// [`Error::DeadlineExceeded`] if this takes longer than the client's deadline; [`Error::TooLarge`];
@@ -254,7 +257,7 @@ impl std::fmt::Debug for TreeCache {
     }
 }
 
-/// Reports the changes of a copy; made by [`TreeCache::changes`].
+/// Reports the changes of a copy, created by [`TreeCache::changes`].
 pub struct TreeChanges {
     shared: Arc<Shared>,
     receiver: Option<broadcast::Receiver<TreeChange>>,

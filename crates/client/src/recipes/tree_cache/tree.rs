@@ -12,14 +12,14 @@ use crate::node::{Kind, Stat};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CachedNode {
-    /// The path, without the name of the cell.
+    /// The path, without the cell name.
     pub path: Arc<str>,
     /// The metadata; only the kind if the client may not read the node ([`Stat::is_hidden`]). The lock generation may
     /// be older than the rest.
     pub stat: Stat,
     /// The contents of a file; empty for other kinds.
     pub contents: Bytes,
-    /// The value of a counter, which may be newer than the metadata; none for other kinds.
+    /// The value of a counter, which may be newer than the metadata; `None` for other kinds.
     pub value: Option<i64>,
     /// The node contains all its changes up to this revision.
     pub(super) seen: u64,
@@ -36,7 +36,7 @@ impl CachedNode {
     }
 }
 
-/// A subtree, ordered by path. Each node is as it was at some moment. A `Tree` never changes.
+/// An immutable copy of a subtree, ordered by path. Its nodes may have been read at different times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree {
     nodes: BTreeMap<Arc<str>, Arc<CachedNode>>,
@@ -47,9 +47,9 @@ pub struct Tree {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TreeChange {
-    /// The whole copy: at the beginning, and when the reader has fallen behind.
+    /// The whole copy. This is reported first, and again when the reader has fallen behind.
     Anew(Arc<Tree>),
-    /// A node was added. If a node was deleted and created again, [`TreeChange::Removed`] comes before.
+    /// A node was added. If a node was deleted and created again, [`TreeChange::Removed`] is reported first.
     Added(Arc<CachedNode>),
     /// A node has changed.
     Changed {

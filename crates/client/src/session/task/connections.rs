@@ -307,14 +307,14 @@ impl Session {
         let Some(link) = &self.link else { return };
         if !self.end.is_ending() && self.lease.overdue().is_some_and(|at| now >= at) {
             link.connection.retire();
-            return self.link_lost("connected, but without answers to keep-alives".into(), now);
+            return self.link_lost("connected, but keep-alives got no response".into(), now);
         }
         let is_awaiting_answers = self.calls.is_awaiting_answers();
         self.silence.others_heard(link.connection.last_heard());
         if let Some(silent) = self.silence.check(is_awaiting_answers, self.lease.last_keep_alive(), now) {
             link.connection.retire();
             self.link_lost(
-                format!("connected, but without a message for {:.1} s", silent.as_secs_f64()),
+                format!("connected, but received no message for {:.1} s", silent.as_secs_f64()),
                 now,
             );
         }

@@ -267,7 +267,7 @@ async fn no_try_is_forgotten() {
         let (calls, script) = calls(settings(2), &acts, &known(["a", "b"]));
         let error = calls.send(AGAIN).await.unwrap_err();
         assert_eq!(error.may_have_been_done(), may_have_been_done, "{acts:?}: {error}");
-        assert!(error.to_string().contains("all of its 2 tries"), "{error}");
+        assert!(error.to_string().contains("all 2 attempts"), "{error}");
         assert_eq!(script.called.lock().len(), 2);
     }
     for last in [Act::Lose(0), Act::ReturnUnsent(0)] {
