@@ -16,25 +16,25 @@ use crate::{
     Instance, LoadSettings, Member, Outcome, OutlierSettings, PickContext, Policy, Set, SlowStart, Time,
 };
 
-/// Settings of a balancer.
+/// Balancer settings.
 #[derive(Debug)]
 pub struct Settings {
     /// The policy. By default [`default_policy`](crate::default_policy) for the number of instances.
     pub policy: Box<dyn Policy>,
     /// How the load of an instance is measured.
     pub load: LoadSettings,
-    /// When outliers are ejected; `None`: never.
+    /// When outliers are ejected, or `None` for never.
     pub outliers: Option<OutlierSettings>,
-    /// How the share of an instance grows that is new, healthy again, or no longer ejected. The first
-    /// instances begin with their full share, because somebody must take the calls.
+    /// The slow start for an instance that is new, healthy again, or no longer ejected. The initial instances
+    /// start with their full share, because there are no others to take the calls.
     pub slow_start: SlowStart,
-    /// If less than this fraction of the instances is healthy and not ejected, all are used (guarantee P-8).
-    /// It is then more likely that the health checks are wrong, and the few remaining instances would be
-    /// overloaded. The default is that of Envoy, 0.5. 0: never.
+    /// The panic threshold. If less than this fraction of the instances is healthy and not ejected, all
+    /// instances are used (guarantee P-8). In that situation the health checks are probably wrong, and the
+    /// few remaining instances would be overloaded. The default is 0.5, as in Envoy. 0 disables panic mode.
     pub panic_below: f64,
-    /// Whether picks also do what is due, such as ending an ejection. This takes time in proportion to the
-    /// number of instances, and much more for the tables of consistent hashing. Set it to false if one of
-    /// your threads calls [`Balancer::maintain`].
+    /// Whether picks also run due maintenance, such as ending an ejection. This takes time in proportion to
+    /// the number of instances, and much more for consistent hashing tables. Set it to false if one of your
+    /// threads calls [`Balancer::maintain`].
     pub picks_maintain: bool,
 }
 
@@ -75,7 +75,7 @@ pub enum PickError {
     NoInstances,
     /// All instances have weight 0.
     #[error(
-        "no instance to send this call to: all {count} of the service are being drained (weight 0); \
+        "no instance to send this call to: all {count} instances of the service are being drained (weight 0); \
          give one a weight, or wait until another registers"
     )]
     AllDrained {
@@ -84,7 +84,7 @@ pub enum PickError {
     },
     /// All instances are unhealthy or ejected, and the panic threshold is 0.
     #[error(
-        "no instance to send this call to: all {count} of the service are unhealthy or ejected; try again later, or set a panic threshold to use them nevertheless"
+        "no instance to send this call to: all {count} instances of the service are unhealthy or ejected; try again later, or set a panic threshold to use them anyway"
     )]
     NoneHealthy {
         /// The number of instances.
@@ -92,7 +92,7 @@ pub enum PickError {
     },
 }
 
-/// Picks instances of a service whose instances change.
+/// Picks instances from a set that changes over time.
 ///
 /// A pick reads the set without a lock. Changes that are due at a certain time, such as the end of an
 /// ejection, are made by a later pick or by [`maintain`](Self::maintain); other picks meanwhile use the
@@ -222,9 +222,9 @@ impl Balancer {
         Ok(if context.avoids(&call.member) { another(&view, context, call) } else { call })
     }
 
-    /// Does what is due. Picks do this, too, unless [they are configured not to](Settings::picks_maintain).
-    /// Returns when something is due next. A failing instance may need it earlier, so call this about every
-    /// 100 ms.
+    /// Runs due maintenance, and returns when the next is due. Picks also do this, unless [they are
+    /// configured not to](Settings::picks_maintain). A failing instance may need maintenance earlier, so call
+    /// this about every 100 ms.
     pub fn maintain(&self, now: Time) -> Time {
         let due = Time::from_nanos(self.rules.due.load(Relaxed));
         let Some(mut state) = self.state.try_lock() else { return due };
@@ -246,7 +246,7 @@ impl Balancer {
         self.view.load().set.clone()
     }
 
-    /// Whether so few instances are healthy that all are used.
+    /// Whether the balancer is in panic mode: so few instances are healthy that it uses all of them.
     pub fn panics(&self) -> bool {
         self.view.load().panics
     }
@@ -400,9 +400,9 @@ impl BalancerState {
     }
 }
 
-/// A call that has begun at an instance. It holds no lock, and may outlive the balancer.
+/// A call in flight to an instance. It holds no lock, and may outlive the balancer.
 #[derive(Debug)]
-#[must_use = "a call that is dropped counts as never made"]
+#[must_use = "a dropped call counts as never made"]
 pub struct Call {
     member: Arc<Member>,
     begun: Time,
@@ -414,7 +414,7 @@ impl Call {
         Call { member: set.members()[place].clone(), begun, ended: false }
     }
 
-    /// The name of the instance.
+    /// The instance name.
     pub fn id(&self) -> &str {
         self.member.id()
     }

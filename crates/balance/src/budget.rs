@@ -6,14 +6,14 @@ use parking_lot::Mutex;
 
 use crate::Time;
 
-/// How many retries a budget allows. The defaults are those of Finagle.
+/// How many retries a budget allows. The defaults match Finagle.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BudgetSettings {
-    /// Retries for each call. Default: 0.2.
+    /// Retries allowed per call. Default: 0.2.
     pub per_call: f64,
     /// Additional retries per second, so that a caller with few calls can retry, too. Default: 10.
     pub per_second: f64,
-    /// Calls and retries count for this long. Default: 10 s.
+    /// The sliding window over which calls and retries are counted. Default: 10 s.
     pub window: Duration,
 }
 
@@ -50,12 +50,12 @@ struct Window {
 }
 
 impl RetryBudget {
-    /// The retries of `per_second` for one window are available immediately.
+    /// Creates a budget. One window's worth of `per_second` retries is available immediately.
     pub fn new(settings: BudgetSettings) -> Self {
         RetryBudget { settings, window: Mutex::default() }
     }
 
-    /// Records the first try of a call.
+    /// Records the first attempt of a call.
     pub fn earn(&self, now: Time) {
         let mut window = self.window.lock();
         let step = window.at(now, self.settings.window);

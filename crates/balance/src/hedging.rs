@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use crate::{BudgetSettings, RetryBudget, Time};
 
-/// When to send a second try.
+/// When to send a hedged request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HedgeSettings {
-    /// If the first takes longer than this fraction of all calls. Default: 0.95.
+    /// Hedge a call once its latency exceeds this quantile. Default: 0.95.
     pub quantile: f64,
-    /// Maximum number of second tries for each call. Default: 0.05.
+    /// Maximum number of hedged requests per call. Default: 0.05.
     pub per_call: f64,
-    /// Never earlier than this. Default: 1 ms.
+    /// Minimum delay before a hedged request. Default: 1 ms.
     pub earliest: Duration,
-    /// Only after this many measured answers. Default: 100.
+    /// Number of latency samples needed before hedging starts. Default: 100.
     pub answers: u32,
 }
 
@@ -24,8 +24,8 @@ impl Default for HedgeSettings {
     }
 }
 
-/// Decides when to send a call to a second instance while the first try continues. The first answer counts,
-/// and the other try is cancelled (guarantee P-8). Use it only for calls that may be done twice.
+/// Decides when to send a call to a second instance while the first attempt continues. The first response
+/// wins, and the other attempt is cancelled (guarantee P-8). Use it only for calls that are safe to repeat.
 ///
 /// Source: Dean and Barroso, *The tail at scale*, CACM 2013 ("hedged requests"): after the 95th percentile,
 /// for 5 % more calls.
@@ -48,7 +48,7 @@ const MEASURE_EVERY: u32 = 128;
 const HALVED_AFTER: u32 = 8_192;
 
 impl Hedging {
-    /// Without any measured latency yet, so that it allows no second try.
+    /// Starts without latency samples, so no call is hedged at first.
     pub fn new(settings: HedgeSettings) -> Self {
         let per_call = settings.per_call;
         Hedging {
@@ -64,8 +64,8 @@ impl Hedging {
         }
     }
 
-    /// Records the beginning of a call. Returns when a second try may be sent if there is no answer; `None`:
-    /// never.
+    /// Records the start of a call. Returns the time at which to hedge it if there is no response, or `None`
+    /// for never.
     pub fn begin(&self, now: Time) -> Option<Time> {
         self.budget.earn(now);
         match self.after.load(Relaxed) {
@@ -74,14 +74,14 @@ impl Hedging {
         }
     }
 
-    /// Whether to send the second try now that this time has come. It is refused if there are too many
-    /// already.
+    /// Whether to send the hedged request now that it is due. Returns false if too many calls have been
+    /// hedged.
     pub fn may_send(&self, now: Time) -> bool {
         self.budget.take(now)
     }
 
-    /// Records the latency of an answer. Call it for the first try of every call; if a second try was faster,
-    /// with the time until that answer.
+    /// Records a response latency. Call it for the first attempt of every call. If the hedged request was
+    /// faster, pass the time until its response.
     pub fn answered(&self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.latencies[bucket(nanos)].fetch_add(1, Relaxed);

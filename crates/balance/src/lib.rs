@@ -18,16 +18,16 @@
 //! # Ok::<(), bramah_balance::PickError>(())
 //! ```
 //!
-//! # What is where
+//! # Overview
 //!
 //! * A [`Policy`] picks one of a [`Set`] of instances. It sees those that can be picked, with their weights,
 //!   zones and live state ([`Member`]): calls in flight, latency, failures. `docs/balancing.md` says which
 //!   policy to choose, with measurements.
-//! * A [`Balancer`] adds to any policy what it needs in practice. It keeps the state of instances that stay
-//!   when the set changes, leaves out unhealthy ones, ejects outliers, gives new ones their share gradually,
+//! * A [`Balancer`] wraps a policy with the features needed in production. It keeps the state of instances
+//!   that stay when the set changes, excludes unhealthy ones, ejects outliers, ramps up new ones gradually,
 //!   and ignores health if too few instances are healthy.
-//! * [`RetryState`] and a [`RetryBudget`] decide whether to retry a failed call, and how long each try may take.
-//!   [`Hedging`] decides when to send a second try while the first is still running.
+//! * [`RetryState`] and a [`RetryBudget`] decide whether to retry a failed call, and how long each attempt
+//!   may take. [`Hedging`] decides when to send a second attempt while the first is still running.
 //!
 //! All types can be used from many threads. No lock is held during a call, and a pick takes a lock only where
 //! the documentation says so.

@@ -12,13 +12,12 @@ use crate::{SlowStart, Time};
 pub struct Instance {
     /// Its name, unique in the set. Consistent hashing uses it.
     pub id: Arc<str>,
-    /// Its share of the calls in relation to other instances. 0: it is being drained, and gets no new calls
-    /// in any case.
+    /// Its relative share of the calls. An instance with weight 0 is being drained, and never gets new calls.
     pub weight: u32,
-    /// Its zone; empty if unknown. With another zone, it counts as a new instance.
+    /// Its zone, or empty if unknown. If the zone changes, it counts as a new instance.
     pub zone: Arc<str>,
-    /// Its address; empty if the balancer does not need it. With another address, it counts as a new
-    /// instance, because the state of the old one says nothing about it.
+    /// Its address, or empty if the balancer does not need it. If the address changes, it counts as a new
+    /// instance, because the old state no longer applies.
     pub address: Arc<str>,
     /// Whether its health checks pass.
     pub healthy: bool,
@@ -65,18 +64,18 @@ impl Instance {
 /// How a call ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// With any answer that does not show a fault of the instance.
+    /// The call got a response that does not indicate an instance fault.
     Success,
-    /// By a fault of the instance: an error of its own, a lost connection, or a missed deadline.
+    /// The instance was at fault: it returned an internal error, lost the connection, or missed the deadline.
     Failure,
-    /// The caller cancelled it. This only shows that the instance needed at least this time.
+    /// The caller cancelled the call. Its duration is only a lower bound on the instance's latency.
     Cancelled,
 }
 
 /// How the load of an instance is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadSettings {
-    /// Without samples, the average latency decays to 1/e in this time. The default is that of Finagle, 10 s.
+    /// Without samples, the average latency decays to 1/e in this time. The default is 10 s, as in Finagle.
     pub latency_decay: Duration,
     /// A failed call counts as in flight for about this long after its end, with decreasing weight. Otherwise
     /// an instance that fails immediately would look like the fastest one, and attract all calls. Zero:
@@ -151,7 +150,7 @@ impl Member {
         }
     }
 
-    /// The name of the instance.
+    /// The instance name.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -170,7 +169,7 @@ impl Member {
         self.in_flight.load(Relaxed)
     }
 
-    /// The number of calls in flight, plus failed ones as far as they still count.
+    /// The number of calls in flight, plus the decaying count of recent failures.
     pub fn busy(&self, now: Time) -> f64 {
         f64::from(self.in_flight()) + self.fading_failures(now)
     }
@@ -183,7 +182,7 @@ impl Member {
     }
 
     /// Moving average of the latency in nanoseconds, which follows peaks immediately; `None` before the first
-    /// answer.
+    /// response.
     pub fn latency(&self, now: Time) -> Option<f64> {
         let latency = self.latency.get(now, self.rules.load.latency_decay);
         (latency > 0.0).then_some(f64::from(latency))
@@ -276,7 +275,7 @@ impl Member {
         (since != WARM && over > now).then_some(over)
     }
 
-    /// The fraction of the weight that counts now.
+    /// The fraction of the weight that currently applies, which is less than 1 during slow start.
     pub fn warmth(&self, now: Time) -> f64 {
         match self.warming.load(Relaxed) {
             WARM => 1.0,

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use crate::{Member, Time};
 
-/// When an instance is ejected for some time because its calls fail (guarantee P-8). The defaults are those
-/// of Envoy.
+/// When an instance is ejected for some time because its calls fail (guarantee P-8). The defaults match
+/// Envoy.
 ///
 /// Source: Envoy's *outlier detection*, by consecutive failures and by success rate. The n-th ejection in a
 /// row lasts n times as long as [`ejection`](Self::ejection); each interval without an ejection reduces n by
 /// one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutlierSettings {
-    /// Failures in a row after which an instance is ejected immediately; 0: never. Default: 5.
+    /// Number of consecutive failures after which an instance is ejected immediately. 0 disables this check.
+    /// Default: 5.
     pub failures_in_a_row: u32,
     /// Time between two comparisons of success rates. Default: 10 s.
     pub interval: Duration,
@@ -22,9 +23,11 @@ pub struct OutlierSettings {
     pub longest_ejection: Duration,
     /// Maximum fraction of instances that are ejected at the same time; one is always allowed. Default: 0.1.
     pub most_ejected: f64,
-    /// The success rate of an instance counts if this many calls ended in the interval. Default: 100.
+    /// Minimum number of calls that must end in an interval for an instance's success rate to count.
+    /// Default: 100.
     pub rate_calls: u32,
-    /// Success rates are compared if they count for this many instances; 0: never. Default: 5.
+    /// Minimum number of instances with enough calls for success rates to be compared. 0 disables this check.
+    /// Default: 5.
     pub rate_instances: u32,
     /// An instance is ejected if its rate is lower than the mean by more than this many standard deviations.
     /// Default: 1.9.

@@ -7,15 +7,15 @@ use crate::{RandomSource, RetryBudget, Time};
 /// Settings for retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrySettings {
-    /// Maximum number of tries, including the first. Default: 3.
+    /// Maximum number of attempts, including the first. Default: 3.
     pub tries: u32,
-    /// Timeout of each try. Default: 1 s; set it to a few times the usual duration of a call.
+    /// Timeout of each attempt. Default: 1 s; set it to a few times the usual duration of a call.
     pub each: Duration,
-    /// Before the second try there is a random pause of up to this length, before the third one of up to
-    /// twice as much, and so on. The default is that of Envoy, 25 ms. Zero: no pause, which is right if
-    /// another instance is tried and that is likely to work.
+    /// The initial backoff. The pause before the second attempt is random and at most this long. The bound
+    /// doubles for each later attempt. The default is 25 ms, as in Envoy. Zero disables the pause, which
+    /// suits retries that go to another instance and are likely to succeed.
     pub first_pause: Duration,
-    /// Maximum length of a pause. The default is that of Envoy, 250 ms.
+    /// The maximum backoff. The default is 250 ms, as in Envoy.
     pub longest_pause: Duration,
 }
 
@@ -30,8 +30,8 @@ impl Default for TrySettings {
     }
 }
 
-/// The state of the retries of one call (guarantee P-8). It only decides, and sends nothing. Retry only calls
-/// that may be done twice.
+/// The retry state of one call (guarantee P-8). It only decides, and sends nothing. Retry only calls that are
+/// safe to repeat.
 ///
 /// Source of the pauses: Brooker, *Exponential backoff and jitter*, AWS 2015 ("full jitter").
 #[derive(Clone, Copy, Debug)]
@@ -46,45 +46,46 @@ pub struct RetryState {
 pub struct Retry {
     /// Begin the try at this time.
     pub begin: Time,
-    /// If there is no answer by then, the try has failed.
+    /// If there is no response by then, the try has failed.
     pub deadline: Time,
 }
 
 /// Why a call is not retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GiveUp {
-    /// It has had all its tries.
-    #[error("the call failed in all of its {tries} tries; see the error of the last one")]
+    /// The call has used all its attempts.
+    #[error("all {tries} attempts of the call failed; see the last error")]
     Tries {
-        /// The number of tries.
+        /// The number of attempts.
         tries: u32,
     },
-    /// Its deadline has passed, or would pass before the next try.
-    #[error("the deadline of the call has passed; allow more time, or see why its tries failed")]
+    /// Its deadline has passed, or would pass before the next attempt.
+    #[error("the call's deadline has passed; allow more time, or check why its attempts failed")]
     Deadline,
-    /// Too many calls are already retried.
+    /// The retry budget is exhausted.
     #[error(
-        "the call failed and was not retried: the budget for retries is used up, so the service seems to fail as a whole"
+        "the call failed and was not retried: the retry budget is exhausted, so the whole service seems to be failing"
     )]
     Budget,
 }
 
 impl RetryState {
-    /// For a call that must end by `deadline`. Record the call in the budget, too ([`RetryBudget::earn`]).
+    /// Creates the state for a call that must end by `deadline`. Record the call in the budget, too
+    /// ([`RetryBudget::earn`]).
     pub fn of_call(settings: TrySettings, deadline: Time) -> Self {
         RetryState { settings, made: 1, deadline }
     }
 
-    /// The deadline of a try that begins at `begin`.
+    /// The deadline of an attempt that begins at `begin`.
     pub fn deadline(&self, begin: Time) -> Time {
         (begin + self.settings.each).min(self.deadline)
     }
 
-    /// Decides after a failed try whether and when to retry.
+    /// Decides after a failed attempt whether and when to retry.
     ///
     /// # Errors
     ///
-    /// If the tries, the time or the budget are used up.
+    /// If the attempts, the time or the budget are used up.
     pub fn again(&mut self, now: Time, budget: &RetryBudget, random: &RandomSource) -> Result<Retry, GiveUp> {
         if self.made >= self.settings.tries {
             return Err(GiveUp::Tries { tries: self.made });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::Time;
 
-/// How the share of an instance that is new or came back grows (guarantee P-8).
+/// Ramps up the share of a new or recovered instance (guarantee P-8).
 ///
 /// The formula is that of Envoy's *slow start mode*: if `a` is the part of the window that has passed, an
 /// instance counts for `max(least_share, a^(1/aggression))` of its weight. As in Envoy, consistent hashing
@@ -13,7 +13,7 @@ use crate::Time;
 pub struct SlowStart {
     /// The duration. Zero: an instance has its full share immediately.
     pub window: Duration,
-    /// 1: the share grows in proportion to time; more: faster at first.
+    /// The shape of the ramp. At 1 the share grows linearly, and at higher values it grows faster at first.
     pub aggression: f64,
     /// The share at the beginning, as a fraction.
     pub least_share: f64,

@@ -3,7 +3,7 @@
 use std::ops::Add;
 use std::time::Duration;
 
-/// A point in time, in nanoseconds since an origin that the caller chose, on a clock that never goes back.
+/// A point in time, in nanoseconds since an origin that the caller chose, on a monotonic clock.
 ///
 /// All calls of one [`Balancer`](crate::Balancer) must use the same clock. Small differences between threads
 /// do no harm: a time before the latest known one counts as that one.

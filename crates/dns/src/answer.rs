@@ -40,7 +40,8 @@ pub enum Transport {
 pub enum Reply {
     /// Send this many bytes of the buffer.
     Send(usize),
-    /// The query is for another domain. Forward it, or send the refusal of this many bytes in the buffer.
+    /// The query is for another domain. Forward it, or send this many bytes of the buffer, which contain a
+    /// refusal.
     Forward(usize),
     /// Send nothing.
     Nothing,
@@ -60,7 +61,7 @@ impl Default for Responder {
 }
 
 impl Responder {
-    /// Begins with a random order of records.
+    /// Creates a responder with a random initial record order.
     pub fn new() -> Responder {
         Responder { random: rand::make_rng(), counts: Counts::default() }
     }

@@ -23,8 +23,8 @@ pub struct Counts {
     pub forwarding_failed: u64,
     /// Tables that were built.
     pub tables: u64,
-    /// Names, strings and instances that are missing in the present table, because DNS cannot represent them
-    /// or there are too many.
+    /// Names, strings and instances that are omitted from the current table, because DNS cannot represent
+    /// them or there are too many.
     pub left_out: u64,
     /// The revision that is served now.
     pub revision: u64,

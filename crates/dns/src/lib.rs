@@ -1,9 +1,9 @@
-//! A DNS server for a registry of services, over UDP and TCP. It encodes all records in advance.
+//! A DNS server for a service registry, over UDP and TCP. It encodes all records in advance.
 //!
-//! [`Server`] follows a [`Directory`], which provides one immutable [`View`] after another. The server
-//! encodes the records of each service that changed, and replaces its table as a whole. To answer a query, it
-//! parses the query without an allocation, finds the records, and copies them. `docs/dns.md` describes the
-//! names, and what is refused.
+//! [`Server`] follows a [`Directory`], which provides a sequence of immutable [`View`]s. The server encodes
+//! the records of each service that changed, and replaces its table as a whole. To answer a query, it parses
+//! the query without allocating, finds the records, and copies them. `docs/dns.md` describes the names, and
+//! what is refused.
 
 mod counts;
 mod name;

@@ -66,9 +66,9 @@ pub enum StartError {
 fn way_out(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "use a port from 1024 on, or give the program the capability CAP_NET_BIND_SERVICE"
+            "use port 1024 or higher, or give the binary the CAP_NET_BIND_SERVICE capability"
         }
-        _ => "use another address or port, or stop the program that uses it",
+        _ => "use another address or port, or stop the process that uses it",
     }
 }
 
@@ -80,7 +80,7 @@ struct Sockets {
 }
 
 impl Server {
-    /// Starts the server. When this returns, it answers with everything that the directory knows. Call it
+    /// Starts the server. When this returns, the server is serving the directory's current view. Call it
     /// within a tokio runtime, which runs the tasks for TCP, for forwarding and for following the directory;
     /// UDP has its own threads.
     pub async fn start(settings: Settings, directory: impl Directory) -> Result<Server, StartError> {
@@ -264,7 +264,7 @@ mod tests {
             StartError::Listen { address: ([127, 0, 0, 1], 53).into(), error: kind.into() }.to_string()
         };
         let denied = says(io::ErrorKind::PermissionDenied);
-        assert!(denied.contains("CAP_NET_BIND_SERVICE") && !denied.contains("stop the program"), "{denied}");
-        assert!(says(io::ErrorKind::AddrInUse).contains("stop the program"));
+        assert!(denied.contains("CAP_NET_BIND_SERVICE") && !denied.contains("stop the process"), "{denied}");
+        assert!(says(io::ErrorKind::AddrInUse).contains("stop the process"));
     }
 }

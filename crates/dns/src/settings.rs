@@ -17,9 +17,9 @@ pub struct Settings {
     /// with several addresses, list them: a socket for all addresses may send an answer from another address
     /// than the one that received the query.
     pub listen: Vec<SocketAddr>,
-    /// The name of the cell, which is one label.
+    /// The cell name, which is one label.
     pub cell: String,
-    /// The domain in which the name of the cell is.
+    /// The parent domain of the cell's zone.
     pub domain: String,
     /// The name servers of the zone, as `<label>.<cell>.<domain>`. The first one is the primary in the SOA
     /// record.
@@ -30,7 +30,7 @@ pub struct Settings {
     pub negative_ttl: u32,
     /// The order of the records in an answer.
     pub order: Order,
-    /// Maximum number of records in an answer; `None`: no limit.
+    /// Maximum number of records in an answer, or `None` for no limit.
     pub most_answers: Option<NonZeroUsize>,
     /// The answer for a service or tag without healthy instances.
     pub none_healthy: NoneHealthy,
@@ -42,7 +42,7 @@ pub struct Settings {
     pub tcp_connections_of_client: usize,
     /// How long a connection may wait for a complete query, or for the client to accept an answer.
     pub tcp_idle: Duration,
-    /// Where to forward queries for other domains; `None`: refuse them.
+    /// Where to forward queries for other domains. `None` refuses them.
     pub forward: Option<Forward>,
 }
 
@@ -82,14 +82,14 @@ pub struct Forward {
     pub timeout: Duration,
     /// Maximum number of forwarded queries at the same time. Further ones fail.
     pub most: usize,
-    /// Whether clients with public addresses may use it, too. Otherwise they are refused, so that this is not
-    /// an open resolver.
+    /// Whether to forward queries from clients with public addresses too. Otherwise they are refused, so that
+    /// the server is not an open resolver.
     pub for_anyone: bool,
 }
 
 impl Forward {
-    /// With a timeout of 2 s for each resolver and at most 512 queries at the same time, for private
-    /// addresses only.
+    /// Forwards to these resolvers, with a 2 s timeout for each and at most 512 concurrent queries. Only
+    /// clients with private addresses are served.
     pub fn to(resolvers: Vec<SocketAddr>) -> Forward {
         Forward { resolvers, timeout: Duration::from_secs(2), most: 512, for_anyone: false }
     }
@@ -98,7 +98,7 @@ impl Forward {
 /// Why settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// The name of the cell or the domain is invalid.
+    /// The cell name or the domain is invalid.
     #[error("the DNS zone `{zone}` cannot be served: {error}")]
     Zone {
         /// The name of the zone.
@@ -106,12 +106,12 @@ pub enum SettingsError {
         /// What is wrong with it.
         error: NameError,
     },
-    /// The name of the zone is too long for names within it.
+    /// The zone name is too long to leave room for the names within it.
     #[error("the DNS zone `{0}` has a name longer than 88 bytes: use a shorter domain")]
     LongZone(String),
     /// The label of a name server is invalid or not unique.
     #[error(
-        "`{0}` cannot be the name of a name server: use one label other than `service`, and each label only once"
+        "`{0}` is not a valid name server label: use one label other than `service`, and each label only once"
     )]
     NameServer(String),
     /// There is no name server, or there are too many.
@@ -123,8 +123,8 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// The defaults, without an address to listen on. Answers may not be cached (a TTL of 0), and negative
-    /// ones for 5 s.
+    /// Returns the defaults, with no listen address. Answers have a TTL of 0, so they are not cached.
+    /// Negative answers may be cached for 5 s.
     pub fn new(cell: &str, domain: &str) -> Settings {
         Settings {
             listen: Vec::new(),

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use tokio::sync::watch;
 
-/// The registry at one time. Cloning copies a pointer. Two views share what is equal in both, so that finding
-/// the differences takes time in proportion to them.
+/// A point-in-time view of the registry. Cloning copies a pointer. Views share their unchanged parts, so
+/// comparing two takes time proportional to their differences.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     /// Grows with each change, or with several that arrive together. Its low 32 bits are the serial number of
@@ -33,20 +33,20 @@ impl View {
 /// A service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
-    /// The instances by id.
+    /// The instances by ID.
     pub instances: OrdMap<Arc<str>, Arc<Instance>>,
 }
 
 /// One instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
-    /// IPv4 or IPv6 addresses, or both. The first 8 are answered.
+    /// IPv4 or IPv6 addresses, or both. Only the first 8 are served.
     pub addresses: Vec<IpAddr>,
     /// The port for SRV records.
     pub port: u16,
     /// Its share in relation to other instances.
     pub weight: u16,
-    /// Each tag provides a further name. The first 64 are answered.
+    /// Each tag provides an additional name. Only the first 64 are served.
     pub tags: BTreeSet<String>,
     /// The strings `key=value` for its TXT record.
     pub metadata: BTreeMap<String, String>,
@@ -60,8 +60,8 @@ pub trait Directory: Send + Sync + 'static {
     /// The registry as it is known now. The server calls this after each change, so it must be fast.
     fn view(&self) -> View;
 
-    /// Completes when the view has another revision than `known`, which the server got last. Never completes
-    /// if there will be no other view.
+    /// Completes when the view's revision differs from `known`, the last revision that the server saw. Never
+    /// completes if the view will not change again.
     fn changed(&self, known: u64) -> impl Future<Output = ()> + Send;
 }
 

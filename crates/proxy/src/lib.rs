@@ -1,9 +1,9 @@
 //! The proxy: forwards requests to the instances of a service. It supports HTTP/1.1, HTTP/2, gRPC, upgrades such as
 //! WebSocket, plain TCP, UDP, and TLS to clients and to instances.
 //!
-//! A [`tokio::sync::watch`] channel of [`Upstreams`] tells the proxy which instances there are. A new instance gets
-//! requests at once, and an instance that leaves the list finishes those under way. [`Followed`] builds the list from
-//! the registry of a cell.
+//! A [`tokio::sync::watch`] channel of [`Upstreams`] tells the proxy which instances there are. A new
+//! instance gets requests immediately, and an instance that leaves the list finishes its requests in flight.
+//! [`Followed`] builds the list from the registry of a cell.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -21,20 +21,23 @@
 //!
 //! # The path of a request
 //!
-//! Each worker is a thread with a runtime, a listener on the shared port, and connections of its own to each instance.
-//! Workers share only counters, limits and the list of instances (`shared`, `upstream::directory`). On a worker:
+//! Each worker is a thread with its own runtime, its own listener on the shared port, and its own connections
+//! to each instance. Workers share only counters, limits and the list of instances (`shared`,
+//! `upstream::directory`). On a worker:
 //!
 //! 1. `acceptor` accepts the connection, unless there are too many.
-//! 2. `request::connection` finds out which protocol the client speaks. `message::framing` validates HTTP/1 before
-//!    hyper parses it, and refuses input that another program could read differently. `downstream::connection_state`
-//!    records when bytes move, and a connection that exceeds a time limit is closed.
-//! 3. `request::exchange` checks the head, removes hop-by-hop headers, adds where the request comes from, and counts
-//!    it.
-//! 4. `request::forward` lets `upstream::directory` pick an instance, and sends the request through the connections of
-//!    its `upstream::endpoint`: HTTP/1.1 by `upstream::http1`, HTTP/2 by hyper, on connections of `upstream::http2`. If
-//!    that fails in a way that makes a second try safe, and the budget allows it, it tries another instance.
-//! 5. The bodies are streamed. `upstream::request_body` keeps the beginning for another try. `request::response_body`
-//!    tells the balancer how the call ended. If the instance breaks off an answer, the client's answer breaks off too.
+//! 2. `request::connection` detects which protocol the client speaks. `message::framing` validates HTTP/1
+//!    before hyper parses it, and refuses input that another parser could read differently.
+//!    `downstream::connection_state` records I/O activity, and a connection that exceeds a timeout is closed.
+//! 3. `request::exchange` checks the head, removes hop-by-hop headers, adds the forwarding headers, and
+//!    counts the request.
+//! 4. `request::forward` lets `upstream::directory` pick an instance, and sends the request through that
+//!    instance's `upstream::endpoint`. HTTP/1.1 uses `upstream::http1`. HTTP/2 uses hyper, on connections
+//!    from `upstream::http2`. After a failure, the proxy tries another instance if a retry is safe and the
+//!    budget allows it.
+//! 5. The bodies are streamed. `upstream::request_body` buffers the start of the request body for a retry.
+//!    `request::response_body` tells the balancer how the call ended. If the instance aborts its response,
+//!    the proxy aborts the response to the client too.
 //!
 //! `docs/proxy.md` is the guide for operators.
 

@@ -46,37 +46,37 @@ pub(crate) struct EndpointCounts {
     pub(crate) latency: Histogram,
 }
 
-/// What a proxy has done and is doing.
+/// A snapshot of a proxy's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Figures {
-    /// Connections of clients, and flows of the mode `udp`, at the moment.
+    /// Open client connections, or flows in `udp` mode.
     pub connections_now: u64,
-    /// Requests, and connections of the mode `tcp`, at the moment.
+    /// Requests in flight, or connections in `tcp` mode.
     pub requests_now: u64,
     /// Connections that were accepted.
     pub connections: u64,
-    /// Connections closed at once because there were too many.
+    /// Connections closed immediately because the connection limit was reached.
     pub connections_refused: u64,
-    /// Connections closed because the client took too long to send a request or to read an answer.
+    /// Connections closed because the client took too long to send a request or to read a response.
     pub connections_overdue: u64,
-    /// Requests, connections of the mode `tcp`, and flows of the mode `udp`.
+    /// Requests, or connections in `tcp` mode, or flows in `udp` mode.
     pub requests: u64,
-    /// Answers by class of status, from 1xx to 5xx, including those of the proxy itself.
+    /// Responses by status class, from 1xx to 5xx, including those that the proxy generated.
     pub answers: [u64; 5],
     /// Requests refused because they are malformed.
     pub refused: u64,
-    /// Requests refused because too many were under way.
+    /// Requests refused because the concurrency limit was reached.
     pub over_limit: u64,
-    /// Tries after the first.
+    /// Retries.
     pub retries: u64,
     /// Retries that the budget did not allow.
     pub retries_denied: u64,
     /// Requests for which there was no instance.
     pub no_instance: u64,
-    /// Tries that took too long.
+    /// Attempts that timed out.
     pub timed_out: u64,
-    /// Answers that an instance broke off.
+    /// Responses that an instance aborted.
     pub broken_answers: u64,
     /// Upgrades, such as to WebSocket.
     pub tunnels: u64,
@@ -84,7 +84,7 @@ pub struct Figures {
     pub upstream_connections: u64,
     /// Attempts to connect to an instance that failed.
     pub upstream_refused: u64,
-    /// Datagrams from clients, in the mode `udp`.
+    /// Datagrams from clients, in `udp` mode.
     pub datagrams: u64,
     /// Datagrams from instances.
     pub datagrams_back: u64,
@@ -92,7 +92,7 @@ pub struct Figures {
     pub datagrams_lost: u64,
     /// How often an instance was ejected because it failed.
     pub ejections: u64,
-    /// Whether so few instances are healthy that the proxy uses all of them.
+    /// Whether the proxy is in panic mode: so few instances are healthy that it uses all of them.
     pub panics: bool,
     /// The instances.
     pub instances: Vec<InstanceFigures>,
@@ -102,7 +102,7 @@ pub struct Figures {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct InstanceFigures {
-    /// The name of the instance.
+    /// The instance name.
     pub id: String,
     /// Its address.
     pub address: String,
@@ -118,9 +118,10 @@ pub struct InstanceFigures {
     pub waiting_connections: usize,
     /// The moving average of its latency that policies see, in microseconds.
     pub latency_us: Option<u64>,
-    /// Answers by the time until they began. Each bucket has its upper bound in microseconds, and a count.
+    /// A histogram of the time until the response starts. Each bucket has an upper bound in microseconds and
+    /// a count.
     pub latency_classes: Vec<(u64, u64)>,
-    /// The number of all answers.
+    /// The total number of responses.
     pub latency_count: u64,
     /// The sum of their latencies, in microseconds.
     pub latency_sum_us: u64,
@@ -154,50 +155,75 @@ impl Figures {
         }
     }
 
-    /// The text format of Prometheus.
+    /// Renders the metrics in the Prometheus text format.
     pub fn prometheus(&self) -> String {
         let mut text = MetricsText::new("bramah_proxy_");
         for (name, kind, help, value) in [
-            ("connections", Kind::Gauge, "Clients' connections now", self.connections_now),
-            ("requests_in_flight", Kind::Gauge, "Requests now", self.requests_now),
-            ("panic", Kind::Gauge, "1 if health is ignored because too few are well", u64::from(self.panics)),
+            ("connections", Kind::Gauge, "Open client connections", self.connections_now),
+            ("requests_in_flight", Kind::Gauge, "Requests in flight", self.requests_now),
+            (
+                "panic",
+                Kind::Gauge,
+                "1 if health is ignored because too few instances are healthy",
+                u64::from(self.panics),
+            ),
             ("connections_total", Kind::Counter, "Connections accepted", self.connections),
             (
                 "connections_refused_total",
                 Kind::Counter,
-                "Connections over the limit",
+                "Connections refused at the connection limit",
                 self.connections_refused,
             ),
             (
                 "connections_overdue_total",
                 Kind::Counter,
-                "Connections closed for taking too long",
+                "Client connections closed after a timeout",
                 self.connections_overdue,
             ),
             ("requests_total", Kind::Counter, "Requests", self.requests),
             ("requests_refused_total", Kind::Counter, "Malformed requests", self.refused),
-            ("requests_over_limit_total", Kind::Counter, "Requests over the limit", self.over_limit),
-            ("retries_total", Kind::Counter, "Tries after the first", self.retries),
-            ("retries_denied_total", Kind::Counter, "Retries that the budget denied", self.retries_denied),
-            ("no_instance_total", Kind::Counter, "Requests without an instance", self.no_instance),
-            ("timed_out_total", Kind::Counter, "Tries that took too long", self.timed_out),
-            ("broken_answers_total", Kind::Counter, "Answers that instances broke off", self.broken_answers),
-            ("tunnels_total", Kind::Counter, "Upgrades", self.tunnels),
+            (
+                "requests_over_limit_total",
+                Kind::Counter,
+                "Requests refused at the concurrency limit",
+                self.over_limit,
+            ),
+            ("retries_total", Kind::Counter, "Retries", self.retries),
+            (
+                "retries_denied_total",
+                Kind::Counter,
+                "Retries denied by the retry budget",
+                self.retries_denied,
+            ),
+            ("no_instance_total", Kind::Counter, "Requests with no available instance", self.no_instance),
+            ("timed_out_total", Kind::Counter, "Attempts that timed out", self.timed_out),
+            ("broken_answers_total", Kind::Counter, "Responses aborted by an instance", self.broken_answers),
+            ("tunnels_total", Kind::Counter, "Protocol upgrades, such as to WebSocket", self.tunnels),
             (
                 "upstream_connections_total",
                 Kind::Counter,
-                "Connections to instances",
+                "Connection attempts to instances",
                 self.upstream_connections,
             ),
-            ("upstream_refused_total", Kind::Counter, "Connections that failed", self.upstream_refused),
-            ("datagrams_total", Kind::Counter, "Datagrams of clients", self.datagrams),
-            ("datagrams_back_total", Kind::Counter, "Datagrams of instances", self.datagrams_back),
-            ("datagrams_lost_total", Kind::Counter, "Datagrams not carried on", self.datagrams_lost),
-            ("ejections_total", Kind::Counter, "Instances left out for failing", self.ejections),
+            (
+                "upstream_refused_total",
+                Kind::Counter,
+                "Failed connection attempts to instances",
+                self.upstream_refused,
+            ),
+            ("datagrams_total", Kind::Counter, "Datagrams from clients", self.datagrams),
+            ("datagrams_back_total", Kind::Counter, "Datagrams from instances", self.datagrams_back),
+            (
+                "datagrams_lost_total",
+                Kind::Counter,
+                "Datagrams that could not be forwarded",
+                self.datagrams_lost,
+            ),
+            ("ejections_total", Kind::Counter, "Ejections of failing instances", self.ejections),
         ] {
             text.single(name, kind, help, value);
         }
-        text.begin("answers_total", Kind::Counter, "Answers by class of status");
+        text.begin("answers_total", Kind::Counter, "Responses by status class");
         for (class, count) in (1..).zip(self.answers) {
             text.sample("answers_total", &[("class", format!("{class}xx").as_str())], count);
         }
@@ -211,10 +237,13 @@ impl Figures {
             ("instance_in_flight", Kind::Gauge, "Calls in flight", |one| u64::from(one.in_flight)),
             ("instance_calls_total", Kind::Counter, "Calls", |one| one.calls),
             ("instance_failures_total", Kind::Counter, "Calls that failed", |one| one.failures),
-            ("instance_ejected", Kind::Gauge, "1 if left out for failing", |one| u64::from(one.ejected)),
-            ("instance_waiting_connections", Kind::Gauge, "Connections without work", |one| {
-                one.waiting_connections as u64
-            }),
+            ("instance_ejected", Kind::Gauge, "1 if the instance is ejected", |one| u64::from(one.ejected)),
+            (
+                "instance_waiting_connections",
+                Kind::Gauge,
+                "Connections that can take another request",
+                |one| one.waiting_connections as u64,
+            ),
         ];
         for (name, kind, help, pick) in columns {
             text.begin(name, kind, help);
@@ -223,7 +252,7 @@ impl Figures {
             }
         }
         let name = "instance_latency_seconds";
-        text.begin(name, Kind::Histogram, "Time until the answer began");
+        text.begin(name, Kind::Histogram, "Time until the response started");
         for one in &self.instances {
             let buckets = one.latency_classes.iter().copied();
             text.histogram(name, &one.labels(), buckets, one.latency_count, one.latency_sum_us);

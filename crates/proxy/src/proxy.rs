@@ -46,25 +46,25 @@ pub enum StartError {
 fn way_out(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "choose a port from 1024 on, or give the program the capability CAP_NET_BIND_SERVICE"
+            "choose port 1024 or higher, or give the binary the CAP_NET_BIND_SERVICE capability"
         }
-        _ => "choose another address, or stop the program that uses it",
+        _ => "choose another address, or stop the process that uses it",
     }
 }
 
 /// How a proxy ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stopped {
-    /// Everything under way has finished.
+    /// All requests in flight finished.
     Drained,
-    /// The time limit was exceeded, and the proxy closed the remaining connections.
+    /// The drain timed out, and the proxy closed the remaining connections.
     BrokenOff {
         /// The number of these connections.
         connections: usize,
     },
 }
 
-/// A running proxy. Dropping it stops it at once.
+/// A running proxy. Dropping it stops it immediately.
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<Shared>,
@@ -100,7 +100,7 @@ impl Proxy {
         }
         if settings.limits.head_bytes < 8_192 {
             return Err(StartError::Setting(
-                "the limit for heads is less than 8 KiB, which is too small for browsers",
+                "the request head limit is less than 8 KiB, which is too small for browsers",
             ));
         }
         if matches!(settings.mode, Mode::Udp { .. })
@@ -158,8 +158,8 @@ impl Proxy {
         admin::figures(&self.shared, &self.directory)
     }
 
-    /// Reads the TLS files again, for new connections. The proxy also does so by itself, a second or two after they
-    /// have changed.
+    /// Reloads the TLS files for new connections. The proxy also reloads them automatically, a second or two
+    /// after they change.
     ///
     /// # Errors
     ///
@@ -168,8 +168,8 @@ impl Proxy {
         self.shared.tls.read()
     }
 
-    /// Accepts no more connections and requests, finishes what is under way, and ends. After `limit`, it closes the
-    /// connections that are left.
+    /// Stops the proxy gracefully: it accepts no new connections or requests, and finishes those in flight.
+    /// After `limit`, it closes the remaining connections.
     pub async fn stop(mut self, limit: Duration) -> Stopped {
         self.shared.stage.send_replace(Stage::Draining);
         let grace = LAST_REQUEST_WITHIN.min(limit / 2);
@@ -296,7 +296,7 @@ mod tests {
             StartError::Listen { address: ([127, 0, 0, 1], 80).into(), error: kind.into() }.to_string()
         };
         let denied = says(io::ErrorKind::PermissionDenied);
-        assert!(denied.contains("CAP_NET_BIND_SERVICE") && !denied.contains("stop the program"), "{denied}");
-        assert!(says(io::ErrorKind::AddrInUse).contains("stop the program"));
+        assert!(denied.contains("CAP_NET_BIND_SERVICE") && !denied.contains("stop the process"), "{denied}");
+        assert!(says(io::ErrorKind::AddrInUse).contains("stop the process"));
     }
 }

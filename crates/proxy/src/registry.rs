@@ -36,7 +36,7 @@ pub struct Chosen {
     pub tag: Option<String>,
 }
 
-/// A host name without an address.
+/// A host name that could not be resolved.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot find the address of {name}: {error}")]
 pub struct NameError {
@@ -46,8 +46,8 @@ pub struct NameError {
     pub error: io::Error,
 }
 
-/// Follows the registry or host names, until it is dropped or all receivers are. While the cell cannot be reached, the
-/// last list stays.
+/// Follows the registry or a list of host names, until it or all its receivers are dropped. While the cell is
+/// unreachable, it keeps the last list.
 #[derive(Debug)]
 pub struct Followed(tokio::task::JoinHandle<()>);
 
@@ -58,8 +58,8 @@ impl Drop for Followed {
 }
 
 impl Followed {
-    /// Follows the registry. The first list has all instances with an IP address, and those whose host names are found
-    /// within 2 s. The others are added later.
+    /// Follows the registry. The first list has all instances with an IP address, and those whose host names
+    /// resolve within 2 s. The others are added later.
     pub async fn start(follower: Follower, chosen: Chosen) -> (Followed, watch::Receiver<Arc<Upstreams>>) {
         let mut names = ResolvedNames::new();
         let named = chosen.names(&follower.snapshot());
@@ -81,7 +81,7 @@ impl Followed {
     ///
     /// # Errors
     ///
-    /// If a host name cannot be found now.
+    /// If a host name cannot be resolved now.
     pub async fn places(places: &[String]) -> Result<(Followed, watch::Receiver<Arc<Upstreams>>), NameError> {
         let mut names = ResolvedNames::new();
         let mut instances = BTreeMap::new();
@@ -181,7 +181,7 @@ async fn look_up(open: Vec<String>) -> LookUps {
 fn record(found: LookUps, names: &mut ResolvedNames) {
     for (name, mut addresses) in found {
         if addresses.is_empty() {
-            tracing::warn!(%name, "cannot look up the host name of the instance now; trying again");
+            tracing::warn!(%name, "cannot resolve the instance's host name now; trying again");
         }
         // DNS servers change the order each time.
         addresses.sort_unstable();

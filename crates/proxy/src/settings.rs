@@ -11,7 +11,7 @@ use bramah_balance::{
 };
 use http::HeaderName;
 
-/// A proxy's settings. `Settings::default()` listens on a free port of loopback.
+/// A proxy's settings. `Settings::default()` listens on a free loopback port.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The address that clients connect to.
@@ -22,30 +22,30 @@ pub struct Settings {
     pub workers: usize,
     /// The policy that picks instances.
     pub policy: PolicyKind,
-    /// The part of a request that policies with consistent hashing use as the key.
+    /// The part of a request that consistent hashing policies use as the key.
     pub hash_by: Option<HashBy>,
     /// The seed of the policy. Give each proxy a different one.
     pub seed: u64,
-    /// When an instance that fails is ejected for a time. `None` for never.
+    /// The outlier detection, which temporarily ejects failing instances. `None` disables it.
     pub outliers: Option<OutlierSettings>,
-    /// How a new instance gets its share of requests gradually.
+    /// The slow start for new instances.
     pub slow_start: SlowStart,
-    /// When a request that failed is sent again.
+    /// The retry policy.
     pub retries: Retries,
     /// The HTTP version that the proxy speaks to instances.
     pub upstream_http: UpstreamHttp,
-    /// TLS for connections of clients.
+    /// TLS for client connections.
     pub tls: Option<TlsSettings>,
     /// TLS for connections to instances.
     pub upstream_tls: Option<UpstreamTlsSettings>,
     /// Whether the proxy keeps the `x-forwarded-…` headers of clients and adds to them, as it should behind another
     /// proxy. Otherwise it replaces them.
     pub trust_forwarded: bool,
-    /// The limits on sizes and numbers.
+    /// The size and concurrency limits.
     pub limits: Limits,
-    /// The time limits.
+    /// The timeouts.
     pub times: Times,
-    /// The address that serves metrics and health. `None` for none.
+    /// The address that serves metrics and health checks. `None` disables it.
     pub admin: Option<SocketAddr>,
 }
 
@@ -79,10 +79,12 @@ pub enum Mode {
     Http,
     /// TCP: the proxy picks an instance for each connection.
     Tcp,
-    /// UDP: the datagrams of one source go to one instance, until none has come for [`Times::stream_idle`].
+    /// UDP: all datagrams from one source go to one instance, until the flow has been idle for
+    /// [`Times::stream_idle`].
     Udp {
-        /// How many datagrams answer one of a client; `None` if that is unknown. When all have come, the next datagram
-        /// of the source may go to another instance. An instance that does not send them has failed.
+        /// The number of response datagrams expected for each client datagram, or `None` if unknown. Once all
+        /// have arrived, the source's next datagram may go to another instance. Missing responses count as a
+        /// failure of the instance.
         responses: Option<u32>,
     },
 }
@@ -96,7 +98,7 @@ pub enum UpstreamHttp {
     Http2,
 }
 
-/// The part of a request that policies with consistent hashing use as the key.
+/// The part of a request that consistent hashing policies use as the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HashBy {
     /// The value of this header. A request without it goes to any instance.
@@ -127,13 +129,13 @@ pub enum PolicyKind {
     TwoChoices,
     /// Of two random instances, the one that answers faster.
     PeakEwma,
-    /// The same key goes to the same instance, by the table of Maglev.
+    /// Consistent hashing with a Maglev table: the same key goes to the same instance.
     Maglev,
-    /// The same key goes to the same instance, by a ring.
+    /// Consistent hashing with a ring: the same key goes to the same instance.
     Ring,
-    /// As `Maglev`, but no instance gets more than 1.25 times the mean load.
+    /// Like `Maglev`, but no instance gets more than 1.25 times the mean load.
     BoundedMaglev,
-    /// As `Ring`, with the same bound.
+    /// Like `Ring`, with the same bound.
     BoundedRing,
 }
 
@@ -160,15 +162,15 @@ impl PolicyKind {
     }
 }
 
-/// When a request that failed is sent again. It must be safe (`docs/proxy.md`) and within the budget.
+/// The retry policy. A failed request is retried only if that is safe (`docs/proxy.md`) and within the
+/// budget.
 #[derive(Clone, Debug)]
 pub struct Retries {
-    /// The most tries, including the first one. Default: 3.
+    /// Maximum number of attempts, including the first. Default: 3.
     pub tries: u32,
     /// The limit on retries in proportion to requests.
     pub budget: BudgetSettings,
-    /// How many bytes of a request's body are kept until the answer begins, so that they can be sent again. Default:
-    /// 16 KiB.
+    /// How many bytes of a request body are buffered for a retry until the response starts. Default: 16 KiB.
     pub kept_body: usize,
 }
 
@@ -178,24 +180,24 @@ impl Default for Retries {
     }
 }
 
-/// Limits on sizes and numbers.
+/// Size and concurrency limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections of clients at the same time. Any more are closed at once. Default: 20,000.
+    /// Maximum number of concurrent client connections. Further ones are closed immediately. Default: 20,000.
     pub connections: usize,
-    /// Requests at the same time. Any more are answered with 503. Default: 10,000.
+    /// Maximum number of concurrent requests. Further ones get a 503 response. Default: 10,000.
     pub requests: usize,
-    /// Bytes in the head of a request; at least 8 KiB. Default: 16 KiB.
+    /// Maximum size of a request head in bytes, at least 8 KiB. Default: 16 KiB.
     pub head_bytes: usize,
-    /// Headers in a request. Default: 100.
+    /// Maximum number of headers in a request. Default: 100.
     pub headers: usize,
-    /// Bytes in the body of a request. Default: 1 GiB.
+    /// Maximum size of a request body in bytes. Default: 1 GiB.
     pub body_bytes: u64,
-    /// Requests at the same time on one HTTP/2 connection of a client. Default: 128.
+    /// Maximum number of concurrent requests on one HTTP/2 client connection. Default: 128.
     pub streams: u32,
     /// Idle connections that each worker keeps to each instance. Default: 256.
     pub idle_upstream: usize,
-    /// Requests at the same time on one HTTP/2 connection to an instance. Default: 100.
+    /// Maximum number of concurrent requests on one HTTP/2 connection to an instance. Default: 100.
     pub upstream_streams: usize,
 }
 
@@ -214,25 +216,26 @@ impl Default for Limits {
     }
 }
 
-/// Time limits.
+/// Timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Times {
-    /// From the first byte of a request to the end of its head, and for a TLS handshake. Default: 10 s.
+    /// Timeout from the first byte of a request to the end of its head. It also applies to the TLS handshake.
+    /// Default: 10 s.
     pub head: Duration,
-    /// For a client's connection without a request. Default: 75 s.
+    /// Idle timeout for a client connection without a request. Default: 75 s.
     pub idle: Duration,
-    /// From the end of a request to the beginning of its answer, over all tries. Default: 60 s. For gRPC, the call's
-    /// own limit applies instead, or `stream_idle` if it has none.
+    /// Timeout from the end of a request to the start of its response, across all attempts. Default: 60 s. A
+    /// gRPC call uses its own deadline instead, or `stream_idle` if it has none.
     pub request: Duration,
-    /// For one try of a request that can be retried. `None` for no limit besides `request`.
+    /// Timeout for each attempt of a retryable request. If it is `None`, only `request` applies.
     pub each_try: Option<Duration>,
-    /// For a body, a tunnel or a flow of datagrams in which nothing moves. Default: 300 s.
+    /// Idle timeout for a body, a tunnel or a UDP flow. Default: 300 s.
     pub stream_idle: Duration,
-    /// For connecting to an instance, including TLS. Default: 2 s. In the mode `udp`, an instance that is unhealthy or
-    /// was removed loses its flows when it has been silent for this long.
+    /// Timeout for connecting to an instance, including TLS. Default: 2 s. In `udp` mode, an instance that is
+    /// unhealthy or was removed loses its flows when it has been silent for this long.
     pub connect: Duration,
-    /// For an idle connection to an instance. Default: 4 s, because many servers close theirs after 5. If an instance
-    /// states a shorter time, that counts.
+    /// Idle timeout for a connection to an instance. Default: 4 s, because many servers close idle
+    /// connections after 5 s. If an instance announces a shorter timeout, that applies.
     pub upstream_idle: Duration,
 }
 
@@ -250,7 +253,7 @@ impl Default for Times {
     }
 }
 
-/// TLS for connections of clients. The files are in PEM.
+/// TLS for client connections. The files are in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
     /// The certificate, followed by its intermediate certificates.
@@ -262,8 +265,8 @@ pub struct TlsSettings {
 /// TLS for connections to instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamTlsSettings {
-    /// The root certificates that the instances' certificates must lead to, in PEM.
+    /// The PEM file with the root certificates that the instances' certificates must chain to.
     pub roots: PathBuf,
-    /// The name in the certificates of instances. `None` for the address of each instance.
+    /// The name that the instances' certificates must contain. `None` uses each instance's address.
     pub name: Option<Arc<str>>,
 }

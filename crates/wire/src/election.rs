@@ -1,8 +1,8 @@
-//! The contents of the file of an election: a line with the term, and then the value of the leader.
+//! The format of an election file: a line with the term, followed by the leader's value.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The contents with which the leader of `term` publishes `value`.
+/// Encodes the file contents that publish `value` for the leader of `term`.
 pub fn encode(term: u64, value: &[u8]) -> Bytes {
     let mut contents = BytesMut::from(format!("term {term}\n").as_bytes());
     contents.put_slice(value);

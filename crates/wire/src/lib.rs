@@ -1,9 +1,10 @@
 //! The protocols between a client and a cell, and between the replicas of a cell.
 //!
 //! [`v1`] contains the messages and services generated from `proto/`. [`transport`] makes connections, so
-//! that a simulated network can replace TCP, [`pool`] shares them, and `tls` encrypts them. [`limits`] contains the limits for both
-//! sides. `registry` describes an instance of a service, as it is stored in the cell. [`trace_context`] is the
-//! place of a call in a trace. [`diagnosis`] says what is wrong with a cell, given the status of its replicas.
+//! that a simulated network can replace TCP, [`pool`] shares them, and `tls` encrypts them. [`limits`]
+//! contains the limits for both sides. `registry` describes an instance of a service, as it is stored in the
+//! cell. [`trace_context`] is a call's trace context. [`diagnosis`] diagnoses a cell's problems from the
+//! status of its replicas.
 
 pub mod limits;
 #[cfg(feature = "registry")]
@@ -29,13 +30,13 @@ pub mod backup {
     include!("generated/bramah.backup.v1.rs");
 }
 
-/// Reports of who leads, generated from `proto/bramah/leader/v1`.
+/// The protocol that reports the current leader, generated from `proto/bramah/leader/v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod leader {
     include!("generated/bramah.leader.v1.rs");
 }
 
-/// KeepAlives in bulk, generated from `proto/bramah/leases/v1`.
+/// Batched KeepAlives, generated from `proto/bramah/leases/v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod leases {
     include!("generated/bramah.leases.v1.rs");

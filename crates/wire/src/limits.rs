@@ -1,4 +1,5 @@
-//! Limits for both sides. Whatever exceeds one is refused with an error that names it.
+//! Limits that apply to both sides. A request that exceeds a limit is refused with an error that names the
+//! limit.
 
 use std::time::Duration;
 
@@ -15,13 +16,13 @@ pub const MAX_PEER_MESSAGE_BYTES: usize = 16 << 20;
 /// Maximum number of calls in a `SessionRequest`.
 pub const MAX_CALLS_PER_MESSAGE: usize = 4096;
 
-/// Maximum number of calls of a session between the last confirmed one and the newest.
+/// Maximum number of in-flight calls per session, counted from the last confirmed call to the newest.
 pub const MAX_IN_FLIGHT_PER_SESSION: usize = 4096;
 
 /// Maximum length of the name that a client gives itself, in bytes.
 pub const MAX_CLIENT_NAME_BYTES: usize = 256;
 
-/// How long a call may take if the caller sets no deadline.
+/// The deadline of a call if the caller sets none.
 pub const DEFAULT_DEADLINE: Duration = Duration::from_millis(10_000);
 
 /// Maximum deadline of a call.
@@ -33,7 +34,7 @@ pub const MIN_LEASE: Duration = Duration::from_secs(1);
 /// Maximum lease of a session.
 pub const MAX_LEASE: Duration = Duration::from_secs(60);
 
-/// Maximum number of watches of a session.
+/// Maximum number of watches per session.
 pub const MAX_WATCHES_PER_SESSION: usize = 10_000;
 
 /// Maximum length of a token in bytes.

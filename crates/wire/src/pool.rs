@@ -1,5 +1,5 @@
-//! Connections that the streams of many sessions share. A replica needs far less memory and time for a stream than for a
-//! connection.
+//! A connection pool that multiplexes the streams of many sessions. A stream costs a replica far less memory
+//! and time than a connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -28,7 +28,7 @@ const OPENING: usize = 32;
 /// How many sessions may move by choice in one step of time. When all replicas are slow, all sessions want to.
 const MOVES: (u32, Duration) = (50, Duration::from_millis(100));
 
-/// The connections of some sessions. Each ends with its last user.
+/// The connections that a group of sessions shares. Each connection closes when its last user is gone.
 pub struct Pool {
     transport: Arc<dyn Transport>,
     timeouts: Timeouts,
@@ -47,11 +47,11 @@ pub struct Connection {
     heard_ms: AtomicU64,
 }
 
-/// A connection that was made.
+/// An established connection.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Connected {
-    /// Makes calls on it.
+    /// The channel for calls on this connection.
     pub channel: Channel,
     /// How long it took to connect: about one round trip.
     pub took: Duration,
@@ -64,7 +64,7 @@ impl Pool {
         Pool { transport, timeouts, began, connections: Mutex::default(), moves: Mutex::new((began, 0)) }
     }
 
-    /// A connection to `host:port` with room for another stream. It may not be made yet.
+    /// Returns a connection to `host:port` with capacity for another stream. It may not be established yet.
     pub fn connection(&self, address: &str) -> Arc<Connection> {
         let mut all = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         let has_room = |connection: &&Weak<Connection>| connection.strong_count() < STREAMS;
@@ -92,7 +92,7 @@ impl Pool {
         Connection { made: made.boxed().shared(), opening, began: self.began, heard_ms: AtomicU64::new(0) }
     }
 
-    /// Whether a session that has a working stream may open another one now. If so, it counts as done.
+    /// Whether a session with a working stream may open another one now. If so, the move is recorded.
     pub fn admit_move(&self, now: Instant) -> bool {
         let (mut moves, step) =
             (self.moves.lock().unwrap_or_else(PoisonError::into_inner), self.align(now, MOVES.1));
@@ -100,7 +100,8 @@ impl Pool {
         moves.1 <= MOVES.0
     }
 
-    /// The last multiple of `step` up to `time`. What the sessions of a pool send at such times goes out together.
+    /// Rounds `time` down to a multiple of `step`, so that the sessions of a pool send their messages
+    /// together.
     pub fn align(&self, time: Instant, step: Duration) -> Instant {
         let over = time.saturating_duration_since(self.began).as_nanos() % step.as_nanos().max(1);
         time - Duration::from_nanos(over as u64)
@@ -108,16 +109,16 @@ impl Pool {
 }
 
 impl Connection {
-    /// Waits until the connection is made.
+    /// Waits until the connection is established.
     ///
     /// # Errors
-    /// If it cannot be made in time. It is retired then.
+    /// If the connection cannot be established in time. It is then retired.
     pub async fn connected(&self) -> Result<Connected, Arc<Error>> {
         self.made.clone().await.inspect_err(|_| self.retire())
     }
 
-    /// Waits for a turn to open a stream; `None` if the connection is retired. Whoever has a turn must limit its time,
-    /// and retire the connection if the replica does not answer.
+    /// Waits for a permit to open a stream. Returns `None` if the connection is retired. The permit holder
+    /// must apply a timeout, and retire the connection if the replica does not respond.
     pub async fn turn_to_open(&self) -> Option<SemaphorePermit<'_>> {
         self.opening.acquire().await.ok()
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub const ROOT: &str = "/services";
 /// Maximum size of an encoded instance in bytes.
 pub const MAX_INSTANCE_BYTES: usize = 16 << 10;
-/// Maximum length of the name of a service, an instance, a tag or a zone in bytes: that of a DNS label.
+/// Maximum length of a service, instance, tag or zone name in bytes. This is the length limit of a DNS label.
 pub const MAX_NAME_BYTES: usize = 63;
 /// Maximum length of a host name in bytes.
 pub const MAX_ADDRESS_BYTES: usize = 253;
@@ -25,7 +25,7 @@ pub const MAX_TAGS: usize = 64;
 pub const MAX_METADATA: usize = 64;
 /// Maximum length of a metadata value in bytes.
 pub const MAX_METADATA_VALUE_BYTES: usize = 1024;
-/// Maximum length of the target of a check in bytes: a path, or the name of a gRPC service.
+/// Maximum length of a check target in bytes. The target is a path or a gRPC service name.
 pub const MAX_CHECK_TARGET_BYTES: usize = 1024;
 /// Allowed time between two checks of an instance, in milliseconds.
 pub const CHECK_INTERVALS_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
@@ -39,9 +39,9 @@ pub const CHECKS_IN_A_ROW: std::ops::RangeInclusive<u32> = 1..=100;
 pub struct Instance {
     /// An IP address or a host name.
     pub address: String,
-    /// The port, from 1.
+    /// The port, which must not be 0.
     pub port: u16,
-    /// Its share of the calls in relation to other instances. 0: it is being drained, and gets no new calls.
+    /// Its relative share of the calls. An instance with weight 0 is being drained, and gets no new calls.
     /// Default: 1.
     #[serde(default = "one")]
     pub weight: u32,
@@ -87,10 +87,10 @@ pub struct Check {
     /// Timeout of a check in milliseconds. Default: 1,000.
     #[serde(default = "Check::default_timeout_ms")]
     pub timeout_ms: u64,
-    /// Number of better results in a row that improve the health. Default: 2.
+    /// Number of consecutive better results needed to raise the health. Default: 2.
     #[serde(default = "Check::default_rise")]
     pub rise: u32,
-    /// Number of worse results in a row that lower the health. Default: 3.
+    /// Number of consecutive worse results needed to lower the health. Default: 3.
     #[serde(default = "Check::default_fall")]
     pub fall: u32,
 }
@@ -106,7 +106,7 @@ pub enum Probe {
         /// The path, beginning with a slash.
         path: String,
     },
-    /// The gRPC health protocol, `grpc.health.v1.Health/Check`: `SERVING` passes, any other answer fails.
+    /// The gRPC health protocol, `grpc.health.v1.Health/Check`: `SERVING` passes, any other response fails.
     Grpc {
         /// The name of the gRPC service; empty for the server as a whole.
         #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -305,7 +305,7 @@ pub fn instance_path(service: &str, id: &str) -> Result<String, Invalid> {
     Ok(format!("{}/{id}", service_path(service)?))
 }
 
-/// The service and the instance to which this file belongs; `None`: it is another node.
+/// Returns the service and the instance that a file path belongs to, or `None` for any other path.
 #[must_use]
 pub fn of_path(path: &str) -> Option<(&str, &str)> {
     let (service, id) = path.strip_prefix(ROOT)?.strip_prefix('/')?.split_once('/')?;
@@ -322,7 +322,7 @@ pub fn is_name(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
-/// The same as [`is_name`], with an error that says what is wrong.
+/// Like [`is_name`], with an error that says what is wrong.
 ///
 /// # Errors
 /// If the name is invalid.
@@ -369,10 +369,8 @@ fn valid_check_path(path: &str) -> Result<(), Invalid> {
     if path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
         return Ok(());
     }
-    let problem = format!(
-        "{:?} is not a path for HTTP; begin it with '/', and escape characters that are not ASCII",
-        shown(path)
-    );
+    let problem =
+        format!("{:?} is not an HTTP path; start it with '/', and escape non-ASCII characters", shown(path));
     Err(Invalid::new("check.path", problem))
 }
 
@@ -381,7 +379,7 @@ fn valid_grpc_service(service: &str) -> Result<(), Invalid> {
     if service.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());
     }
-    let problem = format!("{:?} is not the name of a gRPC service, such as shop.v1.Carts", shown(service));
+    let problem = format!("{:?} is not a gRPC service name, such as shop.v1.Carts", shown(service));
     Err(Invalid::new("check.service", problem))
 }
 

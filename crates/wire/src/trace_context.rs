@@ -1,4 +1,4 @@
-//! The place of a call in a trace, in the form of the W3C recommendation "Trace Context".
+//! Trace contexts, as defined by the W3C Trace Context recommendation.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,9 +9,8 @@ const TEXT_BYTES: usize = 55;
 /// The bit of the flags that asks for the spans of the trace to be recorded.
 const SAMPLED: u8 = 1;
 
-/// The place of a call in a trace: the trace, the span that made the call, and whether its spans are recorded.
-/// As text it is the value of the header `traceparent`, such as
-/// `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`.
+/// A call's trace context: the trace, the calling span, and whether the trace is sampled. Its text form is
+/// the value of the `traceparent` header, such as `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceContext {
     trace: [u8; 16],
@@ -19,10 +18,10 @@ pub struct TraceContext {
     flags: u8,
 }
 
-/// Why a text is no `traceparent`.
+/// The error for a string that is not a valid `traceparent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "it is not a `traceparent` of W3C Trace Context, such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+    "it is not a W3C Trace Context `traceparent`, such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 )]
 pub struct InvalidTraceContext;
 
@@ -34,13 +33,13 @@ impl TraceContext {
         (trace != [0; 16] && span != [0; 8]).then_some(Self { trace, span, flags })
     }
 
-    /// The number of the trace.
+    /// The trace ID.
     #[must_use]
     pub fn trace(&self) -> [u8; 16] {
         self.trace
     }
 
-    /// The number of the span.
+    /// The span ID.
     #[must_use]
     pub fn span(&self) -> [u8; 8] {
         self.span

@@ -1,4 +1,4 @@
-//! How connections are made. The released program uses [`Tcp`]; a simulation has its own [`Transport`].
+//! The network abstraction. The binary uses [`Tcp`], and a simulation provides its own [`Transport`].
 
 mod happy_eyeballs;
 
@@ -22,28 +22,28 @@ use tonic::transport::{Channel, Endpoint, Error, Uri};
 
 pub use self::happy_eyeballs::first_success;
 
-/// What a port that speaks TLS only answers to plain text.
+/// The response of a TLS-only port to a plain-text request.
 pub const TLS_ONLY: &str =
     "this port speaks TLS only: connect to https://HOST:PORT, and trust the authority of the cell";
 
-/// A connection with both directions.
+/// A bidirectional connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 
 /// Makes and accepts connections.
 pub trait Transport: Send + Sync + 'static {
-    /// Connects to `address`, a `host:port`. The caller must limit the time.
+    /// Connects to `address`, a `host:port`. The caller must apply a timeout.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
-    /// Looks up the host of `address`, and returns an `ip:port` for each of its addresses, in the order in which
-    /// to try them. The default returns `address` itself. The caller must limit the time.
+    /// Looks up the host of `address`, and returns an `ip:port` for each of its addresses, in the order in
+    /// which to try them. The default returns `address` itself. The caller must apply a timeout.
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
         Box::pin(std::future::ready(Ok(vec![address.to_owned()])))
     }
 
-    /// Connects to `resolved`, which [`Transport::resolve`] returned for `address`, without another look-up. The
-    /// caller must limit the time.
+    /// Connects to `resolved`, which [`Transport::resolve`] returned for `address`, without another look-up.
+    /// The caller must apply a timeout.
     fn connect_resolved(
         &self,
         address: &str,
@@ -59,12 +59,12 @@ pub trait Transport: Send + Sync + 'static {
 
 /// Accepts connections at an address.
 pub trait Listener: Send + 'static {
-    /// The next connection, with the address from which it comes. A caller may drop the future before it is
-    /// ready, and no connection may be lost by that.
+    /// Accepts the next connection, and returns it with its remote address. This must be cancel-safe:
+    /// dropping the future must not lose a connection.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>>;
 
-    /// As [`Listener::accept`], with the certificate that the caller showed. Only listeners that speak TLS have
-    /// to implement it.
+    /// Like [`Listener::accept`], but also returns the caller's certificate. Only TLS listeners need to
+    /// implement it.
     fn accept_caller(&mut self) -> BoxFuture<'_, io::Result<Accepted>> {
         Box::pin(async move {
             let (stream, remote) = self.accept().await?;
@@ -80,9 +80,9 @@ pub trait Listener: Send + 'static {
 pub struct Accepted {
     /// The connection.
     pub stream: Box<dyn Stream>,
-    /// The address from which it comes.
+    /// The remote address.
     pub remote: SocketAddr,
-    /// The certificate of the caller in DER, which the listener has verified. `None`: the caller showed none.
+    /// The caller's verified certificate in DER format, or `None` if the caller presented none.
     pub certificate: Option<Bytes>,
 }
 
@@ -92,23 +92,23 @@ impl fmt::Debug for Accepted {
     }
 }
 
-/// Who calls, as far as the connection tells. Services find it in the extensions of requests from
+/// What the connection reveals about the caller. Services find it in the extensions of requests from
 /// [`incoming_callers`].
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The address from which the connection comes.
+    /// The remote address.
     pub remote: SocketAddr,
     /// See [`Accepted::certificate`].
     pub certificate: Option<Bytes>,
 }
 
-/// The network of the operating system, with TCP_NODELAY: without it, answers came 40 ms late.
+/// The operating system's TCP stack. It sets TCP_NODELAY, without which responses can be delayed by 40 ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp;
 
 impl Tcp {
-    /// Connects to `address`, a `host:port`. If the host has several addresses, the attempts overlap as in RFC 8305, so a
-    /// silent address costs 250 ms. The caller must limit the time.
+    /// Connects to `address`, a `host:port`. If the host has several addresses, the attempts overlap as in
+    /// RFC 8305, so a silent address costs 250 ms. The caller must apply a timeout.
     ///
     /// # Errors
     /// If the look-up fails, or all addresses do.
@@ -163,7 +163,7 @@ pub struct Timeouts {
     pub connect: Duration,
     /// Time between two HTTP/2 pings, which are also sent when there are no calls.
     pub keep_alive_interval: Duration,
-    /// Timeout for the answer to a ping, after which the connection is closed.
+    /// Timeout for a ping response, after which the connection is closed.
     pub keep_alive_timeout: Duration,
 }
 
@@ -181,7 +181,7 @@ impl Default for Timeouts {
 /// Connects to `address` (`host:port`) over `transport`, for gRPC.
 ///
 /// # Errors
-/// If `address` is invalid, or there is no answer within `timeouts.connect`.
+/// If `address` is invalid, or there is no response within `timeouts.connect`.
 pub async fn channel(
     transport: Arc<dyn Transport>,
     address: &str,
@@ -202,7 +202,7 @@ pub(crate) async fn shared_channel(
     endpoint.initial_connection_window_size(of_connection).connect_with_connector(connector).await
 }
 
-/// The same as [`channel`], but connects for the first call, and again after a connection failed.
+/// Like [`channel`], but connects on the first call, and reconnects after a connection failure.
 ///
 /// # Errors
 /// If `address` is invalid.
@@ -258,8 +258,8 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
-/// An accepted connection, which counts towards the maximum number until it is dropped. `I` is what a service
-/// learns about it.
+/// An accepted connection, which counts towards the connection limit until it is dropped. `I` is what a
+/// service learns about it.
 pub struct Incoming<I = TcpConnectInfo> {
     stream: Box<dyn Stream>,
     remote: SocketAddr,
@@ -268,7 +268,7 @@ pub struct Incoming<I = TcpConnectInfo> {
 }
 
 impl<I> Incoming<I> {
-    /// The address from which the connection comes.
+    /// The remote address.
     #[must_use]
     pub fn remote_address(&self) -> SocketAddr {
         self.remote
@@ -333,7 +333,7 @@ impl<I: Unpin> AsyncWrite for Incoming<I> {
 /// descriptors.
 const ACCEPT_REST: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
-/// The connections of `listener`, without end, for tonic's `serve_with_incoming_shutdown`.
+/// An endless stream of the connections that `listener` accepts, for tonic's `serve_with_incoming_shutdown`.
 ///
 /// If accepting fails (no file descriptors left, or a connection that was immediately reset), this logs the
 /// error and continues after a short pause; the stream never ends. A connection beyond `max_connections` is
@@ -349,8 +349,8 @@ pub fn incoming(
     })
 }
 
-/// The same as [`incoming`], for services that identify callers by their certificates: a request has a [`Caller`]
-/// in its extensions, in place of tonic's `TcpConnectInfo`.
+/// Like [`incoming`], for services that identify callers by their certificates: a request has a [`Caller`] in
+/// its extensions, in place of tonic's `TcpConnectInfo`.
 pub fn incoming_callers(
     listener: Box<dyn Listener>,
     max_connections: usize,

@@ -7,10 +7,10 @@ use crate::{RandomSource, Set};
 
 /// Picks the instance with the fewest calls in flight in proportion to its weight (guarantee P-4).
 ///
-/// This is the best policy for up to some dozens of instances. It needs no measured latency, and a slow
-/// instance automatically gets fewer calls, because its calls stay in flight longer. Each pick compares all
-/// instances; ties are broken by a random starting point. Source: join the shortest queue (Winston,
-/// *Optimality of the shortest line discipline*, 1977), also known as *least connections*.
+/// This is the best policy for up to a few dozen instances. It needs no measured latency, and a slow instance
+/// automatically gets fewer calls, because its calls stay in flight longer. Each pick compares all instances;
+/// ties are broken by a random starting point. Source: join the shortest queue (Winston, *Optimality of the
+/// shortest line discipline*, 1977), also known as *least connections*.
 ///
 /// If the weights differ, idle instances are picked at random in proportion to their weights: by the number
 /// of calls alone, a light instance would get nothing while a heavy one has little to do.
@@ -26,7 +26,7 @@ pub struct LeastRequest {
 const MAX_ATTEMPTS: u32 = 4;
 
 impl LeastRequest {
-    /// Without instances yet.
+    /// Creates the policy with no instances.
     pub fn seeded(seed: u64) -> Self {
         LeastRequest { set: Arc::default(), random: RandomSource::seeded(seed) }
     }

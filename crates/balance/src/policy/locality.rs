@@ -10,16 +10,16 @@ use crate::{RandomSource, Set};
 /// Envoy.
 const OVERPROVISIONING_FACTOR: f64 = 1.4;
 
-/// Prefers the caller's zone while enough of its instances are healthy, and sends a growing part of the calls
-/// to other zones as more of them fail (guarantee P-7). Another policy picks within a zone.
+/// Prefers the caller's zone while enough of its instances are healthy, and sends a growing fraction of the
+/// calls to other zones as more of them fail (guarantee P-7). Another policy picks within a zone.
 ///
-/// Source: Envoy's *priority levels*, with two levels: the own zone and the others. If `h` is the healthy
-/// part of a level by weight, the own zone gets `min(1, 1.4·h)` of the calls, and the others at most `min(1,
-/// 1.4·h)` of theirs. If the sum is less than 1, both are scaled up. The other zones share their part by
-/// healthy weight.
+/// Source: Envoy's *priority levels*, with two levels: the local zone and the other zones. If `h` is a
+/// level's healthy fraction by weight, the local zone gets `min(1, 1.4·h)` of the calls. The other zones get
+/// at most `min(1, 1.4·h)`, with their own `h`. If the sum is less than 1, both are scaled up. The other
+/// zones divide their share by healthy weight.
 ///
 /// If the locations of the callers are known ([`with_callers`](Self::with_callers)), Envoy's *zone aware
-/// routing* is added: a zone with a greater part of the callers than of the instances keeps only what its
+/// routing* is added: a zone with a larger fraction of the callers than of the instances keeps only what its
 /// instances can take, and the rest goes to zones with spare capacity.
 #[derive(Debug)]
 pub struct Locality {
@@ -40,7 +40,7 @@ struct Zone {
 }
 
 impl Locality {
-    /// For a caller in `zone`, with `inner` to pick within a zone.
+    /// Creates the policy for a caller in `zone`. `inner` picks within a zone.
     pub fn new(zone: impl Into<Arc<str>>, inner: impl Policy + 'static, seed: u64) -> Self {
         Locality {
             zone: zone.into(),

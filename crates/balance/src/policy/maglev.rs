@@ -35,7 +35,7 @@ pub struct Maglev {
 }
 
 impl Maglev {
-    /// With 65,537 slots and without a bound on the load. Only calls without a key use the seed.
+    /// Creates the policy with 65,537 slots and no load bound. Only calls without a key use the seed.
     pub fn seeded(seed: u64) -> Self {
         Maglev {
             set: Arc::default(),
@@ -46,14 +46,14 @@ impl Maglev {
         }
     }
 
-    /// With a table for up to this many instances: 100 slots for each, but at most 16 million. All callers
-    /// must use the same number, because another table has another order.
+    /// Sizes the table for up to this many instances: 100 slots for each, but at most 16 million. All callers
+    /// must use the same number, because tables of different sizes map keys differently.
     #[must_use]
     pub fn sized_for(self, instances: usize) -> Self {
         self.with_slots(instances.saturating_mul(SLOTS_PER_INSTANCE).clamp(DEFAULT_SLOTS, MAX_SLOTS))
     }
 
-    /// With at least this many slots: the number is rounded up to a prime.
+    /// Sets the minimum number of slots. The number is rounded up to a prime.
     #[must_use]
     pub fn with_slots(self, slots: usize) -> Self {
         Maglev { slots: next_prime(slots.clamp(3, MAX_SLOTS)), ..self }

@@ -29,24 +29,24 @@ use crate::{Member, RandomSource, Set, Time};
 /// What is known about a call before an instance is picked for it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PickContext<'a> {
-    /// The present time.
+    /// The current time.
     pub now: Time,
     /// The hash of the key of the call ([`key_of`]), for policies that send the same key to the same
     /// instance.
     pub key: Option<u64>,
-    /// Instances to avoid, such as those of earlier tries. Another one is picked if there is one.
+    /// Instances to avoid, such as those of earlier attempts. Another one is picked if there is one.
     pub avoid: &'a [&'a str],
 }
 
 impl PickContext<'static> {
-    /// At this time, without a key.
+    /// Creates a context for this time, without a key.
     pub fn at(now: Time) -> Self {
         PickContext { now, key: None, avoid: &[] }
     }
 }
 
 impl PickContext<'_> {
-    /// The same, with this key.
+    /// Sets the key.
     #[must_use]
     pub fn with_key(self, key: &[u8]) -> Self {
         PickContext { key: Some(key_of(key)), ..self }
@@ -73,8 +73,8 @@ pub fn key_of(key: &[u8]) -> u64 {
 /// Picks an instance for each call.
 ///
 /// The [`Member`](crate::Member) records how calls end (`end`), and all policies see its live state. A policy
-/// belongs to one [`Set`]. When the set changes, [`over`](Policy::over) makes the same policy for the new
-/// set, with what it remembers, such as whose turn it is.
+/// belongs to one [`Set`]. When the set changes, [`over`](Policy::over) rebuilds the policy for the new set
+/// and carries over its state, such as the round-robin position.
 ///
 /// To write your own policy, implement these two methods. Many threads call them at the same time.
 pub trait Policy: Debug + Send + Sync {
@@ -103,9 +103,9 @@ const MAX_COMPARED: usize = 32;
 /// The default policy for `count` instances: [`LeastRequest`] for up to 32, [`TwoChoices`] by calls in flight
 /// for more.
 ///
-/// Comparing 32 instances takes three to four times as long as comparing two, and makes the slowest calls
-/// faster. For ten times as many instances it takes ten times as long, while two choices take the same time
-/// for any number (`docs/balancing.md` has the measurements).
+/// Comparing 32 instances takes three to four times as long as comparing two, and reduces tail latency. For
+/// ten times as many instances it takes ten times as long, while two choices take the same time for any
+/// number (`docs/balancing.md` has the measurements).
 pub fn default_policy(count: usize, seed: u64) -> Box<dyn Policy> {
     if count <= MAX_COMPARED {
         Box::new(LeastRequest::seeded(seed))
@@ -114,7 +114,7 @@ pub fn default_policy(count: usize, seed: u64) -> Box<dyn Policy> {
     }
 }
 
-/// [`default_policy`] for the present number of instances.
+/// [`default_policy`] for the current number of instances.
 #[derive(Debug)]
 pub struct Automatic {
     random: RandomSource,
@@ -122,7 +122,7 @@ pub struct Automatic {
 }
 
 impl Automatic {
-    /// Without instances yet.
+    /// Creates the policy with no instances.
     pub fn seeded(seed: u64) -> Self {
         Automatic { random: RandomSource::seeded(seed), policy: default_policy(0, seed) }
     }

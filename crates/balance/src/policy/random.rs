@@ -17,7 +17,7 @@ pub struct Random {
 }
 
 impl Random {
-    /// Without instances yet.
+    /// Creates the policy with no instances.
     pub fn seeded(seed: u64) -> Self {
         Random { set: Arc::default(), random: RandomSource::seeded(seed) }
     }

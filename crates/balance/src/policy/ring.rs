@@ -33,7 +33,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// With 160 points for each unit of weight and without a bound on the load. Only calls without a key use
+    /// Creates the policy with 160 points per unit of weight and no load bound. Only calls without a key use
     /// the seed.
     pub fn seeded(seed: u64) -> Self {
         let (set, random) = (Arc::default(), RandomSource::seeded(seed));
@@ -41,15 +41,15 @@ impl Ring {
         Ring { set, random, points_each: POINTS_PER_WEIGHT, most_points: MAX_POINTS, excess: None, points }
     }
 
-    /// With this many points for each unit of weight: more points make the shares more even. All callers must
+    /// Sets the number of points per unit of weight. More points make the shares more even. All callers must
     /// use the same number.
     #[must_use]
     pub fn with_points(self, points_each: u32) -> Self {
         Ring { points_each: points_each.max(1), ..self }
     }
 
-    /// Limits the total number of points. The default is 8 million, which take 96 MiB and a second to build:
-    /// if all weights were great, the ring would be, too. All callers must use the same number.
+    /// Limits the total number of points, so that large weights do not produce a huge ring. The default is 8
+    /// million, which takes 96 MiB and one second to build. All callers must use the same number.
     #[must_use]
     pub fn of_at_most(self, points: u64) -> Self {
         Ring { most_points: points.clamp(1, MAX_POINTS), ..self }

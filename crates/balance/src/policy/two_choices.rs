@@ -38,19 +38,19 @@ enum Load {
 const UNKNOWN: f64 = 3.6e12;
 
 impl TwoChoices {
-    /// By calls in flight, in proportion to the weight.
+    /// Measures load as the number of calls in flight, relative to the weight.
     pub fn least_request(seed: u64) -> Self {
         TwoChoices::by(Load::Requests, seed)
     }
 
-    /// By the moving average of the latency times the number of calls in flight, including this one, in
-    /// proportion to the weight.
+    /// Measures load as the moving average latency times the number of calls in flight (including this one),
+    /// relative to the weight.
     ///
-    /// Source: Finagle's `PeakEwma`. The average follows slower answers immediately and faster ones
-    /// gradually. Without answers, it falls, so that a slow instance is tried again after some decay times
-    /// ([`LoadSettings::latency_decay`](crate::LoadSettings)). It distinguishes instances of different speed
-    /// better than [`least_request`](Self::least_request), but each such trial is a slow call, which shows in
-    /// p99.9.
+    /// Source: Finagle's `PeakEwma`. The average follows slower responses immediately and faster ones
+    /// gradually. Without responses, it decays, so that a slow instance is tried again after a few decay
+    /// periods ([`LoadSettings::latency_decay`](crate::LoadSettings)). It distinguishes instances of
+    /// different speed better than [`least_request`](Self::least_request), but each such trial is a slow
+    /// call, which shows in p99.9.
     pub fn peak_ewma(seed: u64) -> Self {
         TwoChoices::by(Load::PeakEwma, seed)
     }

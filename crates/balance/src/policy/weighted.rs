@@ -31,7 +31,7 @@ impl Default for SmoothWeighted {
 }
 
 impl SmoothWeighted {
-    /// Without instances yet.
+    /// Creates the policy with no instances.
     pub fn new() -> Self {
         SmoothWeighted { set: Arc::default(), current: Mutex::default() }
     }
@@ -90,7 +90,7 @@ struct Column {
 }
 
 impl WeightedRandom {
-    /// Without instances yet.
+    /// Creates the policy with no instances.
     pub fn seeded(seed: u64) -> Self {
         WeightedRandom { set: Arc::default(), random: RandomSource::seeded(seed), columns: Vec::new() }
     }

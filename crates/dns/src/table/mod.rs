@@ -49,8 +49,8 @@ impl Table {
         Table { zone, revision: UNKNOWN, services: imbl::HashMap::new(), left_out: 0 }
     }
 
-    /// The number of services that DNS cannot name, and of instances, addresses, tags and strings of other
-    /// services that are missing in answers.
+    /// The number of items omitted from answers: services that DNS cannot name, and instances, addresses,
+    /// tags and strings of the other services.
     pub fn left_out(&self) -> usize {
         self.left_out
     }
@@ -111,7 +111,7 @@ impl Table {
     }
 }
 
-/// Builds one table after another, in time proportional to the changes.
+/// Builds tables incrementally, in time proportional to the changes.
 #[derive(Debug)]
 pub struct Builder {
     view: View,

@@ -13,11 +13,11 @@ use super::{header, target};
 /// What is wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FramingError {
-    #[error("a line in the head of the request ends without CR; end each line with CR LF")]
+    #[error("a line in the request head ends without CR; end each line with CR LF")]
     BareLineFeed,
     #[error("a header is folded over more than one line (RFC 9112 §5.2); write it in one")]
     Folded,
-    #[error("a line in the head of the request is not a header; write `name: value`")]
+    #[error("a line in the request head is not a header; write `name: value`")]
     NoHeader,
     #[error("Content-Length is not a number; send digits only")]
     LengthInvalid,
@@ -29,9 +29,9 @@ pub(crate) enum FramingError {
     Encoding,
     #[error("HTTP/1.0 has no Transfer-Encoding; send Content-Length")]
     EncodingInHttp10,
-    #[error("the head of the request is too long; send fewer or shorter headers")]
+    #[error("the request head is too long; send fewer or shorter headers")]
     TooLong,
-    #[error("the chunks of the body are not well-formed (RFC 9112 §7.1)")]
+    #[error("the chunked body is malformed (RFC 9112 §7.1)")]
     Chunk,
 }
 

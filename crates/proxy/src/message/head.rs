@@ -56,11 +56,11 @@ pub(crate) enum HeadError {
     NoHost,
     #[error("the request names more than one host; send one Host header")]
     Hosts,
-    #[error("the Host header of the request is not valid; send Host: NAME or NAME:PORT")]
+    #[error("the Host header is not valid; send Host: NAME or NAME:PORT")]
     HostInvalid,
     #[error("this proxy does not support CONNECT; it forwards requests to one service")]
     Connect,
-    #[error("the body exceeds the limit of this proxy; send less")]
+    #[error("the body exceeds this proxy's size limit; send a smaller one")]
     TooLong,
 }
 

@@ -197,7 +197,7 @@ impl FailedTries {
         let instance = Arc::clone(&active_call.endpoint.id);
         let address = active_call.endpoint.address;
         let failure = Failure::of(&error, plan);
-        tracing::debug!(%instance, %address, why = failure.reason, "a try failed");
+        tracing::debug!(%instance, %address, why = failure.reason, "an attempt failed");
         active_call.end(if failure.blameless { Outcome::Cancelled } else { Outcome::Failure });
         if failure.status == StatusCode::GATEWAY_TIMEOUT {
             self.worker.counts().timed_out.fetch_add(1, Relaxed);
@@ -253,7 +253,7 @@ impl Failure {
             },
             SendError::Lost { error, unprocessed, stale } => Failure {
                 status: StatusCode::BAD_GATEWAY,
-                reason: format!("its answer could not be passed on: {}", with_causes(error)),
+                reason: format!("its response could not be forwarded: {}", with_causes(error)),
                 safe: *unprocessed || plan.idempotent,
                 blameless: *unprocessed || *stale,
             },
@@ -274,7 +274,7 @@ impl Failure {
             StatusCode::GATEWAY_TIMEOUT => {
                 ErrorResponse::new(self.status, "the service did not answer in time")
             }
-            _ => ErrorResponse::new(self.status, "the answer of the service could not be passed on"),
+            _ => ErrorResponse::new(self.status, "the service's response could not be forwarded"),
         }
     }
 }

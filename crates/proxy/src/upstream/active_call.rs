@@ -48,7 +48,7 @@ impl ActiveCall {
             return self.end(Outcome::Cancelled);
         }
         self.worker.counts().broken_answers.fetch_add(1, Relaxed);
-        tracing::debug!(instance = %self.endpoint.id, address = %self.endpoint.address, fault = %error, "an answer ended too early");
+        tracing::debug!(instance = %self.endpoint.id, address = %self.endpoint.address, fault = %error, "a response ended too early");
         self.end(Outcome::Failure);
     }
 

@@ -18,11 +18,11 @@ use crate::message::origin::clean_trailers;
 /// Why a request's body is incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RequestBodyError {
-    #[error("the body exceeds the limit of this proxy; send less")]
+    #[error("the body exceeds this proxy's size limit; send a smaller one")]
     TooLong,
-    #[error("the client sent nothing of the body for too long")]
+    #[error("timed out waiting for the request body")]
     Idle,
-    #[error("the body of the request is incomplete, or its framing is wrong")]
+    #[error("the request body is incomplete, or its framing is invalid")]
     Broken,
     #[error("the body is being sent to another instance")]
     Superseded,

@@ -22,9 +22,9 @@ pub(crate) enum ResponseError {
 /// Why an answer breaks off. The client's connection, or its stream, breaks with it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ResponseBodyError {
-    #[error("the instance did not finish the answer: {0}")]
+    #[error("the instance did not finish the response: {0}")]
     Broken(#[from] ResponseError),
-    #[error("the instance sent nothing of the answer for too long")]
+    #[error("timed out waiting for the instance's response body")]
     Idle,
 }
 

@@ -24,7 +24,7 @@ pub(super) fn current(replicas: &[Replica], links: &Links<'_>) -> Option<u64> {
 pub(super) fn missing(replicas: &[Replica], links: &Links<'_>) -> Problem {
     const START_MAJORITY: &str = "start enough replicas for a majority, and check the network between them";
     const WAIT: &str =
-        "an election takes a moment; if this lasts, check their disks and the network between them";
+        "an election takes a moment; if this persists, check their disks and the network between them";
     if replicas.iter().all(|replica| replica.status().is_none()) {
         let advice = "start the replicas, or give the addresses of the cell with --addresses";
         return Problem::new(Severity::Unavailable, "no replica answers".to_owned(), advice);

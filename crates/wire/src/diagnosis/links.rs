@@ -90,8 +90,8 @@ impl<'a> Links<'a> {
         let linked = self.to(number).iter().filter(|(_, link)| link.up);
         problem.detail = format!("its peer port is still reachable from {}", names(linked));
         problem.advice = match self.observer {
-            Some(_) => "if this lasts, check the load on its machine",
-            None => "if this lasts, check its client address and the network between it and this machine",
+            Some(_) => "if this persists, check the load on its machine",
+            None => "if this persists, check its client address and the network between it and this machine",
         };
         Some(problem)
     }

@@ -1,4 +1,4 @@
-//! What is wrong with a cell, judged from the status replies of its replicas.
+//! Diagnoses a cell's problems from the status replies of its replicas.
 //!
 //! `bramah status`, `bramah top` and the dashboard all show a [`Diagnosis`], so they agree. It does no I/O and reads no
 //! clock.
@@ -18,7 +18,7 @@ pub use crate::v1::{PeerLink, StatusReply, Warning};
 /// A replica that lacks more log entries than this is not merely a moment behind.
 const MAX_LAG: u64 = 10_000;
 
-/// A disk whose usual sync takes this many microseconds or more is slow.
+/// A disk is considered slow if its typical sync latency is at least this many microseconds.
 pub const SLOW_SYNC_US: u64 = 50_000;
 
 /// The topic of warnings about ports that accept plain text from other machines.
@@ -36,8 +36,8 @@ pub fn is_urgent(about: &str) -> bool {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Diagnosis {
-    /// The leader. A leader that replicas still name does not count if it has resigned, or is known to be down or
-    /// without a majority.
+    /// The leader. A replica that others still report as the leader does not count if it has resigned, or is
+    /// known to be down or to have lost its majority.
     pub leader: Option<u64>,
     /// The newest term that a replica reported.
     pub term: u64,

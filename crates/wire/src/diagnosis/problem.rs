@@ -1,6 +1,6 @@
 //! A problem of a cell, and its severity.
 
-/// How much a problem matters.
+/// The severity of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// The cell is healthy, but something slows it down or may become a problem.
@@ -22,24 +22,24 @@ impl Severity {
     }
 }
 
-/// Something that is wrong with a cell. The texts are for people, and may change between versions.
+/// A problem with a cell. The texts are human-readable, and may change between versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
     /// How much it matters.
     pub severity: Severity,
-    /// The replica that it concerns; for a link, the one that is called.
+    /// The affected replica. For a link, this is the target replica.
     pub replica: Option<u64>,
     /// What is wrong.
     pub what: String,
     /// What else is known about the cause; may be empty.
     pub detail: String,
-    /// What to do; empty if `what` says it.
+    /// What to do. It is empty if `what` already includes the advice.
     pub advice: &'static str,
 }
 
 impl Problem {
-    /// A problem of the whole cell.
+    /// Creates a cell-wide problem.
     pub fn new(severity: Severity, what: String, advice: &'static str) -> Self {
         Self { severity, replica: None, what, detail: String::new(), advice }
     }

@@ -51,7 +51,10 @@ fn what_is_no_instance_is_refused_with_the_reason() {
         (r#"{"address":"a","port":1,"metadata":{"a":"\u0000"}}"#, "metadata \"a\": it contains a control"),
         (r#"{"address":"a","port":1,"health":"fine"}"#, "the file: unknown variant `fine`"),
         (r#"{"address":"a","port":1,"check":{"kind":"ping"}}"#, "the file: unknown variant `ping`"),
-        (r#"{"address":"a","port":1,"check":{"kind":"http","path":"x"}}"#, "check.path: \"x\" is not a path"),
+        (
+            r#"{"address":"a","port":1,"check":{"kind":"http","path":"x"}}"#,
+            "check.path: \"x\" is not an HTTP path",
+        ),
         (
             r#"{"address":"a","port":1,"check":{"kind":"tcp","interval_ms":99}}"#,
             "check.interval_ms: 99 is not",

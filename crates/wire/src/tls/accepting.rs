@@ -38,16 +38,18 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// nothing must not keep others out.
 const MAX_HANDSHAKES: usize = 512;
 
-/// How to accept connections by TLS.
+/// Settings for accepting TLS connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcceptSettings {
-    /// The certificate to show to callers.
+    /// The server certificate.
     pub certificate: CertificateFiles,
-    /// The PEM file with the authorities that sign the certificates of callers. `None`: callers show none.
+    /// The PEM file with the CA certificates for verifying callers. If it is `None`, callers present no
+    /// certificate.
     pub authorities: Option<PathBuf>,
-    /// Accept only callers whose certificate contains this name. `None`: also those without a certificate.
+    /// Accept only callers whose certificate contains this name. If it is `None`, callers without a
+    /// certificate are accepted too.
     pub callers: Option<String>,
-    /// The port also serves HTTP/1.1, and not only HTTP/2.
+    /// Whether the port serves HTTP/1.1 as well as HTTP/2.
     pub http1: bool,
     /// Also accept connections in plain text.
     pub plain_text: bool,
@@ -213,7 +215,7 @@ impl TlsListener {
             let refusals = Arc::clone(&acceptor.refusals);
             let secured = timeout(HANDSHAKE_LIMIT, acceptor.secure(stream, remote)).await;
             secured.unwrap_or_else(|_| {
-                refusals.note(&remote, &"its TLS handshake was not complete within 10 s");
+                refusals.note(&remote, &"its TLS handshake did not complete within 10 s");
                 None
             })
         }));

@@ -50,8 +50,8 @@ impl CertificateFiles {
     }
 }
 
-/// For accepting connections with this certificate. `callers` verifies the certificates of those who connect;
-/// `None`: they show none. `protocols` are those above TLS, the preferred one first.
+/// Builds a server configuration with this certificate. `callers` verifies client certificates. If it is
+/// `None`, clients present none. `protocols` lists the ALPN protocols in order of preference.
 ///
 /// # Errors
 /// If the files cannot be used.
@@ -73,8 +73,8 @@ pub fn server_config(
     Ok(config)
 }
 
-/// For making connections to servers whose certificates lead to `roots`. `files` is the certificate to show to
-/// them.
+/// Builds a client configuration for servers whose certificates chain to `roots`. `files` is the client
+/// certificate.
 ///
 /// # Errors
 /// If the files cannot be used.

@@ -18,18 +18,17 @@ use super::refusal_log::RefusalLog;
 use super::renewal::Renewed;
 use crate::transport::Stream;
 
-/// How to connect by TLS.
+/// Settings for outgoing TLS connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectSettings {
-    /// The PEM file with the authorities to which the certificates of the others must lead. `None`: those that this
-    /// system trusts.
+    /// The PEM file with the CA certificates for verifying servers. `None` uses the system's trust store.
     pub authorities: Option<PathBuf>,
-    /// The certificate to show to the others. `None`: none.
+    /// The client certificate, if any.
     pub certificate: Option<CertificateFiles>,
-    /// The name that the certificates of the others must contain. `None`: the host in the address.
+    /// The name that server certificates must contain. `None` uses the host in the address.
     pub name: Option<String>,
-    /// Connect in plain text to those that do not speak TLS. Somebody who controls the network can enforce this, so
-    /// it is only for the time in which a cell moves to TLS.
+    /// Fall back to plain text for servers that do not support TLS. An attacker who controls the network can
+    /// force this downgrade, so use it only while a cell migrates to TLS.
     pub plain_text: bool,
 }
 

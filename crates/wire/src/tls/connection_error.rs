@@ -5,8 +5,8 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError};
 
-/// Why one side does not accept the other. Only new certificates or settings change this, so it does not help to try
-/// again.
+/// Why one side rejected the other's TLS connection. A retry does not help until the certificates or settings
+/// change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsRefusal(String);
@@ -15,8 +15,8 @@ pub struct TlsRefusal(String);
 const OUR_CERTIFICATE: &str = "our certificate";
 
 impl TlsRefusal {
-    /// Whether a text says that the other side did not accept the certificate of this one. HTTP/2 passes on the text
-    /// of such an error, and not the error.
+    /// Whether an error message says that the other side rejected our certificate. HTTP/2 passes on only the
+    /// message of such an error, not the error itself.
     #[must_use]
     pub fn is_told_in(text: &str) -> bool {
         text.contains(OUR_CERTIFICATE)
@@ -58,7 +58,7 @@ pub(super) fn explain(error: io::Error, other: &str) -> io::Error {
             Some(problem) => format!("{other} {problem}"),
             None => return error,
         },
-        Some(rustls::Error::NoCertificatesPresented) => format!("{other} shows no certificate"),
+        Some(rustls::Error::NoCertificatesPresented) => format!("{other} presented no certificate"),
         Some(rustls::Error::PeerMisbehaved(
             rustls::PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme,
         )) => {
@@ -87,20 +87,22 @@ pub(super) fn certificate_problem(problem: &CertificateError) -> String {
             "is not valid yet: compare the clocks of both machines".into()
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "was signed by another authority than those that are trusted here: check the file with the authorities"
-                .into()
+            "was signed by another authority, which is not trusted here: check the CA file".into()
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<&str> = presented.iter().map(|name| plain_name(name)).collect();
             if names.contains(&&*expected.to_str()) {
                 let ip = expected.to_str();
-                return format!("has the address {ip} as a DNS name: issue it again with `subjectAltName=IP:{ip}`");
+                return format!(
+                    "has the address {ip} as a DNS name: issue it again with `subjectAltName=IP:{ip}`"
+                );
             }
             let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
             format!("is for {names}, but not for {}", expected.to_str())
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is for another purpose: a replica needs one for servers and clients, and a user one for clients".into()
+            "is for another purpose: a replica needs one for servers and clients, and a user one for clients"
+                .into()
         }
         other => {
             // rustls has no variants for most of these, and only passes on the name of the error.
@@ -160,9 +162,9 @@ fn alert_problem(alert: AlertDescription) -> Option<&'static str> {
             "refused our certificate, perhaps because it is that of an authority (CA:TRUE); its log has the cause"
         }
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
-            "demands our certificate, and we have shown none"
+            "demands our certificate, but we presented none"
         }
-        AlertDescription::NoApplicationProtocol => "speaks TLS, but not HTTP/2: it is no replica",
+        AlertDescription::NoApplicationProtocol => "speaks TLS, but not HTTP/2: it is not a replica",
         _ => return None,
     })
 }

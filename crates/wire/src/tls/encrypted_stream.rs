@@ -51,7 +51,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for EncryptedStream<S> {
         if let Some(distrusted) = &mut self.distrusted
             && (distrusted.is_terminated() || distrusted.poll_unpin(context).is_ready())
         {
-            return Poll::Ready(Err(io::Error::other("the certificate of the caller is no longer trusted")));
+            return Poll::Ready(Err(io::Error::other("the caller's certificate is no longer trusted")));
         }
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         read.map_err(|error| self.explain(error))

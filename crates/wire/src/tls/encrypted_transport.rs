@@ -10,7 +10,7 @@ use super::connecting::{ConnectSettings, Connector, Secured};
 use super::file_error::TlsError;
 use crate::transport::{Listener, Stream, Transport};
 
-/// Makes and accepts connections by TLS, over the connections of another transport.
+/// Opens and accepts TLS connections on top of another transport.
 #[derive(Clone)]
 pub struct TlsTransport {
     inner: Arc<dyn Transport>,

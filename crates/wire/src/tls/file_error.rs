@@ -28,14 +28,14 @@ pub enum TlsError {
     /// The certificate or the key is of an unknown kind, or damaged.
     #[error("cannot set up TLS: {0}; check that the key belongs to the certificate")]
     Unusable(#[from] rustls::Error),
-    /// The name of the instances is not a valid one.
+    /// The name expected in the instances' certificates is invalid.
     #[error("{name:?} cannot be a name in a certificate")]
     Name {
         /// The name.
         name: Arc<str>,
     },
     /// A file contains no private key.
-    #[error("cannot read a private key from {}: it contains none; give the file with the key of the certificate", path.display())]
+    #[error("cannot read a private key from {}: it contains none; give the certificate's key file", path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
@@ -64,12 +64,12 @@ pub enum TlsError {
         /// The file with the key.
         key: PathBuf,
     },
-    /// No authorities were given, and the system has none.
+    /// No CA certificates were given, and the system has none.
     #[error(
         "this system has no list of certificate authorities: give the file of the one that signed the certificates"
     )]
     NoSystemRoots,
-    /// Others would refuse the certificate.
+    /// The other side would reject the certificate.
     #[error("the certificate in {} {problem}", path.display())]
     Invalid {
         /// The file.

@@ -43,7 +43,7 @@ fn read(path: &Path) -> Result<Vec<u8>, pem::Error> {
     Ok(text.lines().map(str::trim).collect::<Vec<_>>().join("\n").into_bytes())
 }
 
-/// All certificates in a file. `what` is for errors.
+/// Reads all certificates in a file. `what` describes the file in error messages.
 ///
 /// # Errors
 /// If the file cannot be read, or contains none.
@@ -87,7 +87,7 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     PrivateKeyDer::from_pem_slice(&text).map_err(|error| wrong(what, path, &text, error))
 }
 
-/// The authorities in a file.
+/// Reads the CA certificates in a file.
 ///
 /// # Errors
 /// If the file cannot be read, or contains none.

@@ -1,11 +1,12 @@
-//! Connections by TLS: rustls with ring.
+//! TLS connections, using rustls with ring.
 //!
-//! [`TlsTransport`] encrypts the connections of another [`Transport`](crate::transport::Transport), so clients and
-//! replicas use it without knowing of TLS. Certificates and keys are in PEM files, which may be replaced at any time:
-//! new connections use the new files, and the others keep what they began with ([`Renewed`]).
+//! [`TlsTransport`] encrypts the connections of another [`Transport`](crate::transport::Transport), so
+//! clients and replicas use it transparently. Certificates and keys are in PEM files, which may be replaced
+//! at any time: new connections use the new files, and existing connections are unaffected ([`Renewed`]).
 //!
-//! The replicas of a cell know each other by a name that all their certificates contain ([`member_name`]). A replica
-//! of another cell has another name, so it is refused even if the same authority signed both certificates.
+//! The replicas of a cell authenticate each other by a name that all their certificates contain
+//! ([`member_name`]). A replica of another cell has another name, so it is refused even if the same CA signed
+//! both certificates.
 
 mod file_error;
 mod files;

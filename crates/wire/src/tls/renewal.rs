@@ -9,10 +9,11 @@ use parking_lot::Mutex;
 
 use super::file_error::TlsError;
 
-/// How often files are checked. Certificates last for days, but whoever replaces one should not have to wait.
+/// How often the files are checked for changes. Certificates last for days, but a replacement should take
+/// effect promptly.
 pub const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The times of the last change, the lengths and the inodes of some files.
+/// The modification times, lengths and inodes of a set of files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileStamps(Vec<Option<Stamp>>);
 
@@ -41,8 +42,8 @@ fn stamp(path: &Path) -> Option<Stamp> {
 
 type Make<T> = Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>;
 
-/// A value that is made from files. After the files have changed, it is made again. If they cannot be used, the
-/// value stays as it is.
+/// A value that is loaded from files, and reloaded when they change. If the new files are unusable, the
+/// previous value is kept.
 pub struct Renewed<T> {
     files: Vec<PathBuf>,
     make: Make<T>,
@@ -64,10 +65,10 @@ impl<T> std::fmt::Debug for Renewed<T> {
 }
 
 impl<T: Send + Sync + 'static> Renewed<T> {
-    /// Makes the value for the first time. `make` reads the files.
+    /// Loads the initial value. `make` reads the files.
     ///
     /// # Errors
-    /// Those of `make`.
+    /// The errors of `make`.
     pub fn new(
         files: Vec<PathBuf>,
         make: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
@@ -90,7 +91,7 @@ impl<T: Send + Sync + 'static> Renewed<T> {
         self.current.load_full()
     }
 
-    /// Makes the value again if the files have changed or could not be used, and logs the outcome. This blocks.
+    /// Reloads the value if the files have changed or were unusable, and logs the outcome. This blocks.
     pub fn renew(&self) {
         // A check may hang with its file system. All others then go on with the present value.
         let Some(mut seen) = self.seen.try_lock() else { return };
@@ -117,7 +118,7 @@ impl<T: Send + Sync + 'static> Renewed<T> {
         }
     }
 
-    /// The same as [`Renewed::get`], after a check for changes. For callers that connect rarely.
+    /// Like [`Renewed::get`], after a check for changes. For callers that connect rarely.
     pub async fn latest(self: &Arc<Self>) -> Arc<T> {
         let renewed = Arc::clone(self);
         // If the check panics, the previous value is still good.
@@ -125,7 +126,7 @@ impl<T: Send + Sync + 'static> Renewed<T> {
         self.get()
     }
 
-    /// Checks for changes again and again, and never ends.
+    /// Polls for changes, and never returns.
     pub async fn follow(self: Arc<Self>) {
         loop {
             tokio::time::sleep(CHECK_AGAIN).await;

@@ -48,7 +48,7 @@ fn interleave(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 /// Starts the attempts in order, each one `delay` after the previous one or as soon as one fails. Returns the first
 /// success and cancels the rest. If all fail, returns the last error; `None` if there are no attempts.
 ///
-/// The caller must limit the time.
+/// The caller must apply a timeout.
 pub async fn first_success<T, E>(
     attempts: impl IntoIterator<Item = impl Future<Output = Result<T, E>>>,
     delay: Duration,

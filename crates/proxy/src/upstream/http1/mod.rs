@@ -46,13 +46,13 @@ pub(crate) enum Error {
     Part(#[from] http::Error),
     #[error("Content-Length is not a number, or there is more than one")]
     Length,
-    #[error("the chunks of the body are not well-formed (RFC 9112 §7.1)")]
+    #[error("the chunked body is malformed (RFC 9112 §7.1)")]
     Chunk,
-    #[error("the body of the request was incomplete")]
+    #[error("the request body was incomplete")]
     Request(#[from] RequestBodyError),
-    #[error("the length of the request's body differs from its Content-Length")]
+    #[error("the request body's length differs from its Content-Length")]
     RequestLength,
-    #[error("the instance did not accept any of the request for too long")]
+    #[error("timed out sending the request to the instance")]
     Stalled,
 }
 
