@@ -251,7 +251,7 @@ fn the_commands_say_what_they_did() {
     let (_, gone) = replicas.pop().expect("the one that joined");
     let (status, log) = gone.wait();
     assert_eq!(status.code(), Some(1), "{log}");
-    fails(1, &["add", &places.member(4)], &["replica 4 was removed", "never used again"]);
+    fails(1, &["add", &places.member(4)], &["replica 4 was removed", "never reused"]);
     assert_eq!(
         places.json(&at, &["member", "voters", "1", "2", "3"])["members"].as_array().map(Vec::len),
         Some(3)

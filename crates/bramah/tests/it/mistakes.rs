@@ -34,7 +34,7 @@ fn ports_that_changed_places_are_named() {
     let replicas: Vec<Replica> = (1..=2)
         .map(|id| Replica::spawn(&mut layout.server(id, &folder.path().join(id.to_string()))))
         .collect();
-    let wrong = format!("{clients} is the address for clients");
+    let wrong = format!("{clients} is a client address");
     assert_eq!(trouble_at(&layout.replicas[0].0, &wrong)["replica"], 1);
     replicas[1].wait_for_log("the other way round");
     replicas[0].wait_for_log(&wrong);
@@ -43,7 +43,7 @@ fn ports_that_changed_places_are_named() {
     // Who joins is told at once, and so is who adds a replica.
     let other = TestCell::start(1);
     let (clients, peers) = other.layout.replicas[0].clone();
-    let wrong = format!("{clients} is the address for clients");
+    let wrong = format!("{clients} is a client address");
     // Both ask the address with a short limit. If a stall exceeds it, the replica is added, so each try has a new cell.
     let is_told = |output: &Output| stderr(output).contains(&wrong);
     let add = || TestCell::start(1).run(&["member", "add", &format!("2={clients}/{peers}")]);
@@ -112,7 +112,7 @@ fn a_copy_of_a_replica_stands_aside() {
     while run(&["--addresses", at, "status", "--check"]).status.code() != Some(1) {
         assert!(Instant::now() < until, "{}", stdout(&run(&["--addresses", at, "status"])));
     }
-    double.wait_for_log("stop this one");
+    double.wait_for_log("stop this replica");
     drop(double);
     assert_eq!(cell.json(&["counter", "incr", "/n"])["value"], 2);
 }

@@ -119,7 +119,7 @@ fn signal_a_leader_twice() -> (ExitStatus, String) {
 fn a_second_signal_does_not_wait() {
     // After a stall the replica may no longer lead. Then the stop has nothing to wait for, and shows nothing.
     let has_waited = |(status, log): &(ExitStatus, String)| {
-        !status.success() || log.contains("handing over leadership nevertheless")
+        !status.success() || log.contains("handing over leadership anyway")
     };
     let (status, log) = look_until(signal_a_leader_twice, has_waited);
     assert_eq!(status.code(), Some(1), "{log}");

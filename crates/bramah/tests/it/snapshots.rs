@@ -193,7 +193,7 @@ fn wrong_settings_end_a_replica_with_the_code_for_usage() {
     for (more, why) in [
         (
             &["--backup-to", "s3://my bucket", "--backup-endpoint", "http://127.0.0.1:9"][..],
-            "name of the bucket",
+            "bucket name",
         ),
         (&["--restore-until", "etcd:5"], "need `restore.from`"),
         (&["--tls-cert", "missing", "--tls-ca", "missing"], "missing"),

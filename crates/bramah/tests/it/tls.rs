@@ -76,7 +76,7 @@ fn a_replica_that_requires_tls_refuses_plain_text() {
     let mut server = layout.server(1, &folder.path().join("data"));
     let (status, log) = Replica::spawn(server.arg("--require-tls")).wait();
     assert_eq!(status.code(), Some(2), "{log}");
-    assert!(log.contains("TLS is required, but the port for clients, 0.0.0.0:0"), "{log}");
+    assert!(log.contains("TLS is required, but the client port, 0.0.0.0:0"), "{log}");
 }
 
 #[test]

@@ -220,7 +220,7 @@ async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     assert_eq!(renewed(kept).await, 600);
     assert_eq!(renewed(revoked).await, 0, "although this replica still has it");
 
-    waiters.are_told("its disk hangs").await;
+    waiters.are_told("its disk is stalled").await;
     assert!(put(&at_hung).await.unwrap_err().message.contains("use another replica"));
     assert!(hung.cell.status().trouble.contains("disk"));
     while in_time(reports.message()).await.unwrap().unwrap().leader != 0 {}

@@ -17,7 +17,7 @@ const PROGRAM: &str = "BRAMAH_OLD_PROGRAM";
 /// The version that this program holds when it plays the old one.
 const OLD_VERSION: u32 = 1;
 /// An old program that finds newer data, and one that is told to hold a version which the cell has left behind.
-const REFUSALS: [&str; 2] = ["newer program", "with the program that the other replicas run"];
+const REFUSALS: [&str; 3] = ["newer program", "newer binary", "that the other replicas run"];
 
 fn old_program() -> Option<OsString> {
     std::env::var_os(PROGRAM)
