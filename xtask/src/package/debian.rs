@@ -5,8 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
-use toml::{Table, Value};
+use anyhow::{Context, Result};
+
+use super::{output, version};
 
 /// Files of the repository, and where the package has them.
 const FILES: &[(&str, &str)] = &[
@@ -36,7 +37,8 @@ const COMPLETIONS: &[(&str, &str)] = &[
 pub(super) fn build(root: &Path, program: &Path, notices: &str, folder: &Path) -> Result<PathBuf> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
     let architecture = String::from_utf8(architecture).context("dpkg printed no text")?.trim().to_owned();
-    let version = version(root)?;
+    // Debian sorts `1.0~rc` before `1.0`.
+    let version = version(root)?.replace('-', "~");
     let contents = folder.join("contents");
     if contents.exists() {
         fs::remove_dir_all(&contents).with_context(|| format!("cannot remove {}", contents.display()))?;
@@ -57,14 +59,6 @@ pub(super) fn build(root: &Path, program: &Path, notices: &str, folder: &Path) -
     let package = folder.join(format!("bramah_{version}_{architecture}.deb"));
     output(Command::new("dpkg-deb").args(["--root-owner-group", "--build"]).arg(&contents).arg(&package))?;
     Ok(package)
-}
-
-/// The version of the workspace. Debian sorts `1.0~rc` before `1.0`.
-fn version(root: &Path) -> Result<String> {
-    let manifest: Table = fs::read_to_string(root.join("Cargo.toml"))?.parse().context("Cargo.toml")?;
-    let package = manifest.get("workspace").and_then(|workspace| workspace.get("package"));
-    let version = package.and_then(|package| package.get("version")).and_then(Value::as_str);
-    Ok(version.context("Cargo.toml has no workspace.package.version")?.replace('-', "~"))
 }
 
 /// Copies the files, and lets the program write its completions and man pages.
@@ -127,16 +121,6 @@ fn needed_glibc(program: &[u8]) -> u32 {
     versions.fold(17, u32::max)
 }
 
-/// Runs a command, and returns its standard output.
-fn output(command: &mut Command) -> Result<Vec<u8>> {
-    let name = Path::new(command.get_program()).display().to_string();
-    let output = command.output().with_context(|| format!("cannot start {name}: install it first"))?;
-    if !output.status.success() {
-        bail!("{name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(output.stdout)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -181,7 +165,7 @@ mod tests {
             let field = output(Command::new("dpkg-deb").arg("--field").arg(&package).arg(name)).unwrap();
             String::from_utf8(field).unwrap().trim().to_owned()
         };
-        assert_eq!(field("Version"), version(&root).unwrap());
+        assert_eq!(field("Version"), version(&root).unwrap().replace('-', "~"));
         assert_eq!(field("Depends"), "adduser, libc6 (>= 2.17), libgcc-s1");
         assert_eq!(field("Recommends"), "ca-certificates", "object stores are reached by TLS");
         // dpkg would overwrite settings that are not listed.
