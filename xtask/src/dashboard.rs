@@ -9,23 +9,22 @@ use anyhow::Result;
 use crate::processes::Process;
 
 /// What to do if a check was left out.
-pub(crate) const NOT_INSTALLED: &str = "the checks of the dashboard need Node.js 20.19 or newer with npm, \
-    and those in a browser also `chromium` on the PATH";
+pub(crate) const NOT_INSTALLED: &str = "the checks of the dashboard need Node.js 20.19 or newer with npm";
 
 const OLDEST_NODE: (u32, u32) = (20, 19);
 
 /// The longest script takes about a minute.
 const LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// What the linter, the type check and the unit tests find; `None` without Node.js.
-pub(crate) fn problems(root: &Path, program: &Path) -> Result<Option<Vec<String>>> {
-    has_node().then(|| run_scripts(root, program, &["lint", "types", "unit"])).transpose()
+/// What the linter, the type check, the unit tests and the tests in a browser find; `None` without Node.js.
+pub(crate) fn problems(root: &Path, program: &Path, in_browser: bool) -> Result<Option<Vec<String>>> {
+    let scripts: Vec<&str> =
+        ["lint", "types", "unit"].into_iter().chain(in_browser.then_some("browser")).collect();
+    has_node().then(|| run_scripts(root, program, &scripts)).transpose()
 }
 
-/// What the tests in a browser find with replicas of `program`; `None` without Node.js or Chromium.
-pub(crate) fn browser_problems(root: &Path, program: &Path) -> Result<Option<Vec<String>>> {
-    let can_run = has_node() && version("chromium").is_some();
-    can_run.then(|| run_scripts(root, program, &["browser"])).transpose()
+pub(crate) fn has_browser() -> bool {
+    version("chromium").is_some()
 }
 
 fn run_scripts(root: &Path, program: &Path, scripts: &[&str]) -> Result<Vec<String>> {

@@ -5,6 +5,7 @@
 
 mod workspace;
 mod processes;
+mod ports;
 mod http;
 mod go_programs;
 mod licences;
@@ -18,6 +19,7 @@ mod conformance;
 mod tidy;
 mod storm;
 mod test_output;
+mod test_programs;
 mod test;
 mod upgrade;
 mod package;
@@ -30,8 +32,9 @@ use lexopt::Arg::{Long, Short, Value};
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND [OPTIONS]
 
-  test [--quick]       run every check, and print a summary
-                         --quick  only the format, tidy, the alerts, the chart and the tests in Rust
+  test                 run every check, and print a summary
+                         --quick  only the format, tidy, the alerts, the chart, clippy and the tests in Rust
+                         --full   also replay every seed of the storm that once failed, not only the newest
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
@@ -80,6 +83,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
   bench … --program PATH  measure an existing program, instead of building one
   package deb          build the Debian package with the program, its unit, settings, manual and completions
                          --program PATH  an existing program to put into it, instead of building one
+  package tar          build archives with a static binary for x86_64 and aarch64, and their checksums
+                         --arch NAME  only one of the two
   package notices      print the licences of all crates that the program contains
   upgrade              upgrade a cell under load from the program of the last release to the present one
                          --from COMMIT   release to begin with, built below the target folder (the last release)
@@ -89,7 +94,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --json       print one JSON object on one line at the end
   storm [--minutes M]  simulate cells under faults on all cores, one process for each seed, and check every answer
                          --minutes M  run random seeds for this long, instead of seeds 1 to N
-                         --seeds N    number of seeds (64)
+                         --seeds N    number of seeds (16)
                          --seed S     run one seed, and draw a picture of what happened
                          --bugs       plant each known bug, and check that the storm finds it
                          --leader-crashes N  draw how long clients are not served after this many crashes

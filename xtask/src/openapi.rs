@@ -1,7 +1,6 @@
 //! Tests a real cell against its `/openapi.json` with schemathesis, as `tests/openapi/` configures it.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -9,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::ports::free_address;
 use crate::processes::{Output, Process, output};
 use crate::workspace;
 
@@ -20,9 +20,6 @@ pub(crate) const NOT_INSTALLED: &str =
 const LIMIT: Duration = Duration::from_secs(15 * 60);
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
-
-/// Another process can take a free port before the replica does.
-const START_TRIES: usize = 3;
 
 /// What schemathesis finds with a replica of `program`; `None` without Python.
 pub(crate) fn problems(root: &Path, program: &Path) -> Result<Option<Vec<String>>> {
@@ -95,21 +92,18 @@ fn create_token(program: &Path, folder: &Path) -> Result<String> {
 /// Starts a cell of one replica, and returns its URL once it is ready.
 fn start_replica(program: &Path, folder: &Path) -> Result<(Process, String)> {
     let log = folder.join("replica.log");
-    for attempt in 1..=START_TRIES {
-        let free = || TcpListener::bind("127.0.0.1:0").context("no free port");
-        let (clients, peers) = (free()?.local_addr()?, free()?.local_addr()?);
-        let server = format!(
-            "server --cell openapi --replica 1 --bootstrap --data data-{attempt} --token-key-file token.key \
-             --clients-listen {clients} --peers-listen {peers} --members 1={peers}/{clients}"
-        );
-        let replica = Process::start(isolated(program, folder, &server), &log, Output::Log)?;
-        let deadline = Instant::now() + READY_WITHIN;
-        while replica.is_alive()? && Instant::now() < deadline {
-            thread::sleep(Duration::from_millis(100));
-            let ready = isolated(program, folder, &format!("ready --addresses {clients}"));
-            if output(ready, &folder.join("ready.log"), LIMIT).is_ok() && replica.is_alive()? {
-                return Ok((replica, format!("http://{clients}")));
-            }
+    let (clients, peers) = (free_address()?, free_address()?);
+    let server = format!(
+        "server --cell openapi --replica 1 --bootstrap --data data --token-key-file token.key \
+         --clients-listen {clients} --peers-listen {peers} --members 1={peers}/{clients}"
+    );
+    let replica = Process::start(isolated(program, folder, &server), &log, Output::Log)?;
+    let deadline = Instant::now() + READY_WITHIN;
+    while replica.is_alive()? && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(100));
+        let ready = isolated(program, folder, &format!("ready --addresses {clients}"));
+        if output(ready, &folder.join("ready.log"), LIMIT).is_ok() && replica.is_alive()? {
+            return Ok((replica, format!("http://{clients}")));
         }
     }
     bail!("the replica did not become ready:\n{}", fs::read_to_string(log)?)

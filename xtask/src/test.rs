@@ -5,6 +5,7 @@ use std::num::NonZero;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::{Mutex, PoisonError};
 use std::thread::{self, available_parallelism};
 use std::time::{Duration, Instant};
 
@@ -13,19 +14,42 @@ use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
 use crate::test_output::TestOutput;
+use crate::test_programs::{self, Build, TestProgram, has_component};
 use crate::{conformance, dashboard, features, helm, licences, monitoring, openapi, storm, tidy, workspace};
 
-/// How long cargo may print nothing, in case a test hangs.
+/// How long a step may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
 
-/// Timeout for the build, formatting or clippy, including all dependencies.
-const LONGEST_BUILD: Duration = Duration::from_secs(60 * 60);
-
-/// The tests come first, but on a busy machine the other steps still get a sixth as much as a test.
+/// Tests on real time come first, but on a busy machine the other steps still get a sixth as much as such a test.
 const BACKGROUND_NICENESS: i32 = 8;
+
+/// How many steps on real time run at once. With more, their replicas would starve each other.
+const REAL_TIME_STEPS: usize = 2;
 
 /// The tests that inject faults into real processes. Only one of them runs at a time, for minutes in all.
 const REAL_FAULTS: &str = "real::";
+
+/// The test programs that only compute, or the module in them that does. They do not depend on real time.
+const COMPUTING: [(&str, &str); 7] = [
+    ("cell/it", "storage::crashes::"),
+    ("sim/it", ""),
+    ("sim/lib", ""),
+    ("machine/it", ""),
+    ("machine/lib", ""),
+    ("balance/it", ""),
+    ("balance/lib", ""),
+];
+
+/// How many of the checks to run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Quick,
+    Usual,
+    Full,
+}
+
+/// A step that has not started yet.
+type Pending<'a> = Box<dyn FnOnce() -> Step + Send + 'a>;
 
 /// The result of a check.
 #[derive(Debug, Default)]
@@ -49,16 +73,17 @@ impl Outcome {
 }
 
 struct Step {
-    name: &'static str,
+    name: String,
     outcome: Outcome,
     took: Duration,
 }
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let mut quick = false;
+    let mut extent = Extent::Usual;
     while let Some(argument) = arguments.next()? {
         match argument {
-            Long("quick") => quick = true,
+            Long("quick") => extent = Extent::Quick,
+            Long("full") => extent = Extent::Full,
             other => return Err(other.unexpected().into()),
         }
     }
@@ -66,71 +91,112 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let mut steps = Vec::new();
-    steps.push(step("format", || rustup_component(&root, "fmt", "rustfmt", &["--all", "--check"])));
+    steps.push(step("format", || format(&root)));
     steps.push(step("tidy", || problems("tidy", tidy::problems(&root))));
     steps.push(step("monitoring", || {
         optional("monitoring", monitoring::problems(&root), monitoring::NOT_INSTALLED)
     }));
     steps.push(step("helm", || optional("helm", helm::problems(&root), helm::NOT_INSTALLED)));
-    let build = step("build", || build(&root));
-    let is_built = build.outcome.failures.is_empty();
-    steps.push(build);
-    if is_built {
-        let programs = workspace::target(&root)?.join("debug");
+    let mut built = None;
+    steps.push(step("build", || {
+        let found = test_programs::build(&root).map(|build| built = Some(build));
+        problems("build", found.map(|()| Vec::new()))
+    }));
+    if let Some(build) = built {
+        steps.push(step("clippy", || lints(&root, &build)));
+        let binaries = workspace::target(&root)?.join("debug");
+        let (bramah, simulator) = (binaries.join("bramah"), binaries.join("bramah-storm"));
+        let real_time = Mutex::new(real_time_steps(&root, &build, &bramah, extent)?.into_iter());
+        let computing = Mutex::new(computing_steps(&root, &build, &simulator, extent)?.into_iter());
         thread::scope(|scope| {
-            let computing = scope.spawn(|| computing_steps(&root, &programs.join("bramah-storm"), quick));
-            let waiting = scope.spawn(|| waiting_steps(&root, &programs.join("bramah"), quick));
-            steps.push(step("tests", || tests(&root, &["--", "--skip", REAL_FAULTS])));
-            steps.extend(waiting.join().expect("no panic"));
-            steps.extend(computing.join().expect("no panic"));
+            let mut workers = Vec::new();
+            for _ in 0..REAL_TIME_STEPS {
+                workers.push(scope.spawn(|| work_off(&real_time)));
+            }
+            // Each step is parallel in itself. The second worker fills the cores while the first waits for its last test.
+            for _ in 0..2 {
+                workers.push(scope.spawn(|| {
+                    // On Linux this applies to this thread, and to what it starts.
+                    let _ = rustix::process::nice(BACKGROUND_NICENESS);
+                    work_off(&computing)
+                }));
+            }
+            steps.extend(workers.into_iter().flat_map(|worker| worker.join().expect("no panic")));
         });
     }
     Ok(summary(&steps))
 }
 
-/// The steps that use real replicas, and so spend much of their time waiting.
-fn waiting_steps(root: &Path, program: &Path, quick: bool) -> Vec<Step> {
-    vec![
-        // With fewer targets than `--tests`, cargo would build many dependencies again.
-        step("faults", || tests(root, &["--tests", "--", REAL_FAULTS])),
-        slow_step("browser", quick, || {
-            optional("browser", dashboard::browser_problems(root, program), dashboard::NOT_INSTALLED)
+/// Runs steps from a shared queue until it is empty.
+fn work_off<'a>(queue: &Mutex<impl Iterator<Item = Pending<'a>>>) -> Vec<Step> {
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    std::iter::from_fn(next).map(|pending| pending()).collect()
+}
+
+/// The steps that use real replicas, and so spend much of their time waiting. The longest comes first.
+fn real_time_steps<'a>(
+    root: &'a Path,
+    build: &'a Build,
+    bramah: &'a Path,
+    extent: Extent,
+) -> Result<Vec<Pending<'a>>> {
+    let mut steps = vec![tests("faults".to_owned(), build.program("bramah/it")?, vec![REAL_FAULTS])];
+    for program in &build.programs {
+        let skipped = match COMPUTING.iter().find(|(name, _)| *name == program.name) {
+            Some((_, "")) => continue,
+            Some((_, module)) => vec!["--skip", module],
+            None if program.name == "bramah/it" => vec!["--skip", REAL_FAULTS],
+            None => Vec::new(),
+        };
+        steps.push(tests(program.name.clone(), program, skipped));
+    }
+    steps.extend([
+        slow_step("dashboard", extent, move || the_dashboard(root, bramah)),
+        slow_step("openapi", extent, move || {
+            optional("openapi", openapi::problems(root, bramah), openapi::NOT_INSTALLED)
         }),
-        slow_step("dashboard", quick, || {
-            optional("dashboard", dashboard::problems(root, program), dashboard::NOT_INSTALLED)
-        }),
-        slow_step("openapi", quick, || {
-            optional("openapi", openapi::problems(root, program), openapi::NOT_INSTALLED)
-        }),
-        slow_step("etcd3gw", quick, || etcd_client(root, program)),
-    ]
+        slow_step("etcd3gw", extent, move || etcd_client(root, bramah)),
+    ]);
+    Ok(steps)
 }
 
 /// The steps that only compute. They use the processor time that the others leave.
-fn computing_steps(root: &Path, simulator: &Path, quick: bool) -> Vec<Step> {
-    // On Linux this applies to this thread, and to what it starts.
-    let _ = rustix::process::nice(BACKGROUND_NICENESS);
-    let lints = ["--workspace", "--all-targets", "--", "-D", "warnings"];
-    vec![
-        // First, because the others lock the target folder, which would keep the tests from starting.
-        slow_step("storm", quick, || the_storm(root, simulator)),
-        slow_step("licences", quick, || problems("licences", licences::problems(root))),
-        slow_step("clippy", quick, || rustup_component(root, "clippy", "clippy", &lints)),
-        slow_step("features", quick, || problems("features", features::problems(root))),
-    ]
+fn computing_steps<'a>(
+    root: &'a Path,
+    build: &'a Build,
+    simulator: &'a Path,
+    extent: Extent,
+) -> Result<Vec<Pending<'a>>> {
+    let mut steps = vec![slow_step("storm", extent, move || the_storm(root, simulator, extent))];
+    for (name, module) in COMPUTING {
+        let title = format!("{name} {}", module.trim_end_matches(':'));
+        steps.push(tests(title.trim_end().to_owned(), build.program(name)?, vec![module]));
+    }
+    steps.extend([
+        Box::new(|| step("doc tests", || doc_tests(root))),
+        slow_step("features", extent, || problems("features", features::problems(root))),
+        slow_step("licences", extent, || problems("licences", licences::problems(root))),
+    ]);
+    Ok(steps)
 }
 
-fn slow_step(name: &'static str, quick: bool, check: impl FnOnce() -> Outcome) -> Step {
-    step(name, || if quick { Outcome::left_out(name, "--quick") } else { check() })
+fn slow_step<'a>(name: &'a str, extent: Extent, check: impl FnOnce() -> Outcome + Send + 'a) -> Pending<'a> {
+    Box::new(move || {
+        step(name, || if extent == Extent::Quick { Outcome::left_out(name, "--quick") } else { check() })
+    })
 }
 
-/// Builds the tests, and with them the program and the simulator. Few seeds take less time on that simulator than
-/// building a faster one.
-fn build(root: &Path) -> Outcome {
-    let mut cargo = workspace::cargo(root, &["test", "--workspace", "--no-run"]);
-    cargo.stdin(Stdio::null());
-    let built = Process::spawn(cargo).and_then(|process| process.wait(LONGEST_BUILD));
-    problems("build", built.map(|built| Vec::from_iter((!built).then(|| "see above".to_owned()))))
+/// The build has printed the findings.
+fn lints(root: &Path, build: &Build) -> Outcome {
+    if build.findings.is_empty() && !has_component(root, "clippy") {
+        return Outcome::left_out("clippy", "not installed; `rustup component add clippy` installs it");
+    }
+    let headlines = build.findings.iter().map(|text| text.lines().take(2).collect::<Vec<_>>().join(" "));
+    Outcome {
+        passed: u64::from(build.findings.is_empty()),
+        failures: headlines.collect(),
+        ..Outcome::default()
+    }
 }
 
 /// A check that needs a program which may be missing.
@@ -138,33 +204,19 @@ fn optional(name: &str, found: Result<Option<Vec<String>>>, not_installed: &str)
     found.transpose().map_or_else(|| Outcome::left_out(name, not_installed), |found| problems(name, found))
 }
 
-fn step(name: &'static str, check: impl FnOnce() -> Outcome) -> Step {
+fn step(name: &str, check: impl FnOnce() -> Outcome) -> Step {
     say(&format!("==> {name}"));
     let began = Instant::now();
     let outcome = check();
-    Step { name, outcome, took: began.elapsed() }
+    Step { name: name.to_owned(), outcome, took: began.elapsed() }
 }
 
-/// Runs `cargo COMMAND`, which may be missing in a minimal toolchain.
-fn rustup_component(root: &Path, command: &str, component: &str, arguments: &[&str]) -> Outcome {
-    let there = workspace::cargo(root, &[command, "--version"])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success());
-    if !there {
-        return Outcome::left_out(
-            command,
-            &format!("not installed; `rustup component add {component}` installs it"),
-        );
+fn format(root: &Path) -> Outcome {
+    if !has_component(root, "fmt") {
+        return Outcome::left_out("format", "not installed; `rustup component add rustfmt` installs it");
     }
-    let mut cargo = workspace::cargo(root, &[command]);
-    cargo.args(arguments).stdin(Stdio::null());
-    let ran = Process::spawn(cargo).and_then(|process| process.wait(LONGEST_BUILD));
-    if let Err(error) = &ran {
-        say(&format!("{command}: {error:#}"));
-    }
-    Outcome::of_one(command, ran.unwrap_or(false))
+    let formatted = stream(workspace::cargo(root, &["fmt", "--all", "--check"]), |_| true);
+    problems("format", formatted.map(|ok| Vec::from_iter((!ok).then(|| "run `cargo fmt --all`".to_owned()))))
 }
 
 /// Runs a check of this program, and prints what it found.
@@ -176,9 +228,20 @@ fn problems(name: &str, found: Result<Vec<String>>) -> Outcome {
     Outcome::of_one(name, found.is_empty())
 }
 
+fn the_dashboard(root: &Path, bramah: &Path) -> Outcome {
+    let in_browser = dashboard::has_browser();
+    let found = dashboard::problems(root, bramah, in_browser);
+    let mut outcome = optional("dashboard", found, dashboard::NOT_INSTALLED);
+    if !in_browser {
+        outcome.skipped += 1;
+        outcome.left_out.push("dashboard in a browser: `chromium` is not on the PATH".to_owned());
+    }
+    outcome
+}
+
 /// Simulated cells under faults; `cargo xtask storm` runs more of them.
-fn the_storm(root: &Path, simulator: &Path) -> Outcome {
-    match storm::fixed_share(root, simulator) {
+fn the_storm(root: &Path, simulator: &Path, extent: Extent) -> Outcome {
+    match storm::fixed_share(root, simulator, extent == Extent::Full) {
         Ok((passed, failures)) => Outcome { passed, failures, ..Outcome::default() },
         Err(error) => {
             say(&format!("storm: {error:#}"));
@@ -199,20 +262,31 @@ fn etcd_client(root: &Path, program: &Path) -> Outcome {
     }
 }
 
-/// Tests of all crates, with `--show-output`, because a test that cannot run prints the reason on its
-/// standard output.
-fn tests(root: &Path, selection: &[&str]) -> Outcome {
-    // Many tests wait most of the time, for a time limit to pass or for a replica to come back.
+/// The selected tests of one program.
+fn tests<'a>(name: String, program: &'a TestProgram, selection: Vec<&'a str>) -> Pending<'a> {
+    let mut command = program.command();
+    command.args(selection);
+    Box::new(move || step(&name, || count_tests(&program.name, command)))
+}
+
+fn doc_tests(root: &Path) -> Outcome {
+    count_tests(
+        "doc tests",
+        test_programs::cargo(root, &["test", "--workspace", "--doc", "--no-fail-fast", "--"]),
+    )
+}
+
+/// Runs tests with `--show-output`, because a test that cannot run prints the reason on its standard output.
+fn count_tests(name: &str, mut command: Command) -> Outcome {
+    // Many tests wait most of the time, for a timeout or for a replica to come back.
     let threads = format!("--test-threads={}", 2 * available_parallelism().map_or(1, NonZero::get));
-    let arguments =
-        [&["test", "--workspace", "--no-fail-fast"], selection, &["--show-output", &threads]].concat();
-    let mut counted = TestOutput::default();
-    let ran = stream(workspace::cargo(root, &arguments), |line| counted.line(line));
+    command.args(["--show-output", &threads]);
+    let mut counted = TestOutput::of(name);
+    let ran = stream(command, |line| counted.line(line));
     let mut failures = counted.failures();
     match ran {
-        Err(error) => failures.push(format!("cargo test: {error:#}")),
-        // It did not compile, or cargo itself failed.
-        Ok(false) if failures.is_empty() => failures.push("cargo test (see above)".to_owned()),
+        Err(error) => failures.push(format!("{name}: {error:#}")),
+        Ok(false) if failures.is_empty() => failures.push(format!("{name} failed (see above)")),
         Ok(_) => {}
     }
     Outcome {
@@ -284,7 +358,7 @@ fn summary(steps: &[Step]) -> ExitCode {
             outcome.failures.len(),
             outcome.skipped
         );
-        say(&format!("{name:<10} {counts:<44} {:>6.1} s", took.as_secs_f64()));
+        say(&format!("{name:<24} {counts:<36} {:>6.1} s", took.as_secs_f64()));
     }
     name_each("Left out", steps, |outcome| &outcome.left_out);
     name_each("Failed", steps, |outcome| &outcome.failures);

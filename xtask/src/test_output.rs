@@ -8,7 +8,7 @@ pub(crate) const LEFT_OUT: &str = "LEFT OUT:";
 /// How many lines of the panic of a failed test the summary repeats, because a long log may be cut.
 const LINES_OF_FAILURE: usize = 12;
 
-/// The counts over all test programs of one `cargo test -- --show-output`.
+/// The counts of a test program, or of all that one `cargo test --doc` runs. It needs `--show-output`.
 #[derive(Debug, Default)]
 pub(crate) struct TestOutput {
     passed: u64,
@@ -20,7 +20,7 @@ pub(crate) struct TestOutput {
     left_out: Vec<String>,
     left_out_tests: BTreeSet<(u64, String)>,
     section: Section,
-    /// The name of this program in the output of cargo.
+    /// The name of the test program.
     binary: String,
 }
 
@@ -35,6 +35,10 @@ enum Section {
 }
 
 impl TestOutput {
+    pub(crate) fn of(program: &str) -> Self {
+        Self { binary: program.to_owned(), ..Self::default() }
+    }
+
     /// Processes a line, and returns whether to show it.
     pub(crate) fn line(&mut self, line: &str) -> bool {
         if let Some(verdict) = line.strip_prefix("test result: ") {
@@ -89,7 +93,7 @@ impl TestOutput {
                 let reason = reason.trim_start_matches([',', ' ']);
                 let reason = if reason.is_empty() { "ignored" } else { reason };
                 self.left_out.push(format!("{}: {reason}", self.full_name(name)));
-            } else if let Some(binary) = binary_name(line) {
+            } else if let Some(binary) = line.trim_start().strip_prefix("Doc-tests ") {
                 self.binary = binary.to_owned();
             }
             return;
@@ -157,23 +161,12 @@ impl TestOutput {
     }
 }
 
-/// `one` for `Running unittests src/lib.rs (target/debug/deps/one-0123abcd)` and for `Doc-tests one`.
-fn binary_name(line: &str) -> Option<&str> {
-    let line = line.trim_start();
-    if let Some(name) = line.strip_prefix("Doc-tests ") {
-        return Some(name);
-    }
-    let path = line.strip_prefix("Running ")?.strip_suffix(')')?.rsplit_once('(')?.1;
-    let file = path.rsplit('/').next()?;
-    Some(file.rsplit_once('-').map_or(file, |(name, _hash)| name))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn read(output: &str) -> (TestOutput, String) {
-        let mut counted = TestOutput::default();
+        let mut counted = TestOutput::of("one");
         let mut shown = String::new();
         for line in output.lines() {
             if counted.line(line) {
@@ -185,8 +178,6 @@ mod tests {
     }
 
     const TWO_BINARIES: &str = "\
-     Running unittests src/lib.rs (target/debug/deps/one-0123abcd)
-
 running 3 tests
 test a ... ok
 test b ... ok

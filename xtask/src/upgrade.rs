@@ -9,7 +9,7 @@ use lexopt::Arg::Long;
 use lexopt::ValueExt;
 
 use crate::processes::{self, Process};
-use crate::workspace;
+use crate::{test_programs, workspace};
 
 /// The commit of the last release, which must be updated with each release.
 const RELEASED: &str = "35e534df";
@@ -34,8 +34,8 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         }
         None => build(&root, &commit)?,
     };
-    let mut test = workspace::cargo(&root, &["test", "-p", "bramah", "--test", "it"]);
-    test.args(["--", "real::upgrade", "--nocapture"]).env("BRAMAH_OLD_PROGRAM", program);
+    let mut test = test_programs::build(&root)?.program("bramah/it")?.command();
+    test.args(["real::upgrade", "--nocapture"]).env("BRAMAH_OLD_PROGRAM", program);
     Ok(if succeeds(test)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use super::usage::Usage;
+use crate::ports::free_address;
 use crate::processes::{Output, Process};
 
 pub(crate) const REPLICAS: usize = 3;
@@ -228,17 +229,8 @@ fn last_lines(file: &Path, count: usize) -> String {
     format!("\n{}:\n  {last}", file.file_name().unwrap_or_default().to_string_lossy())
 }
 
-/// Two free ports for each replica. The sockets stay open until all ports are chosen, so that the ports
-/// differ.
 fn free_members() -> Result<Vec<Member>> {
-    let mut held = Vec::new();
-    let mut address = || -> Result<String> {
-        let listener = TcpListener::bind("127.0.0.1:0").context("no free port")?;
-        let address = listener.local_addr()?.to_string();
-        held.push(listener);
-        Ok(address)
-    };
-    (0..REPLICAS).map(|_| Ok(Member { clients: address()?, peers: address()? })).collect()
+    (0..REPLICAS).map(|_| Ok(Member { clients: free_address()?, peers: free_address()? })).collect()
 }
 
 #[cfg(test)]
@@ -256,15 +248,5 @@ mod tests {
         assert!(!agree(&[status(true, Some("1")), status(false, Some("1")), status(false, Some("2"))]));
         assert!(!agree(&[status(true, Some("1")), status(true, Some("1")), status(false, Some("1"))]));
         assert!(!agree(&[status(false, Some("1")), status(false, Some("1")), status(false, Some("1"))]));
-    }
-
-    #[test]
-    fn chosen_ports_differ() {
-        let members = free_members().unwrap();
-        let mut all: Vec<&str> =
-            members.iter().flat_map(|member| [&*member.clients, &*member.peers]).collect();
-        all.sort_unstable();
-        all.dedup();
-        assert_eq!(all.len(), 2 * REPLICAS);
     }
 }

@@ -16,8 +16,9 @@ use serde_json::json;
 
 use super::bramah::Bramah;
 use super::load::median;
-use super::proxy::{free_address, other_cores, pinned};
+use super::proxy::{other_cores, pinned};
 use super::{Scratch, debian};
+use crate::ports::free_address;
 use crate::processes::{self, Output, Process};
 use crate::workspace;
 

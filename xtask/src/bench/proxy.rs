@@ -23,6 +23,7 @@ use self::loads::{LOADS, Load};
 use self::report::Results;
 use super::Scratch;
 use super::bramah::Bramah;
+use crate::ports::free_address;
 use crate::processes::{self, Output, Process};
 use crate::workspace;
 
@@ -177,11 +178,6 @@ pub(super) fn other_cores() -> Result<String> {
         2 => Ok("1".into()),
         cores => Ok(format!("1-{}", cores - 1)),
     }
-}
-
-pub(super) fn free_address() -> Result<String> {
-    let listener = TcpListener::bind("127.0.0.1:0").context("no free port")?;
-    Ok(listener.local_addr()?.to_string())
 }
 
 fn wait_until_listening(process: &Process, address: &str) -> Result<()> {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::programs::{self, free_addresses, isolated, port, within};
+use super::programs::{self, isolated, port, within};
 use super::setting::{Setting, on_path};
 use super::tally::{Missing, Tally};
 use crate::http;
+use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
 
 /// `/skydns/test/shop/web` in base64, and two values for it: `{"host":"192.0.2.1"}` and `{"host":"192.0.2.2"}`.

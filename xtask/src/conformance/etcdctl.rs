@@ -4,10 +4,11 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::control::{Control, Running, contains};
-use super::programs::{free_addresses, read, within};
+use super::programs::{read, within};
 use super::setting::Setting;
 use super::stores::Cluster;
 use super::tally::{LeftOut, Tally};
+use crate::ports::free_addresses;
 
 const LEFT_OUT: LeftOut = &[
     ("member promote", "needs a new member that runs, which Bramah and etcd start in different ways"),

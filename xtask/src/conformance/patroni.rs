@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use super::programs::{self, free_addresses, isolated, port, within};
+use super::programs::{self, isolated, port, within};
 use super::setting::Setting;
 use super::stores::Cluster;
 use super::tally::{Missing, Tally};
 use crate::http;
+use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
 
 /// The shortest time that Patroni accepts for the lease of a primary.

@@ -3,20 +3,14 @@
 use std::env;
 use std::ffi::OsStr;
 use std::fs;
-use std::net::{TcpListener, UdpSocket};
-use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::processes::{Output, Process};
-
-/// Below the ports of the other tests, and those that the kernel gives to outgoing connections.
-const PORTS: Range<u16> = 10_300..11_000;
 
 /// A command without the variables of the user, which could name a proxy, another cluster or settings of a replica.
 pub(super) fn isolated(program: impl AsRef<OsStr>, folder: &Path) -> Command {
@@ -58,22 +52,6 @@ pub(super) fn within<T>(seconds: u64, mut attempt: impl FnMut() -> Result<T>) ->
         }
         pause = (pause * 3 / 2).min(Duration::from_secs(1));
     }
-}
-
-/// Addresses on loopback that stay free until a server binds them, and while it is down.
-pub(super) fn free_addresses(count: usize) -> Result<Vec<String>> {
-    // Holding the UDP port of the same number keeps later calls and other runs from choosing it.
-    static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
-    let claim = |port: u16| {
-        let address = format!("127.0.0.1:{port}");
-        let socket = UdpSocket::bind(&address).ok()?;
-        TcpListener::bind(&address).ok()?;
-        CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(socket);
-        Some(address)
-    };
-    let addresses: Vec<String> = PORTS.filter_map(claim).take(count).collect();
-    ensure!(addresses.len() == count, "too few free ports in {PORTS:?}");
-    Ok(addresses)
 }
 
 pub(super) fn port(address: &str) -> &str {

@@ -6,10 +6,11 @@ use anyhow::{Result, bail, ensure};
 
 use super::control::Control;
 use super::etcdctl::{KEYS, Script, play};
-use super::programs::{self, free_addresses, isolated, within};
+use super::programs::{self, isolated, within};
 use super::setting::Setting;
 use super::stores::{Member, Store};
 use super::tally::{Missing, Tally};
+use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
 
 const ENABLE_AUTH: Script = &[

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::programs::{free_addresses, isolated, within};
+use super::programs::{isolated, within};
 use crate::http;
+use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
 
 /// A program that serves etcd's protocol.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use crate::ports::free_address;
 use crate::processes::{Output, Process};
 
 /// The job that scrapes the replicas.
@@ -33,7 +34,7 @@ impl Prometheus {
             "scrape_configs": [{ "job_name": JOB, "static_configs": [{ "targets": targets }] }],
         });
         fs::write(folder.join("prometheus.yml"), configuration.to_string())?;
-        let address = TcpListener::bind("127.0.0.1:0").context("no free port")?.local_addr()?;
+        let address = free_address()?.parse()?;
         let mut command = Command::new("prometheus");
         command.current_dir(folder).args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
         command.arg(format!("--web.listen-address={address}"));

@@ -30,7 +30,7 @@ const DEFAULT_SEEDS: u64 = 16;
 /// Number of seeds in `cargo xtask test`, besides those that once failed. They are always the same, so that the result is the
 /// same each time.
 const FIXED_SEEDS: u64 = 3;
-/// How many of the seeds that once failed are in `cargo xtask test`. All of them take too long without optimisation.
+/// How many of the seeds that once failed are in `cargo xtask test` without `--full`.
 const NEWEST_FOUND_SEEDS: usize = 4;
 /// Seeds that run twice, to check that both runs are the same.
 const REPEATED_SEEDS: [u64; 1] = [2];
@@ -120,11 +120,12 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     Ok(if total.failed.is_empty() && blind.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The part for `cargo xtask test`: the newest seeds that once failed, and fixed seeds. Returns the number of passed
+/// The part for `cargo xtask test`: fixed seeds, and the newest or all seeds that once failed. Returns the number of passed
 /// checks, and the failures.
-pub(crate) fn fixed_share(root: &Path, program: &Path) -> Result<(u64, Vec<String>)> {
+pub(crate) fn fixed_share(root: &Path, program: &Path, all_found: bool) -> Result<(u64, Vec<String>)> {
     let jobs = thread::available_parallelism()?.get();
-    let mut seeds: Vec<u64> = found(root)?.into_iter().rev().take(NEWEST_FOUND_SEEDS).collect();
+    let count = if all_found { usize::MAX } else { NEWEST_FOUND_SEEDS };
+    let mut seeds: Vec<u64> = found(root)?.into_iter().rev().take(count).collect();
     seeds.extend(1..=FIXED_SEEDS);
     seeds.sort_unstable();
     seeds.dedup();

@@ -20,6 +20,11 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("server", &["cell", "dns", "etcd", "machine", "metrics", "wire"], &["client", "fuzz"]),
     ("sim", &["cell", "client", "etcd", "machine", "server", "wire"], &[]),
     ("bramah", &["client", "etcd", "proxy", "server"], &["fuzz", "sim"]),
+    (
+        "released",
+        &["balance", "cell", "client", "dns", "etcd", "machine", "metrics", "proxy", "server", "wire"],
+        &[],
+    ),
     // xtask tests a workspace that does not compile, so it must compile without the other crates.
     ("xtask", &[], &[]),
 ];

@@ -17,7 +17,7 @@ use anyhow::{Context, Result};
 
 use crate::{no_more, workspace};
 
-/// Folders that are not checked.
+/// Folders that are not checked. In a work tree, `.git` is a file.
 const SKIPPED: &[&str] = &["node_modules", ".git", "target"];
 
 /// Generated Rust code, which is not checked.
@@ -68,7 +68,10 @@ fn text_files(root: &Path) -> Result<Vec<TextFile>> {
         for entry in entries {
             let entry = entry?;
             let kind = entry.file_type()?;
-            if kind.is_dir() && !SKIPPED.iter().any(|skipped| entry.file_name() == *skipped) {
+            if SKIPPED.iter().any(|skipped| entry.file_name() == *skipped) {
+                continue;
+            }
+            if kind.is_dir() {
                 folders.push(entry.path());
             } else if kind.is_file() {
                 files.extend(text_file(root, entry.path())?);

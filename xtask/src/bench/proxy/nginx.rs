@@ -9,7 +9,8 @@ use anyhow::{Context, Result};
 use super::super::debian;
 use super::datagrams::Echoes;
 use super::loads::Load;
-use super::{PROXY_CORE, free_address, pinned, wait_until_listening};
+use super::{PROXY_CORE, pinned, wait_until_listening};
+use crate::ports::free_address;
 use crate::processes::{Output, Process};
 
 /// The path in Debian's package, which is not in the PATH of users.
