@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bramah_client::transport::ReservedPorts;
 use bramah_client::{Client, Error, Route};
 use bramah_server::{Member, Server, ServerConfig, Tuning};
-use tokio::net::TcpSocket;
 
 const INCREMENTS_A_NODE: i64 = 1_000;
 
@@ -15,10 +15,10 @@ const INCREMENTS_A_NODE: i64 = 1_000;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Each replica gets the addresses of all members, and a folder for its copy of the counter.
     let folder = tempfile::tempdir()?;
-    let mut reserved = Vec::new();
-    let mut address = || reserve_address(&mut reserved);
-    let mut member = || std::io::Result::Ok(Member { peer_address: address()?, client_address: address()? });
-    let members = [(1, member()?), (2, member()?), (3, member()?)];
+    let ports = ReservedPorts::new(6)?;
+    let free = ports.addresses();
+    let member = |n: usize| Member { peer_address: free[n].clone(), client_address: free[n + 3].clone() };
+    let members = [(1, member(0)), (2, member(1)), (3, member(2))];
     let mut nodes = Vec::new();
     for (id, own) in members.clone() {
         let node = Server::start(ServerConfig {
@@ -123,15 +123,4 @@ async fn campaign(addresses: Vec<String>, number: u64, elected: tokio::sync::mps
     if let Err(error) = leading.await {
         println!("worker {number}: {error}");
     }
-}
-
-/// An unused address. While its socket is in `reserved`, the system assigns it to nobody else, but a replica can
-/// listen on it.
-fn reserve_address(reserved: &mut Vec<TcpSocket>) -> std::io::Result<String> {
-    let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(([127, 0, 0, 1], 0).into())?;
-    let address = socket.local_addr()?;
-    reserved.push(socket);
-    Ok(address.to_string())
 }

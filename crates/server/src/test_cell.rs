@@ -1,15 +1,10 @@
 //! A complete cell for the tests of applications.
 
-use std::net::TcpListener;
-
 use bramah_cell::{Member, ReplicaId, StartError, Tuning};
+use bramah_wire::transport::ReservedPorts;
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 
 use crate::server::{Server, ServerConfig};
-
-/// How many times another program may take a port between its choice and its use.
-const TRIES: usize = 5;
 
 /// A cell in this process, with its own ports on loopback and a temporary folder, for tests of programs that
 /// use a cell. Dropping it stops it, and blocks for that time.
@@ -27,6 +22,7 @@ pub struct TestCell {
     // This field comes before the folder, so that the replicas end before the folder is removed.
     replicas: Vec<Replica>,
     _folder: TempDir,
+    _ports: Vec<ReservedPorts>,
 }
 
 #[derive(Debug)]
@@ -34,8 +30,6 @@ struct Replica {
     config: ServerConfig,
     /// `None` after `kill`.
     server: Option<Server>,
-    /// Bound to its ports while it is down, so that the system gives these to nobody else.
-    reserved: Vec<TcpSocket>,
 }
 
 impl Drop for Replica {
@@ -55,18 +49,13 @@ impl TestCell {
     /// As for [`Server::start`]. Returns [`StartError::Config`] if there is no temporary folder or free port, or if
     /// `replicas` is 0.
     pub async fn start(replicas: u64) -> Result<Self, StartError> {
-        let mut tries = 0;
-        loop {
-            match Self::try_start(replicas).await {
-                Err(StartError::Listen { .. }) if tries < TRIES => tries += 1,
-                started => return started,
-            }
+        if replicas == 0 {
+            return Err(StartError::Config("a test cell needs at least one replica".into()));
         }
-    }
-
-    async fn try_start(count: u64) -> Result<Self, StartError> {
         let folder = tempfile::tempdir().map_err(|error| unusable("a temporary folder", &error))?;
-        let members = members(count)?;
+        let ports = (0..replicas).map(|_| ReservedPorts::new(2)).collect::<Result<Vec<_>, _>>();
+        let ports = ports.map_err(|error| unusable("free ports", &error))?;
+        let members: Vec<_> = (1..=replicas).zip(ports.iter().map(member)).collect();
         let mut replicas = Vec::new();
         for (replica, own) in &members {
             let config = ServerConfig {
@@ -85,9 +74,9 @@ impl TestCell {
                 tuning: Tuning::default(),
             };
             let server = Some(Server::start(config.clone()).await?);
-            replicas.push(Replica { config, server, reserved: Vec::new() });
+            replicas.push(Replica { config, server });
         }
-        Ok(Self { replicas, _folder: folder })
+        Ok(Self { replicas, _folder: folder, _ports: ports })
     }
 
     /// The client addresses of all replicas, including killed ones, beginning with replica 1.
@@ -102,8 +91,6 @@ impl TestCell {
             && let Some(server) = replica.server.take()
         {
             server.kill().await;
-            let addresses = [&replica.config.clients_listen, &replica.config.peers_listen];
-            replica.reserved = addresses.into_iter().filter_map(|address| reserve(address)).collect();
         }
     }
 
@@ -117,7 +104,6 @@ impl TestCell {
         };
         if replica.server.is_none() {
             replica.server = Some(Server::start(replica.config.clone()).await?);
-            replica.reserved.clear();
         }
         Ok(())
     }
@@ -136,27 +122,9 @@ impl TestCell {
     }
 }
 
-fn members(count: u64) -> Result<Vec<(ReplicaId, Member)>, StartError> {
-    if count == 0 {
-        return Err(StartError::Config("a test cell needs at least one replica".into()));
-    }
-    // All sockets stay open until all ports are chosen, so that the ports differ.
-    let ports = (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0"));
-    let addresses = ports.collect::<std::io::Result<Vec<_>>>().and_then(|ports| {
-        ports.iter().map(|port| Ok(port.local_addr()?.to_string())).collect::<std::io::Result<Vec<_>>>()
-    });
-    let addresses = addresses.map_err(|error| unusable("free ports", &error))?;
-    let member = |pair: &[String]| Member { peer_address: pair[0].clone(), client_address: pair[1].clone() };
-    Ok((1..=count).zip(addresses.chunks_exact(2).map(member)).collect())
-}
-
-/// The socket does not listen, so connections are refused.
-fn reserve(address: &str) -> Option<TcpSocket> {
-    let socket = TcpSocket::new_v4().ok()?;
-    // Closed connections of the replica may still have the port.
-    socket.set_reuseaddr(true).ok()?;
-    socket.bind(address.parse().ok()?).ok()?;
-    Some(socket)
+fn member(ports: &ReservedPorts) -> Member {
+    let addresses = ports.addresses();
+    Member { peer_address: addresses[0].clone(), client_address: addresses[1].clone() }
 }
 
 fn unusable(what: &str, error: &std::io::Error) -> StartError {

@@ -1,6 +1,7 @@
 //! The network abstraction. The binary uses [`Tcp`], and a simulation provides its own [`Transport`].
 
 mod happy_eyeballs;
+mod reserved_ports;
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -21,6 +22,7 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 use tonic::transport::{Channel, Endpoint, Error, Uri};
 
 pub use self::happy_eyeballs::first_success;
+pub use self::reserved_ports::ReservedPorts;
 
 /// The response of a TLS-only port to a plain-text request.
 pub const TLS_ONLY: &str =
@@ -77,6 +79,7 @@ pub trait Listener: Send + 'static {
 }
 
 /// A connection that a [`Listener`] has accepted.
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Accepted {
     /// The connection.
     pub stream: Box<dyn Stream>,
@@ -95,6 +98,7 @@ impl fmt::Debug for Accepted {
 /// What the connection reveals about the caller. Services find it in the extensions of requests from
 /// [`incoming_callers`].
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Caller {
     /// The remote address.
     pub remote: SocketAddr,
@@ -104,6 +108,7 @@ pub struct Caller {
 
 /// The operating system's TCP stack. It sets TCP_NODELAY, without which responses can be delayed by 40 ms.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Tcp;
 
 impl Tcp {
@@ -158,6 +163,7 @@ impl Listener for TcpListener {
 
 /// The timeouts of a [`channel`] for connecting, and for noticing that the other side is gone.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Timeouts {
     /// Timeout for connecting.
     pub connect: Duration,

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use bramah_client::transport::ReservedPorts;
 use bramah_client::{ClientBuilder, ReplicaStatus};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 
 use crate::cli::ClientTls;
 use crate::command::cert::LocalFiles;
@@ -36,7 +36,7 @@ pub struct LocalCell {
     keep: bool,
     /// `None`: connections are in plain text.
     tls: Option<LocalFiles>,
-    _reserved_ports: Vec<TcpSocket>,
+    _reserved_ports: ReservedPorts,
 }
 
 struct Replica {
@@ -109,12 +109,12 @@ impl LocalCell {
         let files = || LocalFiles::create(&folder.path().join("tls"), CELL);
         let tls = tls.then(files).transpose();
         let tls = tls.map_err(|failure| CellError::Certificates(failure.message))?;
-        let (ports, sockets): (Vec<_>, _) = reserve_ports(2 * REPLICAS as usize)?.into_iter().unzip();
-        let address = |port: u16| format!("127.0.0.1:{port}");
-        let replicas = (1..=REPLICAS).zip(ports.chunks(2)).map(|(id, ports)| Replica {
+        let reserved = reserve_ports(2 * REPLICAS as u16)?;
+        let addresses = reserved.addresses();
+        let replicas = (1..=REPLICAS).zip(addresses.chunks(2)).map(|(id, pair)| Replica {
             id,
-            clients: address(ports[0]),
-            peers: address(ports[1]),
+            clients: pair[0].clone(),
+            peers: pair[1].clone(),
             process: None,
         });
         Ok(Self {
@@ -123,7 +123,7 @@ impl LocalCell {
             folder: Some(folder),
             keep,
             tls,
-            _reserved_ports: sockets,
+            _reserved_ports: reserved,
         })
     }
 
@@ -375,40 +375,9 @@ fn io(what: &str) -> impl FnOnce(std::io::Error) -> CellError {
 
 /// Different unused ports. Another program can take them at any time.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, CellError> {
-    Ok(reserve_ports(count)?.into_iter().map(|(port, _)| port).collect())
+    (0..count).map(|_| Ok(reserve_ports(1)?.ports().start)).collect()
 }
 
-/// Different unused ports, each with a socket that keeps other demos from choosing it, but lets a replica listen. They are
-/// below the range from which the kernel chooses ports for outgoing connections (32,768 and up by default), so that no
-/// connection takes the port of a killed replica, even after the demo has ended.
-fn reserve_ports(count: usize) -> Result<Vec<(u16, TcpSocket)>, CellError> {
-    const TRIES: usize = 1_000;
-    let candidates = (0..TRIES).map(|_| rand::random_range(12_000..32_000));
-    let reserved: Vec<_> =
-        candidates.filter_map(|port| Some((port, reserve(port).ok()?))).take(count).collect();
-    if reserved.len() < count {
-        return Err(io("find free ports on 127.0.0.1")(std::io::ErrorKind::AddrInUse.into()));
-    }
-    Ok(reserved)
-}
-
-fn reserve(port: u16) -> std::io::Result<TcpSocket> {
-    let socket = TcpSocket::new_v4()?;
-    socket.bind(([127, 0, 0, 1], port).into())?;
-    // Only now, or it would have been bound beside another reservation.
-    socket.set_reuseaddr(true)?;
-    Ok(socket)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reserved_port_serves_a_replica_but_no_other_demo() {
-        for (port, _socket) in reserve_ports(2).expect("free ports") {
-            assert!(reserve(port).is_err());
-            std::net::TcpListener::bind(("127.0.0.1", port)).expect("a replica can listen");
-        }
-    }
+fn reserve_ports(count: u16) -> Result<ReservedPorts, CellError> {
+    ReservedPorts::new(count).map_err(io("find free ports on 127.0.0.1"))
 }

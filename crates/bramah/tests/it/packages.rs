@@ -96,9 +96,7 @@ fn the_compose_file_starts_a_cell() {
 
         let volume = words(&service["volumes"])[0].strip_suffix(":/var/lib/bramah").expect("a volume");
         assert!(file["volumes"].as_object().expect("a table").contains_key(volume), "{volume}");
-        ports.push(
-            words(&service["ports"])[0].strip_suffix(":7501").expect("the port for clients").to_owned(),
-        );
+        ports.push(words(&service["ports"])[0].strip_suffix(":7501").expect("the client port").to_owned());
 
         let duration = |value: &Value| input::duration(value.as_str().expect("text")).expect("a duration");
         let health = &service["healthcheck"];

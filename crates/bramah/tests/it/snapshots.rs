@@ -191,10 +191,7 @@ fn a_cell_is_restored_by_its_settings_to_the_moment_before_a_deletion() {
 fn wrong_settings_end_a_replica_with_the_code_for_usage() {
     let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
     for (more, why) in [
-        (
-            &["--backup-to", "s3://my bucket", "--backup-endpoint", "http://127.0.0.1:9"][..],
-            "bucket name",
-        ),
+        (&["--backup-to", "s3://my bucket", "--backup-endpoint", "http://127.0.0.1:9"][..], "bucket name"),
         (&["--restore-until", "etcd:5"], "need `restore.from`"),
         (&["--tls-cert", "missing", "--tls-ca", "missing"], "missing"),
         (&["--audit-file", "/missing/audit.log"], "audit log"),

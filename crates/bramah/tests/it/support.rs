@@ -1,17 +1,15 @@
 //! Running the binary, and replicas that never outlive their test.
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
-use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use bramah_client::transport::ReservedPorts;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 
 /// The binary under test.
 pub(crate) const BRAMAH: &str = env!("CARGO_BIN_EXE_bramah");
@@ -137,44 +135,9 @@ pub(crate) fn json(output: &Output) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Between a test's choice of a port and its use, nobody listens there. So these are above the ports that the demo
-/// chooses, and above those that the kernel hands out by default.
-const PORTS: Range<u16> = 61_000..65_000;
-
-/// How many ports a process claims at once.
-const BLOCK: u16 = 50;
-
-/// The ports that this process has claimed and not yet given to a test.
-static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
-
-/// A block belongs to the process that listens on its first port, so that several runs can share a machine.
-fn claim_block() -> Range<u16> {
-    let claim = |first: u16| {
-        std::mem::forget(TcpListener::bind(("127.0.0.1", first)).ok()?);
-        Some(first + 1..first + BLOCK)
-    };
-    PORTS.step_by(BLOCK.into()).find_map(claim).expect("there are free ports")
-}
-
-/// The socket does not listen: a child that another test starts just now has a copy of it, and would block the port.
-fn is_free(port: u16) -> bool {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], port).into())).is_ok()
-}
-
 /// The first of so many consecutive free ports.
 fn consecutive_ports(count: u16) -> u16 {
-    let mut unused = UNUSED.lock().expect("there are free ports");
-    loop {
-        if unused.end - unused.start < count {
-            *unused = claim_block();
-        }
-        let first = unused.start;
-        unused.start += count;
-        if (first..unused.start).all(is_free) {
-            return first;
-        }
-    }
+    ReservedPorts::new(count).expect("there are free ports").keep().start
 }
 
 /// Free ports that no other test gets.

@@ -9,7 +9,7 @@ use bramah_cell::{
 use tokio::time::Instant;
 
 use crate::repair::{copy_folder, replace, write_much};
-use crate::trio::{LIMIT, Trio, add, hits, patient, small};
+use crate::trio::{LIMIT, Trio, add, free_member, hits, patient, small};
 
 fn ids<const COUNT: usize>(ids: [ReplicaId; COUNT]) -> BTreeSet<ReplicaId> {
     ids.into()
@@ -432,11 +432,7 @@ async fn a_removed_replica_that_comes_back_is_harmless() {
 async fn addresses_change() {
     let mut trio = Trio::start(Tuning::default()).await;
     for id in 1..=3 {
-        let ports = trio.free_ports(2);
-        let moved = Member {
-            peer_address: format!("127.0.0.1:{}", ports[0]),
-            client_address: format!("127.0.0.1:{}", ports[1]),
-        };
+        let moved = free_member();
         trio.kill(id).await;
         let at = trio.follower_id().await;
         change(trio.cell(at), Change::SetAddress { id, member: moved.clone() }).await.expect("two are there");
@@ -455,9 +451,8 @@ async fn addresses_change() {
     for id in 1..=3 {
         trio.kill(id).await;
     }
-    let ports = trio.free_ports(3);
-    for (member, port) in trio.members.iter_mut().zip(ports) {
-        member.1.peer_address = format!("127.0.0.1:{port}");
+    for (_, member) in &mut trio.members {
+        member.peer_address = free_member().peer_address;
     }
     for id in 1..=3 {
         trio.start_replica(id).await.expect("its folder is whole");

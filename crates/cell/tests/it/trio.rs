@@ -1,10 +1,8 @@
 //! Three replicas in one process, each on a runtime of its own, so that one can be killed like a process. Further ones
 //! can join them.
 
-use std::collections::BTreeSet;
-use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::disk::{Disk, RealDisk};
@@ -12,6 +10,7 @@ use bramah_cell::{
     Cell, CellConfig, Leadership, LogOptions, Member, ReplicaId, StartError, Tuning, WallClock, World,
 };
 use bramah_machine::{Command, Identity, Increment, Outcome, Path, Request};
+use bramah_wire::transport::ReservedPorts;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
@@ -47,29 +46,14 @@ pub(crate) struct Trio {
     replicas: Vec<Option<Replica>>,
     cables: [Cable; MOST as usize],
     disks: [Arc<dyn Disk>; MOST as usize],
-    claims: Vec<UdpSocket>,
 }
 
-/// Ports that nobody listens on now, and that no other test gets. They are below the range from which the kernel chooses
-/// ports for outgoing connections: one of those could take the port of a replica that is down. Another run of these tests
-/// leaves a port alone while `claims` holds the UDP port of the same number.
-fn free_ports(count: usize, claims: &mut Vec<UdpSocket>) -> Vec<u16> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let mut given = GIVEN.lock().expect("nothing panics here");
-    let mut ports = Vec::new();
-    while ports.len() < count {
-        // Even ones: the next one is the address for clients.
-        let port = 12_000 + rand::random::<u16>() % 10_000 * 2;
-        // The probe comes last: it would keep a replica from listening on a port that is its own.
-        if given.insert(port)
-            && let Ok(claim) = UdpSocket::bind(("127.0.0.1", port))
-            && TcpListener::bind(("127.0.0.1", port)).is_ok()
-        {
-            claims.push(claim);
-            ports.push(port);
-        }
-    }
-    ports
+/// Addresses that nobody listens on now, and that no other test gets.
+pub(crate) fn free_member() -> Member {
+    let ports = ReservedPorts::new(2).expect("there are free ports").keep();
+    let [peer_address, client_address] =
+        [ports.start, ports.start + 1].map(|port| format!("127.0.0.1:{port}"));
+    Member { peer_address, client_address }
 }
 
 /// For tests that count elections: a follower waits for 2 s, so that a busy machine causes none.
@@ -139,25 +123,12 @@ impl Trio {
     /// With no replica started yet.
     pub(crate) fn of_none(tuning: Tuning) -> Trio {
         show_logs();
-        let mut claims = Vec::new();
-        let mut members: Vec<_> = free_ports(MOST as usize, &mut claims)
-            .into_iter()
-            .zip(1..)
-            .map(|(port, id)| {
-                let peer_address = format!("127.0.0.1:{port}");
-                (id, Member { peer_address, client_address: format!("127.0.0.1:{}", port ^ 1) })
-            })
-            .collect();
+        let mut members: Vec<_> = (1..=MOST).map(|id| (id, free_member())).collect();
         let folder = tempfile::tempdir().expect("a temporary folder");
         let spares = members.split_off(3);
         let replicas = (0..MOST).map(|_| None).collect();
         let disks = std::array::from_fn(|_| Arc::new(RealDisk) as Arc<dyn Disk>);
-        Trio { folder, members, spares, tuning, replicas, cables: Default::default(), disks, claims }
-    }
-
-    /// Further ports, for replicas that move.
-    pub(crate) fn free_ports(&mut self, count: usize) -> Vec<u16> {
-        free_ports(count, &mut self.claims)
+        Trio { folder, members, spares, tuning, replicas, cables: Default::default(), disks }
     }
 
     /// Where a replica is.

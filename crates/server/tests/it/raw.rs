@@ -1,16 +1,15 @@
 //! A client without any cleverness: what the tests send is what travels.
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bramah_client::{Client, Error, ReplicaStatus};
 use bramah_server::{Member, Server, ServerConfig, ServerOptions, Tuning};
+use bramah_wire::transport::ReservedPorts;
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
-use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -105,7 +104,7 @@ pub(crate) async fn three_with(change: impl Fn(&mut ServerConfig)) -> Vec<Alone>
         replicas.push(Alone { server, _folder: folder });
     }
     // If a member answers the first leader too late, the cell serves at its oldest version until the next attempt.
-    eventually("the version of the cell is raised", async || {
+    eventually("the cell version is raised", async || {
         let mut all = replicas.iter().map(|replica| replica.server.status());
         all.all(|status| status.version == status.newest_version).then_some(())
     })
@@ -158,24 +157,9 @@ pub(crate) fn member() -> Member {
     Member { peer_address: address(), client_address: address() }
 }
 
-/// A port that nobody listens on now, and that no other test gets. It is below the range from which the kernel chooses
-/// ports for outgoing connections: one of those could take it before the replica does.
+/// A port that nobody listens on now, and that no other test gets.
 pub(crate) fn free_port() -> u16 {
-    const FIRST: u32 = 12_000;
-    const COUNT: u32 = 20_000;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        // Other test programs may run at the same time.
-        let next = std::process::id().wrapping_mul(101).wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed));
-        let port = (FIRST + next % COUNT) as u16;
-        // The probe does not listen: a child process that inherits it for a moment must not block the port.
-        let probe = TcpSocket::new_v4().expect("a socket");
-        if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
-            // Only now, or it would have been bound to a port that a demo has reserved.
-            probe.set_reuseaddr(true).expect("every socket has this option");
-            return port;
-        }
-    }
+    ReservedPorts::new(1).expect("there are free ports").keep().start
 }
 
 impl Alone {
