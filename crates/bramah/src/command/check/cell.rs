@@ -91,6 +91,7 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
         }
     }
     let same_cell = statuses.iter().filter(|status| status.cell == settings.cell);
+    findings.extend(same_cell.clone().filter_map(|status| backups_differ(settings, status)));
     if let Some(newest) = same_cell.clone().max_by_key(|status| status.applied_index) {
         let other = same_cell.clone().find(|status| status.cell_id != newest.cell_id);
         findings.extend(other.map(|other| {
@@ -129,6 +130,19 @@ fn same(settings: &Settings, times: &ElectionTimes) -> bool {
     let ours = [settings.heartbeat, settings.election_min, settings.election_max];
     let theirs = [times.heartbeat_us, times.election_min_us, times.election_max_us];
     ours == theirs.map(Duration::from_micros)
+}
+
+/// Only the leader makes backups, so they stop while a replica without `backup.to` leads.
+fn backups_differ(settings: &Settings, status: &ReplicaStatus) -> Option<Finding> {
+    let problem = match (settings.backups.is_some(), status.scheduled_backups.is_some()) {
+        _ if status.replica == settings.replica => return None,
+        (true, false) => {
+            format!("replica {} has no `backup.to`, so backups stop while it leads", status.replica)
+        }
+        (false, true) => format!("replica {} has `backup.to`, but this replica does not", status.replica),
+        _ => return None,
+    };
+    Some(Finding::warn("settings of others", problem, "use the same `backup` settings on all replicas"))
 }
 
 /// Whether the cell sends others to where this replica is.
@@ -205,6 +219,18 @@ mod tests {
         (own.warnings, other.warnings) = (vec![warning.clone()], vec![warning]);
         let found = warnings(&settings_of(""), &[&own, &other]);
         assert_eq!((found.len(), found[0].found.as_str()), (1, "replica 2: it expires"));
+    }
+
+    #[test]
+    fn backups_must_be_scheduled_on_all_replicas_or_none() {
+        let (without, mut with) = (status_of(2), status_of(2));
+        with.scheduled_backups = Some(bramah_client::ScheduledBackups::default());
+        let judged = |more: &str, status| settings(&settings_of(more), &[status])[0].verdict;
+        let backups = "[backup]\nto = \"backups\"";
+        assert_eq!(
+            [judged(backups, &with), judged(backups, &without), judged("", &with)],
+            [Pass, Warn, Warn]
+        );
     }
 
     #[test]
