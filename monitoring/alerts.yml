@@ -167,7 +167,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The archive of the log is {{ $value | humanizeDuration }} behind, as {{ $labels.instance }} sees it"
+          summary: "The log archive is {{ $value | humanizeDuration }} behind, as {{ $labels.instance }} sees it"
           runbook: docs/monitoring.md#bramaharchivebehind
 
       - alert: BramahTwoCells

@@ -46,7 +46,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: bramah
 ---
-# Without TLS, replicas do not authenticate each other, so nobody else may reach their port for peers.
+# Without TLS, replicas do not authenticate each other, so nobody else may reach their peer port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -383,7 +383,7 @@ pub struct DevArgs {
     /// higher
     #[arg(long, default_value_t = 7501, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pub port_base: u16,
-    /// File with the key that verifies client tokens, from `bramah token key`; without it all clients are anonymous
+    /// File with the key that verifies client tokens, from `bramah token key`; without it, tokens are rejected
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub token_key_file: Option<PathBuf>,
     /// Use TLS, with certificates that are created in the data folder

@@ -99,9 +99,9 @@ podDisruptionBudget:
   enabled: true
 
 networkPolicy:
-  # Only replicas may reach the port for peers.
+  # Only replicas may reach the peer port.
   enabled: true
-  # Who may reach the port for clients, as in `from` of a NetworkPolicy. Include Prometheus. Empty: everybody.
+  # Who may reach the client port, as in `from` of a NetworkPolicy. Include Prometheus. Empty: everybody.
   clientsFrom: []
   # Further rules, for ports that extraEnv opens.
   extraIngress: []

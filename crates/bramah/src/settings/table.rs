@@ -298,7 +298,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "token_key_file",
         kind: Kind::Path,
-        default: Default::Derived("all clients are anonymous"),
+        default: Default::Derived("tokens are rejected"),
         help: "File with the key that verifies client tokens: at least 32 random bytes, identical on every replica. The file must be readable only by its owner (chmod 600). If root owns it, it may also be group-readable, as Kubernetes secrets are. Without a key, tokens are rejected",
     },
     Setting {

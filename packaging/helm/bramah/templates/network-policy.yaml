@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled -}}
-# Without TLS, replicas do not authenticate each other, so nobody else may reach their port for peers.
+# Without TLS, replicas do not authenticate each other, so nobody else may reach their peer port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
