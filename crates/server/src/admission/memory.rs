@@ -30,6 +30,9 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The streams of a connection produce no more while its unsent responses take one part in this many of the budget.
 const UNSENT_PART: usize = 8;
 
+/// The watches of a connection leave one part in this many of the budget for the messages of their streams.
+const MESSAGES_PART: usize = 32;
+
 /// Lasting memory counts as one part in this many when a connection has to close.
 const LASTING_PART: usize = 16;
 
@@ -302,8 +305,7 @@ impl Charge {
         let lasting = if self.is_lasting { usage.lasting - self.bytes + bytes } else { usage.lasting };
         let needed = held.saturating_sub(OWN_BYTES).next_multiple_of(STEP_BYTES);
         let share = account.budget.limit / 2;
-        // Watches leave room for the messages of their streams.
-        let is_crowding = self.is_lasting && lasting > share - account.budget.limit / UNSENT_PART / 4;
+        let is_crowding = self.is_lasting && lasting > share - account.budget.limit / MESSAGES_PART;
         if bytes > self.bytes && need != Need::Taken && (needed > share || is_crowding) {
             return Err(NoMemory);
         }
