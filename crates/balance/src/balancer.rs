@@ -18,6 +18,7 @@ use crate::{
 
 /// Balancer settings.
 #[derive(Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Settings {
     /// The policy. By default [`default_policy`](crate::default_policy) for the number of instances.
     pub policy: Box<dyn Policy>,

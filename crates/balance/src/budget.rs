@@ -8,6 +8,7 @@ use crate::Time;
 
 /// How many retries a budget allows. The defaults match Finagle.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct BudgetSettings {
     /// Retries allowed per call. Default: 0.2.
     pub per_call: f64,

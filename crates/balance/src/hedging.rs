@@ -7,6 +7,7 @@ use crate::{BudgetSettings, RetryBudget, Time};
 
 /// When to send a hedged request.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct HedgeSettings {
     /// Hedge a call once its latency exceeds this quantile. Default: 0.95.
     pub quantile: f64,

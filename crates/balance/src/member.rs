@@ -9,6 +9,7 @@ use crate::{SlowStart, Time};
 
 /// The description of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Instance {
     /// Its name, unique in the set. Consistent hashing uses it.
     pub id: Arc<str>,
@@ -63,6 +64,7 @@ impl Instance {
 
 /// How a call ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Outcome {
     /// The call got a response that does not indicate an instance fault.
     Success,
@@ -74,6 +76,7 @@ pub enum Outcome {
 
 /// How the load of an instance is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct LoadSettings {
     /// Without samples, the average latency decays to 1/e in this time. The default is 10 s, as in Finagle.
     pub latency_decay: Duration,

@@ -11,6 +11,7 @@ use crate::{Member, Time};
 /// row lasts n times as long as [`ejection`](Self::ejection); each interval without an ejection reduces n by
 /// one.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct OutlierSettings {
     /// Number of consecutive failures after which an instance is ejected immediately. 0 disables this check.
     /// Default: 5.

@@ -6,6 +6,7 @@ use crate::{RandomSource, RetryBudget, Time};
 
 /// Settings for retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct TrySettings {
     /// Maximum number of attempts, including the first. Default: 3.
     pub tries: u32,
@@ -43,6 +44,7 @@ pub struct RetryState {
 
 /// When to retry a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Retry {
     /// Begin the try at this time.
     pub begin: Time,
@@ -52,6 +54,7 @@ pub struct Retry {
 
 /// Why a call is not retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum GiveUp {
     /// The call has used all its attempts.
     #[error("all {tries} attempts of the call failed; see the last error")]

@@ -10,6 +10,7 @@ use crate::Time;
 /// instance counts for `max(least_share, a^(1/aggression))` of its weight. As in Envoy, consistent hashing
 /// has no slow start, because its keys would move twice.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SlowStart {
     /// The duration. Zero: an instance has its full share immediately.
     pub window: Duration,

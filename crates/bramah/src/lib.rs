@@ -1,5 +1,7 @@
 //! The `bramah` binary: the replica, the commands and the demo. It is a library only for its tests.
 
+#![allow(clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "no other program uses this library")]
+
 pub mod input;
 mod numbers;
 pub mod output;

@@ -15,6 +15,7 @@ use crate::storage::log::LogOptions;
 
 /// The parts of the outside world that a replica uses. A simulation replaces them.
 #[derive(Clone)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct World {
     /// File access.
     pub disk: Arc<dyn Disk>,
@@ -26,6 +27,7 @@ pub struct World {
 
 /// The settings of one replica.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct CellConfig {
     /// The cell's name, the `<cell>` of `/ls/<cell>/…`.
     pub cell: String,
@@ -55,6 +57,7 @@ pub struct CellConfig {
 /// Timeouts and size limits. The election timeouts are minimums: they grow with the round-trip time of each
 /// link.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Tuning {
     /// How often the leader sends heartbeats.
     pub heartbeat: Duration,

@@ -11,6 +11,7 @@ pub type ReplicaId = u64;
 
 /// A member of the cell and its addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Member {
     /// The peer address, as `host:port`.
     pub peer_address: String,
@@ -38,6 +39,7 @@ pub type Members = Vec<(ReplicaId, Member, bool)>;
 /// The content of a log entry: an encoded `bramah_machine::Batch`. The log and the network pass it on without
 /// decoding it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct EncodedBatch(pub Bytes);
 
 impl fmt::Display for EncodedBatch {
@@ -51,6 +53,7 @@ pub type Applied = Vec<Outcome>;
 
 openraft::declare_raft_types!(
     /// The cell's instance of openraft.
+    #[allow(clippy::exhaustive_structs, reason = "released")]
     pub TypeConfig:
         D = EncodedBatch,
         R = Applied,

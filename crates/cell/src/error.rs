@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Why a request has no outcome, or why a read barrier failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum ProposeError {
     /// Too many requests are waiting already.
     #[error("overloaded: {waiting} requests are waiting at this replica; try again in {retry_after_ms} ms")]
@@ -107,6 +108,7 @@ impl ProposeError {
 
 /// Why a replica could not start.
 #[derive(Debug, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum StartError {
     /// The settings contradict each other.
     #[error("{0}")]

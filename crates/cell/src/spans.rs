@@ -16,6 +16,7 @@ pub const MAX_WAITING_SPANS: usize = 8_192;
 
 /// Which side of a call a span describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum SpanKind {
     /// Work within a replica.
     Internal,
@@ -27,6 +28,7 @@ pub enum SpanKind {
 
 /// The value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum SpanValue {
     /// A string.
     Text(String),
@@ -36,6 +38,7 @@ pub enum SpanValue {
 
 /// A span that has ended.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Span {
     /// The trace, and the span itself.
     pub context: TraceContext,
@@ -78,6 +81,7 @@ pub struct OpenSpan {
 
 /// What an exporter takes from a recorder.
 #[derive(Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct EndedSpans {
     /// The spans, in the order in which they ended.
     pub spans: Vec<Span>,

@@ -8,6 +8,7 @@ use crate::raft::Leadership;
 
 /// A replica's view of itself and of its cell.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Status {
     /// The cell's name.
     pub cell: String,
@@ -58,6 +59,7 @@ pub struct Status {
 
 /// A digest of the state after an entry was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Digest {
     /// Index of the last entry applied.
     pub index: u64,

@@ -103,6 +103,7 @@ impl From<v1::Stat> for Stat {
 /// The ACL names of a node. Each names a file in the cell's `/acl` directory that lists one principal per
 /// line. An empty name allows everyone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct AclNames {
     /// Who may read the node.
     pub read: String,

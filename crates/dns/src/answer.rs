@@ -28,6 +28,7 @@ const REFRESH_RETRY_EXPIRE: [u32; 3] = [3600, 600, 86_400];
 
 /// How a query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Transport {
     /// The query limits the size of the answer.
     Udp,
@@ -37,6 +38,7 @@ pub enum Transport {
 
 /// What to do with a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Reply {
     /// Send this many bytes of the buffer.
     Send(usize),

@@ -17,6 +17,7 @@ pub struct Name(Box<[u8]>);
 
 /// Why a text is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum NameError {
     /// A label is invalid.
     #[error("`{0}` cannot be part of a domain name: use 1 to 63 letters, digits, `-` or `_`")]

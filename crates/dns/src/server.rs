@@ -46,6 +46,7 @@ pub struct Server {
 
 /// Why the server cannot start.
 #[derive(Debug, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum StartError {
     /// A setting is wrong.
     #[error(transparent)]

@@ -12,6 +12,7 @@ const LONGEST_ZONE: usize = 88;
 
 /// All settings. [`Settings::new`] sets the defaults.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Settings {
     /// Addresses to listen on, over UDP and TCP. Port 0 chooses a port that is free for both. On a machine
     /// with several addresses, list them: a socket for all addresses may send an answer from another address
@@ -48,6 +49,7 @@ pub struct Settings {
 
 /// A name server of the zone.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct NameServer {
     /// Its label in the zone.
     pub label: String,
@@ -57,6 +59,7 @@ pub struct NameServer {
 
 /// The order of the records in an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Order {
     /// Each record comes first in turn.
     Rotated,
@@ -66,6 +69,7 @@ pub enum Order {
 
 /// The answer when no instance is healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum NoneHealthy {
     /// All instances: it is more likely that the health checks are wrong than that all instances have failed.
     All,
@@ -75,6 +79,7 @@ pub enum NoneHealthy {
 
 /// The resolvers for other domains.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Forward {
     /// Their addresses. They are tried in this order until one answers.
     pub resolvers: Vec<SocketAddr>,
@@ -97,6 +102,7 @@ impl Forward {
 
 /// Why settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum SettingsError {
     /// The cell name or the domain is invalid.
     #[error("the DNS zone `{zone}` cannot be served: {error}")]

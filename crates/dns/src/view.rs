@@ -11,6 +11,7 @@ use tokio::sync::watch;
 /// A point-in-time view of the registry. Cloning copies a pointer. Views share their unchanged parts, so
 /// comparing two takes time proportional to their differences.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct View {
     /// Grows with each change, or with several that arrive together. Its low 32 bits are the serial number of
     /// the zone (RFC 1982).
@@ -32,6 +33,7 @@ impl View {
 
 /// A service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Service {
     /// The instances by ID.
     pub instances: OrdMap<Arc<str>, Arc<Instance>>,
@@ -39,6 +41,7 @@ pub struct Service {
 
 /// One instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Instance {
     /// IPv4 or IPv6 addresses, or both. Only the first 8 are served.
     pub addresses: Vec<IpAddr>,

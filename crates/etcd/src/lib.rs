@@ -5,7 +5,7 @@
 //! [`snapshot`] reads and writes etcd snapshot files. This crate does not depend on a running cell.
 
 /// The messages, generated from `proto/etcd.proto`.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod pb {
     include!("generated/etcd.rs");
 }

@@ -12,6 +12,7 @@ macro_rules! methods {
     ($($name:ident, $typed:ident: $request:ident -> $response:ident, $path:literal, [$($gateway:literal),*];)*) => {
         /// A method of the etcd API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[allow(clippy::exhaustive_enums, reason = "released")]
         pub enum Method {
             $(#[doc = $path] $name,)*
         }

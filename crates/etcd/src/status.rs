@@ -13,6 +13,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Status {
     /// The gRPC status code.
     pub code: Code,

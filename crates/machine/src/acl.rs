@@ -56,6 +56,7 @@ impl fmt::Display for Principal {
 /// The ACLs of a node. Each is the name of a file in `/acl` that lists principals, one per line. An empty
 /// name allows everybody.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct AclNames {
     /// Who may read and watch the node.
     pub read: Arc<str>,
@@ -78,6 +79,7 @@ impl AclNames {
 
 /// What a principal may do with a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Right {
     /// Read and watch it.
     Read,

@@ -14,6 +14,7 @@ use crate::{
 
 /// The time and term of a log entry, which apply to all commands in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Moment {
     /// The leader's time, in milliseconds since the Unix epoch.
     pub time_ms: u64,

@@ -36,6 +36,7 @@ pub fn max_batch_bytes(requests: usize) -> usize {
 
 /// Requests that are applied together.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Batch {
     /// The leader's time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -74,6 +75,7 @@ impl From<Batch> for LogEntry {
 
 /// Why bytes are not a batch, a request or a list of outcomes, or cannot be encoded as one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum BatchError {
     /// This binary does not know the version.
     #[error(

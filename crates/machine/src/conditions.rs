@@ -31,11 +31,19 @@ pub struct Conditions {
 
 /// Marks a numbered command as a step on a subject, such as a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SessionStep {
     /// Any number that identifies the subject.
     pub subject: u64,
     /// The sender has seen all commands of the session up to this number.
     pub seen: u64,
+}
+
+impl SessionStep {
+    /// A step on `subject` by a sender that has seen all commands up to the number `seen`.
+    pub fn new(subject: u64, seen: u64) -> Self {
+        Self { subject, seen }
+    }
 }
 
 impl Conditions {

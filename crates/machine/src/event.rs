@@ -12,6 +12,7 @@ use crate::{AclNames, HandleId, Node, NodeKind, Path, SessionId};
 /// tell that of `/a`. A command that creates missing ancestors produces one event for each, outermost first,
 /// all with the same revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Event {
     /// The revision of the cell with this change.
     pub revision: u64,
@@ -27,6 +28,7 @@ pub struct Event {
 
 /// What happened to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Change {
     /// The node was created, with its first contents or value.
     Created {

@@ -28,6 +28,7 @@ pub(crate) const NAME_LIMIT: DynamicLimit = DynamicLimit { most: MAX_HANDLE_NAME
 
 /// What a handle may be used for. Any other use is refused without checking the ACLs again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Mode {
     /// Read the node.
     pub read: bool,
@@ -52,6 +53,7 @@ impl Mode {
 
 /// A handle of a session on one instance of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Handle {
     /// The node that it was opened on.
     pub path: Path,
@@ -81,6 +83,7 @@ impl Handle {
 
 /// Whether a handle holds the lock of its node, or waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Place {
     /// Neither.
     Apart,

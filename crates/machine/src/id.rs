@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Identifies a session in its cell. The number is never used again after the session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SessionId(pub u64);
 
 impl fmt::Display for SessionId {
@@ -16,6 +17,7 @@ impl fmt::Display for SessionId {
 
 /// Identifies a handle in its cell. The number is never used again after the handle was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct HandleId(pub u64);
 
 impl fmt::Display for HandleId {

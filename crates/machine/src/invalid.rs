@@ -20,6 +20,7 @@ use crate::{
 /// (docs/formats.md). Under the rules of version 1, the state keeps the texts themselves, so the texts of the
 /// variants that existed then must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Invalid {
     /// Only sessions can have handles and locks.
     #[error("handles and locks belong to a session; open one for this")]
@@ -139,6 +140,7 @@ pub enum Invalid {
 
 /// The parts of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum TxnPart {
     /// The guards.
     Guards,

@@ -35,6 +35,7 @@ pub struct Lock {
 
 /// A handle that waits for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Waiter {
     /// The session.
     pub session: SessionId,

@@ -11,6 +11,7 @@ use crate::{NodeKind, Path, Refusal, Stat};
 
 /// A node. The order of the fields is part of the durable format (docs/formats.md).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Node {
     /// The kind of the node, with its contents.
     pub kind: Kind,
@@ -35,6 +36,7 @@ pub struct Node {
 
 /// The contents of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Kind {
     /// It holds other nodes.
     Directory {

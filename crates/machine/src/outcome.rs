@@ -21,6 +21,7 @@ pub type Outcome = Result<Answer, Refusal>;
 
 /// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Answer {
     /// The session is open.
     SessionOpened {
@@ -98,6 +99,7 @@ pub enum Answer {
 
 /// Why a command or a read was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Refusal {
     /// The command is invalid, whatever the state.
     #[error("{why}")]
@@ -448,6 +450,7 @@ fn past_quota(would_be: u64, allowed: u64, what: QuotaKind) -> String {
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum QuotaKind {
     /// The number of nodes.
     Nodes,
@@ -466,6 +469,7 @@ impl fmt::Display for QuotaKind {
 
 /// Why a counter cannot have a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum RangeLimit {
     /// It does not fit into 64 bits.
     Overflow,

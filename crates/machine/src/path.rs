@@ -39,6 +39,7 @@ pub struct Path {
 
 /// Why a name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum InvalidPath {
     /// It does not begin with a slash.
     #[error("the name {text:?} does not start with '/'; write it in full, such as /a/b")]

@@ -5,6 +5,7 @@
 /// A bug that can be planted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
+#[allow(clippy::exhaustive_enums, reason = "only tests use it")]
 pub enum Bug {
     /// The log acknowledges entries that are written but not synced.
     AcknowledgeBeforeSync = 1,

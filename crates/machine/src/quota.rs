@@ -8,6 +8,7 @@ use crate::{Invalid, MAX_QUOTAS, Path, QuotaKind, Refusal};
 
 /// Limits for a directory with everything below it. Those of the root apply to the cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Quota {
     /// Maximum number of nodes; `None`: no limit.
     pub nodes: Option<u64>,
@@ -17,6 +18,7 @@ pub struct Quota {
 
 /// How much a directory contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Usage {
     /// The number of nodes below it.
     pub nodes: u64,

@@ -8,6 +8,7 @@ use crate::Path;
 
 /// Proof that a lock was acquired. The holder presents it to other services as a fencing token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Sequencer {
     /// The locked node.
     pub path: Path,

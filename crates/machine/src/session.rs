@@ -55,6 +55,7 @@ const FEW_NUMBERS: u64 = 8;
 
 /// Identifies the sender of a command, and the command among those of that sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Identity {
     /// An anonymous sender without a key. The state cannot recognise a retry, so nothing retries such a
     /// command.

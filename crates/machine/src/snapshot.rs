@@ -62,6 +62,7 @@ const FIRST_VERSION: u32 = 2;
 
 /// Why a snapshot cannot be read.
 #[derive(Debug, Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum SnapshotError {
     /// They could not be read, or end too early.
     #[error("the snapshot cannot be read: {0}; use another copy")]

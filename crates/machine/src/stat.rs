@@ -9,6 +9,7 @@ use crate::acl::AclNames;
 
 /// The kind of a node (guarantee N-3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum NodeKind {
     /// It holds other nodes.
     Directory,
@@ -30,6 +31,7 @@ impl fmt::Display for NodeKind {
 
 /// The metadata of a node (guarantee N-5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Stat {
     /// The kind of the node.
     pub kind: NodeKind,
@@ -84,6 +86,7 @@ impl Stat {
 
 /// An entry in the listing of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct DirectoryEntry {
     /// The last component of the node's name.
     pub name: String,
@@ -93,6 +96,7 @@ pub struct DirectoryEntry {
 
 /// The contents of a file, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct FileContents {
     /// The bytes, which are shared with the state and not copied.
     pub contents: Bytes,

@@ -4,6 +4,7 @@ use std::fmt::{Display, Write};
 
 /// The kinds of metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Kind {
     /// A number that only grows, and begins at 0 with the process.
     Counter,

@@ -54,6 +54,7 @@ fn way_out(error: &io::Error) -> &'static str {
 
 /// How a proxy ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Stopped {
     /// All requests in flight finished.
     Drained,

@@ -29,6 +29,7 @@ type ResolvedNames = HashMap<String, Vec<SocketAddr>>;
 
 /// The instances that a proxy forwards requests to.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Chosen {
     /// The name of their service.
     pub service: String,
@@ -39,6 +40,7 @@ pub struct Chosen {
 /// A host name that could not be resolved.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot find the address of {name}: {error}")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct NameError {
     /// The name, with its port.
     pub name: String,

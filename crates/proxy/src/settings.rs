@@ -13,6 +13,7 @@ use http::HeaderName;
 
 /// A proxy's settings. `Settings::default()` listens on a free loopback port.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Settings {
     /// The address that clients connect to.
     pub listen: SocketAddr,
@@ -74,6 +75,7 @@ impl Default for Settings {
 
 /// What a proxy forwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Mode {
     /// HTTP/1.1 and HTTP/2: the proxy picks an instance for each request.
     Http,
@@ -91,6 +93,7 @@ pub enum Mode {
 
 /// The HTTP version that a proxy speaks to instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum UpstreamHttp {
     /// HTTP/1.1, but HTTP/2 for gRPC, which needs it.
     Http1,
@@ -100,6 +103,7 @@ pub enum UpstreamHttp {
 
 /// The part of a request that consistent hashing policies use as the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum HashBy {
     /// The value of this header. A request without it goes to any instance.
     Header(HeaderName),
@@ -165,6 +169,7 @@ impl PolicyKind {
 /// The retry policy. A failed request is retried only if that is safe (`docs/proxy.md`) and within the
 /// budget.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Retries {
     /// Maximum number of attempts, including the first. Default: 3.
     pub tries: u32,
@@ -182,6 +187,7 @@ impl Default for Retries {
 
 /// Size and concurrency limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Limits {
     /// Maximum number of concurrent client connections. Further ones are closed immediately. Default: 20,000.
     pub connections: usize,
@@ -218,6 +224,7 @@ impl Default for Limits {
 
 /// Timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Times {
     /// Timeout from the first byte of a request to the end of its head. It also applies to the TLS handshake.
     /// Default: 10 s.
@@ -255,6 +262,7 @@ impl Default for Times {
 
 /// TLS for client connections. The files are in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct TlsSettings {
     /// The certificate, followed by its intermediate certificates.
     pub certificates: PathBuf,
@@ -264,6 +272,7 @@ pub struct TlsSettings {
 
 /// TLS for connections to instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct UpstreamTlsSettings {
     /// The PEM file with the root certificates that the instances' certificates must chain to.
     pub roots: PathBuf,

@@ -43,6 +43,7 @@ const TRACES_STOP_LIMIT: Duration = Duration::from_secs(1);
 
 /// Settings of a replica.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct ServerConfig {
     /// The cell name: `<cell>` in `/ls/<cell>/…`.
     pub cell: String,

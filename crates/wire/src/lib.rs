@@ -19,37 +19,37 @@ mod codec;
 /// Version 1 of the protocol: messages, clients and servers generated from `proto/bramah/v1`.
 ///
 /// The `.proto` files are the documentation; `examples/generate.rs` generates the code.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod v1 {
     include!("generated/bramah.v1.rs");
 }
 
 /// The protocol for backups, generated from `proto/bramah/backup/v1`.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod backup {
     include!("generated/bramah.backup.v1.rs");
 }
 
 /// The protocol that reports the current leader, generated from `proto/bramah/leader/v1`.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod leader {
     include!("generated/bramah.leader.v1.rs");
 }
 
 /// Batched KeepAlives, generated from `proto/bramah/leases/v1`.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod leases {
     include!("generated/bramah.leases.v1.rs");
 }
 
 /// Showing and ending the sessions of other clients, generated from `proto/bramah/sessions/v1`.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod sessions {
     include!("generated/bramah.sessions.v1.rs");
 }
 
 /// The gRPC health protocol, for health checks of instances and replicas.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod grpc_health {
     include!("generated/grpc.health.v1.rs");
 }

@@ -36,6 +36,7 @@ pub const CHECKS_IN_A_ROW: std::ops::RangeInclusive<u32> = 1..=100;
 
 /// An instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Instance {
     /// An IP address or a host name.
     pub address: String,
@@ -65,6 +66,7 @@ pub struct Instance {
 /// The health of an instance (guarantee R-3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Health {
     /// It is healthy.
     #[default]
@@ -77,6 +79,7 @@ pub enum Health {
 
 /// How to check the health of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Check {
     /// The request.
     #[serde(flatten)]
@@ -98,6 +101,7 @@ pub struct Check {
 /// The request of a health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Probe {
     /// The instance must accept a connection.
     Tcp,
@@ -117,6 +121,7 @@ pub enum Probe {
 /// What is wrong with an instance, or with a name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: {problem}")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Invalid {
     /// The field or name.
     pub what: String,

@@ -23,6 +23,7 @@ pub struct TraceContext {
 #[error(
     "it is not a W3C Trace Context `traceparent`, such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 )]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct InvalidTraceContext;
 
 impl TraceContext {

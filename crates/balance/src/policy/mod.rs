@@ -28,6 +28,7 @@ use crate::{Member, RandomSource, Set, Time};
 
 /// What is known about a call before an instance is picked for it.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct PickContext<'a> {
     /// The current time.
     pub now: Time,

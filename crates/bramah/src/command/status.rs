@@ -58,10 +58,10 @@ impl View<'_> {
     fn check(&self) -> Result<(), Failure> {
         match self.survey.problems.first().map(|worst| worst.severity) {
             None | Some(Severity::Notice) => Ok(()),
-            Some(Severity::Degraded) => Err(Failure::said()),
             Some(Severity::Unavailable) => {
                 Err(Failure { exit: Exit::OfCommand(Exit::Unavailable.code()), ..Failure::said() })
             }
+            Some(_) => Err(Failure::said()),
         }
     }
 

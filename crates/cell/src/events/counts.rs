@@ -7,6 +7,7 @@ use super::Hub;
 
 /// The watches at one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct WatchCounts {
     /// Sessions that are connected to this replica.
     pub followers: u64,

@@ -62,6 +62,7 @@ const SCAN: usize = BLOCK as usize;
     "{} has {watches} watches, which is the maximum; cancel some first",
     if *own { "the session" } else { "this replica" }
 )]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct TooManyWatches {
     /// How many watches there are.
     pub watches: usize,
@@ -71,6 +72,7 @@ pub struct TooManyWatches {
 
 /// The starting point of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Begun {
     /// The watch reports events after this revision.
     pub revision: u64,
@@ -81,6 +83,7 @@ pub struct Begun {
 
 /// An event, and why it is delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Delivery {
     /// The event.
     pub event: Arc<Event>,
@@ -92,6 +95,7 @@ pub struct Delivery {
 
 /// A batch of events that a follower receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Told {
     /// The events in the order of their revisions.
     pub events: Vec<Delivery>,

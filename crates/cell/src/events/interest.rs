@@ -74,6 +74,7 @@ impl std::ops::BitOrAssign for Kinds {
 
 /// The event filter of a watch (guarantees E-1, E-4).
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Interest {
     /// The watch's number, which the follower chooses. It replaces a watch that already has this number.
     pub number: u64,

@@ -16,6 +16,7 @@ pub const MAX_MEMBERS: usize = 9;
 
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Change {
     /// Adds a new replica as a learner, under a number that was never used. It does not vote yet.
     Add {

@@ -17,6 +17,7 @@ const MAX_WAITING: usize = 64;
 
 /// The result of asking another member for its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum PeerReport {
     /// Its report.
     Given(Bytes),

@@ -27,6 +27,7 @@ pub struct PeerAnswer {
 
 /// A replica's membership status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Standing {
     /// Not a member.
     NotMember,

@@ -8,6 +8,7 @@ use crate::consensus::{Member, ReplicaId, TypeConfig};
 
 /// The current leader and term.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Leadership {
     /// The newest term this replica has heard of.
     pub term: u64,

@@ -84,6 +84,7 @@ pub enum RecoveryError {
 
 /// What the replica's data contains.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SurvivingData {
     /// The replica and its cell.
     pub owner: Owner,

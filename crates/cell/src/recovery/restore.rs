@@ -15,6 +15,7 @@ use crate::storage::disk::{self, Disk, RealDisk};
 
 /// The first replica of a restored cell.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Restored {
     /// The name of the new cell.
     pub cell: String,

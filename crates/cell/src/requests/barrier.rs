@@ -4,6 +4,7 @@ use bramah_machine::SessionId;
 
 /// What [`Cell::barrier`](crate::Cell::barrier) returns.
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Barrier {
     /// State at this index or later contains everything that was acknowledged before the barrier was
     /// requested.
@@ -16,6 +17,7 @@ pub struct Barrier {
 
 /// What [`Cell::renew_leases`](crate::Cell::renew_leases) returns.
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct LeaseRenewal {
     /// The sessions that have ended, and so have no new lease.
     pub lapsed: Vec<SessionId>,

@@ -14,6 +14,7 @@ pub type Done = Box<dyn FnOnce(Result<Outcomes, ProposeError>) + Send>;
 
 /// The outcomes of requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Outcomes {
     /// One for each request, in their order.
     pub list: Vec<Outcome>,

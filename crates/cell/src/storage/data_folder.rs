@@ -178,6 +178,7 @@ pub enum FolderError {
 
 /// How a replica with an empty folder joins its cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Entrance {
     /// It starts a new cell together with others, unless it finds out that the cell already exists.
     Founding,
@@ -247,6 +248,7 @@ impl Stage {
 
 /// The replica that a data folder belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Owner {
     /// The cell's name.
     pub cell: String,

@@ -23,6 +23,7 @@ pub struct AclSet {
 
 /// The limits on a directory's contents. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct QuotaLimits {
     /// The maximum number of nodes below the directory.
     pub nodes: Option<u64>,

@@ -12,6 +12,7 @@ use crate::error::Error;
 
 /// Options for [`Counter::add`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct IncrementOptions {
     /// Whether to create a missing counter, with the value 0, and its missing ancestors.
     pub create: bool,

@@ -68,6 +68,7 @@ pub struct DirectoryPage {
 
 /// Options for [`Client::set_with`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SetOptions {
     /// The content generation that the file must have. 0 means that the node must not exist.
     pub if_generation: Option<u64>,

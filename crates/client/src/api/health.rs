@@ -18,6 +18,7 @@ const MAX_REPORT_BYTES: usize = 16 << 10;
 
 /// The kind of health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum HealthCheck {
     /// Liveness: the replica is working, even if it is waiting for other replicas. A replica that fails this
     /// check must be restarted.

@@ -16,6 +16,7 @@ use crate::session::queue::TaskRequest;
 
 /// The mode of a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum LockMode {
     /// One handle holds the lock alone.
     #[default]
@@ -26,6 +27,7 @@ pub enum LockMode {
 
 /// The status of a lock, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum LockStatus {
     /// The handle holds the lock: the session is known to be alive, and the cell has not reported the lock as
     /// lost. A notification that the node was deleted, or that an ACL change revoked access, may still be in

@@ -20,6 +20,7 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(500);
 
 /// The addresses of a replica, each as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct MemberAddresses {
     /// The replica number.
     pub replica: u64,

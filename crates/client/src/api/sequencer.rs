@@ -17,6 +17,7 @@ use crate::node::canonical;
 /// `<path>#x<instance>.<generation>`, with `#s` instead of `#x` for a shared lock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Sequencer {
     /// The path of the locked node.
     pub path: String,
@@ -91,6 +92,7 @@ impl Client {
 /// A sequencer that is older than another one of the same lock.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{stale} is stale: {newest} was seen before, so the sender has lost the lock; refuse its request")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct StaleSequencer {
     /// The sequencer that was checked.
     pub stale: Sequencer,

@@ -18,6 +18,7 @@ use crate::node::AclNames;
 /// How a [`Guard`] compares a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "their names say it")]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Comparison {
     Less,
     AtMost,

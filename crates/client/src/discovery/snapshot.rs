@@ -28,6 +28,7 @@ pub struct Snapshot {
 
 /// What a [`ServiceWatch`](super::ServiceWatch) reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Update {
     /// All instances. This is reported first, and again whenever changes may have been missed.
     Full(Arc<Snapshot>),
@@ -42,6 +43,7 @@ pub enum Update {
 
 /// A change to an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Change {
     /// The instance was registered, or its description has changed.
     Put(Arc<Registered>),

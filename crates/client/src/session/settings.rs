@@ -15,6 +15,7 @@ use crate::error::Error;
 /// Selects the replica that a client connects to, overriding the [automatic
 /// choice](crate::ClientBuilder::route).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Route {
     /// Connects to the leader as soon as it is known. Calls then take the shortest path.
     #[default]

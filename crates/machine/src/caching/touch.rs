@@ -8,6 +8,7 @@ use crate::{
 
 /// A node that a command may change or create, together with its missing ancestors.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Touch {
     /// The node.
     pub path: Path,

@@ -9,6 +9,7 @@ use crate::{Answer, Outcome, SessionId, State};
 /// Replicas send this for sessions that send only KeepAlives; a session's numbered commands carry their own
 /// confirmation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct ConfirmAnswers {
     /// The sessions, each with the highest number that its client has confirmed.
     pub up_to: Vec<(SessionId, u64)>,

@@ -12,6 +12,7 @@ use crate::{Answer, Change, Event, Invalid, NodeKind, Outcome, Path, Refusal};
 
 /// Adds `delta` to a counter and returns the new value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Increment {
     /// The counter.
     pub path: Path,
@@ -27,6 +28,7 @@ pub struct Increment {
 
 /// Sets a counter to `value`, provided that it has the value `expect`, if given.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct ResetCounter {
     /// The counter.
     pub path: Path,

@@ -8,6 +8,7 @@ use crate::{Answer, Event, NodeKind, Outcome, Path, Refusal};
 
 /// Creates a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct CreateDirectory {
     /// The directory.
     pub path: Path,

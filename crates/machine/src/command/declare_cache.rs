@@ -7,6 +7,7 @@ use crate::{Answer, Invalid, Outcome, Path, Refusal, SessionId, State};
 
 /// Allows the session to cache a node and everything below it, until the session ends. The node need not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct DeclareCache {
     /// The top of the subtree.
     pub path: Path,

@@ -8,6 +8,7 @@ use crate::{Answer, Event, Invalid, Lock, MAX_DELETED, Outcome, Path, Refusal, S
 
 /// Deletes a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Delete {
     /// The node.
     pub path: Path,
@@ -17,6 +18,7 @@ pub struct Delete {
 
 /// Deletes a node and everything below it, in one step (guarantee N-8).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct DeleteTree {
     /// The node.
     pub path: Path,

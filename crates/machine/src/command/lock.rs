@@ -12,6 +12,7 @@ use crate::{Answer, Event, HandleId, Outcome, Refusal, Sequencer, SessionId, Sta
 
 /// Acquires the lock of a node, or joins its queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Acquire {
     /// The handle that is to hold the lock.
     pub handle: HandleId,
@@ -24,6 +25,7 @@ pub struct Acquire {
 
 /// Leaves the queue. If the handle was given the lock before that, it keeps the lock, and the answer says so.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct CancelAcquire {
     /// The handle.
     pub handle: HandleId,
@@ -31,6 +33,7 @@ pub struct CancelAcquire {
 
 /// Releases a lock, which then goes to the next in the queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Release {
     /// The handle that holds the lock.
     pub handle: HandleId,
@@ -40,6 +43,7 @@ pub struct Release {
 /// valid. This requires the right to read or to write the locked node, because the answer says whether the
 /// lock is held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SetSequencer {
     /// The handle.
     pub handle: HandleId,

@@ -35,6 +35,7 @@ use crate::session::Identity;
 
 /// A command and its sender. The cell executes it exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Request {
     /// Distinguishes a retry from a new command.
     pub identity: Identity,
@@ -53,6 +54,7 @@ impl Request {
 /// Every command that can change the state. The order of the variants is part of the durable format: add new
 /// ones at the end, and never reorder them (docs/formats.md).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Command {
     /// Opens a session.
     OpenSession(OpenSession),

@@ -10,6 +10,7 @@ use crate::{Delete, Event, HandleId, Increment, Outcome, Path, ResetCounter, Set
 
 /// Executes an operation on a handle's node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct OnHandle {
     /// The handle.
     pub handle: HandleId,
@@ -19,6 +20,7 @@ pub struct OnHandle {
 
 /// The operations on a node through a handle: the commands of the same names, without a path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Verb {
     /// See [`SetContents`].
     SetContents {

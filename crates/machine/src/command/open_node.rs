@@ -17,6 +17,7 @@ use crate::{
 
 /// Opens a handle on a node, and creates the node if requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct OpenNode {
     /// The node.
     pub path: Path,
@@ -34,6 +35,7 @@ pub struct OpenNode {
 
 /// How to create a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Creation {
     /// Fail if the node exists.
     pub must: bool,
@@ -52,6 +54,7 @@ pub struct Creation {
 
 /// Closes handles. Handles that are not open are ignored (guarantee H-4).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct CloseHandles {
     /// The handles, which belong to the session that sends this.
     pub handles: Vec<HandleId>,
@@ -61,6 +64,7 @@ pub struct CloseHandles {
 /// leader sends it. If the handle holds the lock, the lock-delay begins, because the opener may still be
 /// working under the lock (guarantee L-5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct RevokeHandle {
     /// The session of the handle.
     pub session: SessionId,

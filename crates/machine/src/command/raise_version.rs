@@ -10,6 +10,7 @@ use crate::{Answer, HISTORY_VERSION, History, Identity, Invalid, NEWEST_VERSION,
 /// From [`HISTORY_VERSION`] on, the request has [an identity](RaiseVersion::identity) with a random number, which
 /// becomes the id of the cell's [`History`] unless it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct RaiseVersion {
     /// The version, at most [`NEWEST_VERSION`]. A version that is not newer than that of the state changes
     /// nothing.

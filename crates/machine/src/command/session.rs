@@ -14,6 +14,7 @@ use crate::{
 
 /// Opens a session. Its identity is a key, so that a retry finds the session that the first attempt opened.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct OpenSession {
     /// The lease in milliseconds (guarantee S-2), from [`MIN_LEASE_MS`] to [`MAX_LEASE_MS`].
     pub lease_ms: u32,
@@ -34,6 +35,7 @@ impl fmt::Debug for OpenSession {
 
 /// Ends a session at the request of its client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct EndSession {
     /// The session.
     pub session: SessionId,
@@ -41,6 +43,7 @@ pub struct EndSession {
 
 /// Ends a session because the leader saw its lease run out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct ExpireSession {
     /// The session.
     pub session: SessionId,

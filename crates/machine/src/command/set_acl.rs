@@ -10,6 +10,7 @@ use crate::{Answer, Change, Event, Invalid, Outcome, Path, Refusal, State};
 /// Sets the ACL names of a node. Open handles keep their rights until the leader has checked them (guarantee
 ///
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SetAcl {
     /// The node.
     pub path: Path,
@@ -21,6 +22,7 @@ pub struct SetAcl {
 
 /// Limits how much a directory may hold, with everything below it; for the root, this limits the cell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SetQuota {
     /// The directory.
     pub path: Path,

@@ -16,6 +16,7 @@ pub const MAX_CONTENTS_BYTES: usize = 256 * 1024;
 
 /// Writes the contents of a file, and creates the file if it does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SetContents {
     /// The file.
     pub path: Path,

@@ -14,6 +14,7 @@ use crate::{
 /// Executes the operations of `then` if all guards hold, and those of `otherwise` if not. If one of them is
 /// refused, none takes effect. All changes have the same revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Txn {
     /// The conditions.
     pub guards: Vec<Guard>,
@@ -25,6 +26,7 @@ pub struct Txn {
 
 /// A condition on the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Guard {
     /// The node exists.
     Exists(Path),
@@ -40,6 +42,7 @@ pub enum Guard {
 
 /// A comparison of a counter with a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Comparison {
     /// Less than the number.
     Less,
@@ -70,6 +73,7 @@ impl Comparison {
 
 /// An operation in a transaction: the commands of the same names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum TxnOperation {
     /// Writes the contents of a file.
     SetContents(SetContents),

@@ -16,6 +16,7 @@ pub const ACL: &str = "etcd";
 
 /// The claims of a token whose signature is valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Token {
     /// The name of the user.
     pub user: String,

@@ -39,6 +39,7 @@ pub struct Auth {
 
 /// A user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct User {
     /// The bcrypt password hash; `None` if the user signs in only by certificate.
     pub password: Option<Bytes>,
@@ -50,6 +51,7 @@ pub struct User {
 
 /// A role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Role {
     /// What it allows, in the order of the first keys.
     pub grants: Vec<Grant>,
@@ -57,6 +59,7 @@ pub struct Role {
 
 /// The permission to use a range of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Grant {
     /// The keys.
     pub range: KeyRange,
@@ -69,6 +72,7 @@ pub struct Grant {
 /// A change of users or roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the call of etcd with this name")]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum AuthChange {
     Enable,
     Disable,

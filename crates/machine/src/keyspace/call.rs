@@ -26,6 +26,7 @@ const IMPORT_SILENCE_MS: u64 = 30_000;
 
 /// A keyspace operation, which a replica sends for a client or for itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Call {
     /// Distinguishes a duplicate from a new call, and identifies the replica that wants the reply.
     pub origin: Origin,
@@ -37,6 +38,7 @@ pub struct Call {
 
 /// Identifies a call and the replica that sent it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Origin {
     /// A random number that the replica has chosen when it started.
     pub sender: u64,
@@ -50,6 +52,7 @@ pub struct Origin {
 /// Everything that changes the keyspace. The order of the variants is part of the durable format, as in all types that
 /// a call contains (docs/formats.md).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Operation {
     /// A put or a deletion.
     Step(Step),
@@ -87,6 +90,7 @@ pub enum Operation {
 
 /// The steps that fill an unused keyspace. If one is refused, the keyspace is empty again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum ImportStep {
     /// Closes the keyspace to everybody else.
     Begin,
@@ -100,6 +104,7 @@ pub enum ImportStep {
 
 /// The results of applying calls that are local to this replica.
 #[derive(Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Effects {
     /// The [`Origin::sender`] of this replica.
     pub sender: Option<u64>,

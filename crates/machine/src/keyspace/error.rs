@@ -5,6 +5,7 @@ use thiserror::Error;
 /// A refusal, which changed nothing. etcd clients recognise errors by these texts, after `etcdserver: `.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the texts describe the variants")]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Error {
     #[error("key is not provided")]
     EmptyKey,

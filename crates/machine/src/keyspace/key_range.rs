@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The keys from `start` (inclusive) to `end` (exclusive).
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct KeyRange {
     /// The first key.
     pub start: Bytes,

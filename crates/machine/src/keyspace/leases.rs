@@ -18,6 +18,7 @@ pub(super) const LEASE_BYTES: u64 = 96;
 
 /// A lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Lease {
     /// For how many seconds it is granted and renewed.
     pub ttl: i64,

@@ -62,6 +62,7 @@ pub struct Keyspace {
 
 /// An alarm that an operator has raised. It refuses writes until it is disarmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Alarm {
     /// The member that it names.
     pub member: u64,

@@ -15,6 +15,7 @@ const FEW_KEYS: usize = 1_000;
 
 /// What to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Query {
     /// The keys.
     pub range: KeyRange,
@@ -40,6 +41,7 @@ pub struct Query {
 
 /// The sort field of a read. Keys that are equal in this field stay in key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum SortTarget {
     /// The key.
     #[default]
@@ -56,6 +58,7 @@ pub enum SortTarget {
 
 /// The result of a read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Found {
     /// The keys.
     pub versions: Vec<Arc<Version>>,
@@ -95,6 +98,7 @@ impl Query {
 
 /// A read that may be too long to finish on the thread that began it.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Reading {
     /// The read was short and is complete.
     Done(Found),

@@ -12,6 +12,7 @@ const MAX_IMPORTED: i64 = 1 << 56;
 
 /// One item of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Record {
     /// A version of a key. Versions come in the order of their revisions.
     Version(Version),
@@ -30,6 +31,7 @@ pub enum Record {
 
 /// The keyspace's metadata besides its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Totals {
     /// The revision of the latest change.
     pub revision: i64,

@@ -29,6 +29,7 @@ const RANGES_READ_AT_ONCE: usize = 4;
 
 /// Writes a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Put {
     /// The key.
     pub key: Bytes,
@@ -42,6 +43,7 @@ pub struct Put {
 
 /// Deletes keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Delete {
     /// The keys.
     pub range: KeyRange,
@@ -51,6 +53,7 @@ pub struct Delete {
 
 /// A condition that all keys of a range must meet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Compare {
     /// The keys. If there are none, their numbers count as 0, and a comparison of the value fails.
     pub range: KeyRange,
@@ -63,6 +66,7 @@ pub struct Compare {
 /// A field of a [`Version`], and the value with which it is compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the field with this name")]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Target {
     Puts(i64),
     Created(i64),
@@ -73,6 +77,7 @@ pub enum Target {
 
 /// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Step {
     /// Reads keys, as the steps before it have left them.
     Read(Query),
@@ -87,6 +92,7 @@ pub enum Step {
 /// Conditions, with the steps to execute if all of them hold and the steps to execute otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the line above describes the fields")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Branches {
     pub compares: Vec<Compare>,
     pub then: Vec<Step>,
@@ -95,11 +101,13 @@ pub struct Branches {
 
 /// A transaction, followed by the nested ones. They are a list so that decoding needs no recursion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Txn(pub Vec<Branches>);
 
 /// A reply, and the revision of the keyspace when it was made.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the line above describes the fields")]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Applied {
     pub revision: i64,
     pub reply: Reply,
@@ -107,6 +115,7 @@ pub struct Applied {
 
 /// The result of an operation or step.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Reply {
     /// There is no further result.
     Done,
@@ -124,6 +133,7 @@ pub enum Reply {
 
 /// A read in a transaction.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Read {
     /// What was asked.
     pub query: Query,

@@ -10,6 +10,7 @@ const OVERHEAD_BYTES: u64 = 192;
 
 /// The result of one put or deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Version {
     /// The key.
     pub key: Bytes,
@@ -45,6 +46,7 @@ pub(super) fn bytes_of(key: &[u8], value: &[u8]) -> u64 {
 
 /// A change of a key, as watches report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct KeyEvent {
     /// The key's version after the change.
     pub version: Arc<Version>,

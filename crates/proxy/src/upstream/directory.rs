@@ -19,6 +19,7 @@ use crate::settings::Settings;
 
 /// All instances of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Upstreams {
     /// In any order. If several have the same name, the last one counts.
     pub instances: Vec<Upstream>,
@@ -26,6 +27,7 @@ pub struct Upstreams {
 
 /// An instance and its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Upstream {
     /// The instance as the balancer sees it.
     pub instance: Instance,

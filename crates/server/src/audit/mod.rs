@@ -28,6 +28,7 @@ const TELL_LOST: Duration = Duration::from_secs(24 * 3_600);
 
 /// Where a replica writes its audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum AuditOptions {
     /// Standard output.
     StandardOutput,

@@ -56,6 +56,7 @@ pub enum AuthorityError {
 
 /// A new certificate and its private key, both in PEM.
 #[derive(Clone)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct SignedCertificate {
     /// The certificate.
     pub certificate: String,

@@ -40,6 +40,7 @@ impl fmt::Debug for TokenKey {
 
 /// Why a token is not valid, or cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum TokenError {
     /// The text is not a well-formed token.
     #[error("the token is damaged or has an unknown version: {0}; create a new one")]
@@ -80,6 +81,7 @@ pub enum TokenError {
 
 /// Why a key file cannot be used.
 #[derive(Debug, Error)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum KeyFileError {
     /// The file cannot be read.
     #[error("the key file {path} cannot be read: {error}")]

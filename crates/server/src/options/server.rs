@@ -52,6 +52,7 @@ pub struct ServerOptions {
 
 /// TLS settings for one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct PortTls {
     /// The replica's certificate.
     pub certificate: CertificateFiles,

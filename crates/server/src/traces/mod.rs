@@ -7,6 +7,7 @@ pub(crate) use exporter::{Exporter, Exporting};
 
 /// Where a replica sends the spans of traced calls, and which calls it traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct TraceOptions {
     /// `host:port` of an OpenTelemetry collector that accepts OTLP over gRPC, without TLS.
     pub endpoint: String,

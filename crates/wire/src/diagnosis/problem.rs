@@ -2,6 +2,7 @@
 
 /// The severity of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum Severity {
     /// The cell is healthy, but something slows it down or may become a problem.
     Notice,

@@ -6,6 +6,7 @@ use crate::v1::{Leader, Member, StatusReply};
 
 /// The result of asking a replica for its status.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum Reply {
     /// Its status.
     Status(Box<StatusReply>),

@@ -40,6 +40,7 @@ const MAX_HANDSHAKES: usize = 512;
 
 /// Settings for accepting TLS connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct AcceptSettings {
     /// The server certificate.
     pub certificate: CertificateFiles,

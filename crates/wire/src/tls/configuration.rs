@@ -14,6 +14,7 @@ use super::files::{certificates, private_key};
 
 /// A certificate and its private key, in PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct CertificateFiles {
     /// The certificate, followed by its intermediate certificates.
     pub certificates: PathBuf,

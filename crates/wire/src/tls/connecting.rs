@@ -20,6 +20,7 @@ use crate::transport::Stream;
 
 /// Settings for outgoing TLS connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct ConnectSettings {
     /// The PEM file with the CA certificates for verifying servers. `None` uses the system's trust store.
     pub authorities: Option<PathBuf>,

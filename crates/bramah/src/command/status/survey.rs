@@ -67,8 +67,8 @@ impl From<diagnosis::Replica> for Replica {
         let diagnosis::Replica { number, address, reply, trouble, lag, .. } = replica;
         let reply = match reply {
             diagnosis::Reply::Status(status) => Ok(ReplicaStatus::from(*status)),
-            diagnosis::Reply::Unsupported => Err("it reports no status".to_owned()),
             diagnosis::Reply::Failed(error) => Err(error),
+            _ => Err("it reports no status".to_owned()),
         };
         Self { number, address, reply, links, trouble, lag }
     }

@@ -28,6 +28,7 @@ pub(super) fn is_ready(disk: &dyn Disk, folder: &Path) -> bool {
 
 /// The result of replacing a folder's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Succession {
     /// The replica that the folder now belongs to.
     pub owner: Owner,

@@ -34,6 +34,7 @@ pub mod imagined {
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Access {
     /// An existing file, for reading.
     Read,
@@ -131,6 +132,7 @@ pub trait Worker: Send + 'static {
 
 /// When a worker wants its next turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Turn {
     /// Immediately.
     Again,

@@ -22,6 +22,7 @@ const STICKY: u32 = 0o1000;
 /// The disk of this machine. Each worker runs on a thread. New files belong to their owner alone, and to the
 /// group as far as the parent folder and the process's umask allow.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct RealDisk;
 
 impl Disk for RealDisk {

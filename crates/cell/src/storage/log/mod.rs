@@ -44,6 +44,7 @@ use crate::storage::disk::{Disk, Lock, Wake};
 
 /// Which replica a log belongs to. A log of another cell or replica is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Identity {
     /// The cell ID.
     pub cell_id: u64,
@@ -53,6 +54,7 @@ pub struct Identity {
 
 /// The log's size limits and intervals.
 #[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct LogOptions {
     /// The length of a segment: a multiple of 4 KiB, at least 16 KiB. If it is large, the first segment of a
     /// new log is shorter, so that a replica starts quickly, and each later one is twice as long as the one
@@ -89,6 +91,7 @@ const LEAST_SEGMENT_BYTES: u64 = 16 << 10;
 
 /// Whether the log can accept more entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Space {
     /// It can.
     Enough,
@@ -104,6 +107,7 @@ pub enum Space {
 
 /// What the log has done since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct LogCounts {
     /// How often segments and the control file were synced.
     pub syncs: u64,

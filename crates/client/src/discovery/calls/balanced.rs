@@ -32,6 +32,7 @@ const CHECK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Settings for calls to a service.
 #[derive(Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct CallSettings {
     /// The load balancer settings. Give each process its own seed, unless you want reproducible picks.
     pub balancer: Settings,

@@ -94,6 +94,7 @@ pub trait Connector<Request>: Send + Sync + 'static {
 
 /// What a response indicates about an instance's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Verdict {
     /// The instance works.
     Well,

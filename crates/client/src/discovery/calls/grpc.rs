@@ -39,6 +39,7 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 ///
 /// Streaming requests and requests larger than 256 KiB are never repeated.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Repeatable;
 
 /// The header that carries a request's key for consistent hashing policies.

@@ -67,7 +67,7 @@ impl<'a> Handles<'a> {
         let (deadline, state) = (call.deadline() + wait, call.cell().view());
         let digest = Sha256::new().chain_update([purpose as u8]).chain_update(path.as_str()).finalize();
         let subject = u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes"));
-        let last = SessionStep { subject, seen: call.arrival.highest };
+        let last = SessionStep::new(subject, call.arrival.highest);
         Ok(Self {
             call,
             session,

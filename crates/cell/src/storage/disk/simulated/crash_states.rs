@@ -11,6 +11,7 @@ pub const SECTOR_BYTES: u64 = 512;
 
 /// Something that was not synced when the power was cut: a sector of a file, or a file's length.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct UnsyncedPiece {
     /// The file, by its name after the crash.
     pub path: PathBuf,
@@ -23,6 +24,7 @@ pub struct UnsyncedPiece {
 
 /// What happens to an [`UnsyncedPiece`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Fate {
     /// It is found as it was last written.
     Keep,

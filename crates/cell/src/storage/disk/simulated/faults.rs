@@ -70,6 +70,7 @@ impl Kind<'_> {
 
 /// An operation that is about to happen.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Operation<'a> {
     /// The number of the operation on this disk, from 0. It continues after a crash.
     pub serial: u64,
@@ -152,6 +153,7 @@ impl Operation<'_> {
 
 /// What is to happen to an operation.
 #[derive(Debug)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Verdict {
     /// It succeeds.
     Proceed,
@@ -192,6 +194,7 @@ pub trait Faults: Send + Sync {
 
 /// Every operation succeeds.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct NoFaults;
 
 impl Faults for NoFaults {
@@ -247,6 +250,7 @@ impl Faults for CutBefore {
 
 /// The error of every operation after a power cut.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct PowerCut;
 
 impl fmt::Display for PowerCut {

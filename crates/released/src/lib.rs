@@ -1,0 +1,8 @@
+//! Programs that were written against a release, and must keep compiling. They are never run, and never changed.
+//!
+//! If this crate does not compile, a change breaks users. `docs/adding.md` shows how to make it without a break.
+
+#![allow(dead_code, reason = "the programs are only compiled")]
+#![allow(deprecated, reason = "a release may use names that have a replacement now")]
+
+mod r35e534df;
