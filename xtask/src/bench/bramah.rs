@@ -22,6 +22,8 @@ pub(crate) struct Bramah {
     pub(crate) program: PathBuf,
     /// The folder with the certificates; `None`: plain text.
     certificates: Option<PathBuf>,
+    /// Whether the cell makes backups and archives its log, in its own folder.
+    archives: bool,
 }
 
 impl Bramah {
@@ -33,7 +35,7 @@ impl Bramah {
     pub(crate) fn at(program: &Path) -> Result<Self> {
         let program =
             program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?;
-        Ok(Bramah { program, certificates: None })
+        Ok(Bramah { program, certificates: None, archives: false })
     }
 
     pub(super) fn build(root: &Path, target: &Path) -> Result<Self> {
@@ -53,7 +55,11 @@ impl Bramah {
             command.arg("cert").args(arguments).arg("--folder").arg(folder);
             processes::output(command, &folder.join("cert.log"), Duration::from_secs(60))?;
         }
-        Ok(Bramah { program: self.program.clone(), certificates: Some(folder.to_owned()) })
+        Ok(Bramah { program: self.program.clone(), certificates: Some(folder.to_owned()), archives: false })
+    }
+
+    pub(super) fn with_archive(&self) -> Self {
+        Bramah { program: self.program.clone(), certificates: None, archives: true }
     }
 
     /// The status of the replica at `address`, as `bramah status` prints it.
@@ -93,6 +99,9 @@ impl System for Bramah {
             .args(["--log-level", "warn"])
             // The replicas end even if this process is killed with SIGKILL.
             .args(["--exit-with-parent", &std::process::id().to_string()]);
+        if self.archives {
+            command.arg("--backup-to").arg(&layout.folder);
+        }
         if let Some(folder) = &self.certificates {
             command.arg("--tls-cert").arg(folder.join("127.0.0.1.pem"));
             command.arg("--tls-ca").arg(folder.join("ca.pem"));

@@ -1,4 +1,4 @@
-//! `cargo xtask bench --suite costs`: what an idle replica uses, and how much TLS slows writes and reads.
+//! `cargo xtask bench --suite costs`: what an idle replica uses, and how much TLS and the archive slow clients.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -43,15 +43,16 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
 
     let idle = idle(&Cell::start(&plain, &folder)?)?;
     let mut report = json!({ "idle": idle, "turns": turns, "seconds": times.seconds });
-    let (mut without, mut with) = (Vec::new(), Vec::new());
+    let archiving = plain.with_archive();
+    let mut measured = [Vec::new(), Vec::new(), Vec::new()];
     for _ in 0..turns {
-        without.push(turn(&plain, &folder, times)?);
-        with.push(turn(&encrypted, &folder, times)?);
+        for (bramah, measured) in [&plain, &encrypted, &archiving].into_iter().zip(&mut measured) {
+            measured.push(turn(bramah, &folder, times)?);
+        }
     }
     for (place, Load { key, .. }) in LOADS.into_iter().enumerate() {
-        let [without, with] =
-            [&without, &with].map(|turns| turns.iter().map(|turn| &turn[place]).collect::<Vec<_>>());
-        report[key] = compare(key, &without, &with);
+        report[key] =
+            compare(key, measured.each_ref().map(|turns| turns.iter().map(|turn| &turn[place]).collect()));
     }
     if json {
         println!("{report}");
@@ -87,19 +88,25 @@ fn turn(bramah: &Bramah, folder: &Path, times: Times) -> Result<Vec<Measured>> {
     LOADS.into_iter().map(measure).collect()
 }
 
-/// Prints and returns the medians of one load without and with TLS.
-fn compare(key: &str, without: &[&Measured], with: &[&Measured]) -> Value {
+/// Prints and returns the medians of one load with default settings, with TLS, and with the archive.
+fn compare(key: &str, [plain, tls, archive]: [Vec<&Measured>; 3]) -> Value {
     let mut report = json!({});
-    let [plain, tls] = [("plain", without), ("tls", with)].map(|(name, turns)| {
-        let rates: Vec<f64> = turns.iter().map(|turn| turn.operations_per_second).collect();
-        let (rate, cpu) = (median(rates.clone()), median(turns.iter().map(|turn| turn.server_cpu_us)));
-        println!(
-            "{key}, {name}: {rate:.0} a second (turns: {rates:.0?}), {cpu:.1} µs of the servers for each"
-        );
-        report[name] = json!({ "operations_per_second": rate, "server_cpu_us": cpu, "turns": rates });
-        rate
-    });
-    println!("{key}: TLS reaches {:.2} times the rate of plain text", tls / plain);
+    let [plain, tls, archive] =
+        [("plain", plain), ("tls", tls), ("archive", archive)].map(|(name, turns)| {
+            let rates: Vec<f64> = turns.iter().map(|turn| turn.operations_per_second).collect();
+            let (rate, cpu) = (median(rates.clone()), median(turns.iter().map(|turn| turn.server_cpu_us)));
+            println!(
+                "{key}, {name}: {rate:.0} a second (turns: {rates:.0?}), {cpu:.1} µs of the servers for each"
+            );
+            report[name] = json!({ "operations_per_second": rate, "server_cpu_us": cpu, "turns": rates });
+            rate
+        });
+    println!(
+        "{key}: {:.2} times the plain rate with TLS, {:.2} with the archive",
+        tls / plain,
+        archive / plain
+    );
     report["ratio"] = json!(tls / plain);
+    report["archive_ratio"] = json!(archive / plain);
     report
 }

@@ -8,7 +8,7 @@ mod nginx;
 mod report;
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::thread;

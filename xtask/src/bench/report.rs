@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::failover::Failure;
 use super::load::{ETCD_PACED, ETCD_PUT, LOADS, Measured, UNWATCHED, WATCHED, median};
+use super::picture::Row;
 
 /// The names of the two systems, in the order of their turns.
 pub(super) const PEER: &str = "etcd";
@@ -61,6 +62,19 @@ impl Results {
     fn slowed_by_watchers(&self, system: &'static str) -> Option<f64> {
         let p50 = |key| self.middle(system, key, |measured| measured.p50_us);
         Some(p50(WATCHED)? / p50(UNWATCHED)?)
+    }
+
+    /// The medians of what both systems have measured.
+    pub(super) fn rows(&self) -> Vec<Row> {
+        let rates = LOADS.iter().filter_map(|load| {
+            let rate = |system| self.middle(system, load.key, |measured| measured.operations_per_second);
+            Some(Row { key: load.key, unit: "/s", peer: rate(PEER)?, ours: rate(OURS)? })
+        });
+        let outages = Failure::ALL.into_iter().filter_map(|failure| {
+            let outage = |system| self.outage_ms(system, failure);
+            Some(Row { key: failure.key(), unit: " ms", peer: outage(PEER)?, ours: outage(OURS)? })
+        });
+        rates.chain(outages).collect()
     }
 
     pub(super) fn table(&self) -> String {
