@@ -31,6 +31,10 @@ const CALL_LIMIT: Duration = Duration::from_secs(30);
 /// What is shown of each replica's log when a test fails.
 const LOG_TAIL_LINES: usize = 25;
 
+/// Dummy credentials, which every replica gets.
+pub(crate) const S3_CREDENTIALS: [(&str, &str); 2] =
+    [("AWS_ACCESS_KEY_ID", "dummyid"), ("AWS_SECRET_ACCESS_KEY", "dummysecret")];
+
 /// One cell at a time: each has several processes and a load, and elections take fractions of a second.
 static LANE: Mutex<()> = Mutex::const_new(());
 
@@ -67,6 +71,8 @@ pub(crate) struct RealCell {
     patient: bool,
     /// Replicas that run the old program.
     pub(crate) old: BTreeSet<Host>,
+    /// Further flags for each replica that starts from now on.
+    pub(crate) options: Vec<String>,
     began: Instant,
     _lane: MutexGuard<'static, ()>,
 }
@@ -126,6 +132,7 @@ impl RealCell {
             faults,
             patient: plan.patient,
             old: BTreeSet::new(),
+            options: Vec::new(),
             began: Instant::now(),
             _lane: lane,
         })
@@ -151,7 +158,7 @@ impl RealCell {
         let mut command = self.layout.server(replica, &self.data(replica));
         command.args(["--log-segment-bytes", "1MiB", "--snapshot-log-bytes", "1MiB"]);
         // A replica whose state differs ends, and the scenario fails.
-        command.args(["--digest-interval", "1s"]).args(options);
+        command.args(["--digest-interval", "1s"]).args(options).args(&self.options).envs(S3_CREDENTIALS);
         if self.patient {
             // The leader's lease and then an election timeout: 2.1 to 2.6 s.
             command.args(["--election-min", "1800ms", "--election-max", "2200ms", "--slow-disk", "0s"]);

@@ -22,6 +22,7 @@ mod partitions;
 mod diagnosis;
 mod pauses;
 mod power;
+mod archive;
 mod record;
 mod rolling;
 mod slow;

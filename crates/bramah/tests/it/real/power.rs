@@ -6,11 +6,11 @@ use super::load::Load;
 use super::network::Host;
 
 /// Room for the log that is kept behind a snapshot (32 MiB), two snapshots, and the pieces made ahead.
-const PLAN: Plan =
+pub(super) const PLAN: Plan =
     Plan { replicas: 3, disks: Kind::Image(192), delays: false, faults: false, patient: false };
 
 /// Cuts the power of these replicas at once, while they work, and brings them back.
-fn cut_power(cell: &mut RealCell, replicas: &[Host]) {
+pub(super) fn cut_power(cell: &mut RealCell, replicas: &[Host]) {
     replicas.iter().for_each(|replica| cell.disks[replica - 1].cut_power());
     for replica in replicas {
         // Its disk's errors may have ended it meanwhile.
