@@ -5,17 +5,18 @@ use std::process::{Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    PATIENCE, TestCell, assert_fails, bramah, finish, first_line, json, port_base, run, stderr, stdout, wait,
+    PATIENCE, ProcessCell, assert_fails, bramah, finish, first_line, json, port_base, run, stderr, stdout,
+    wait,
 };
 
 /// A cell that tells callers apart, and the tokens of some.
 struct Guarded {
-    cell: TestCell,
+    cell: ProcessCell,
 }
 
 impl Guarded {
     fn start() -> Guarded {
-        let guarded = Guarded { cell: TestCell::start_with_key() };
+        let guarded = Guarded { cell: ProcessCell::start_with_key() };
         for name in ["alice", "bob"] {
             let key = guarded.file("cell.key");
             let token = run(&["token", "create", name, "--key-file", &key]);
@@ -73,7 +74,7 @@ fn the_first_administrators_close_the_acls() {
 /// ACL names that would lock everybody out are refused, also by a cell that has just begun.
 #[test]
 fn the_first_command_of_a_cell_does_not_lock_it() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let names = ["--read", "ops", "--write", "ops", "--change-acl", "ops"];
     let refused = cell.run(&[&["acl", "set", "/"][..], &names].concat());
     assert_fails(&refused, 1, &["nobody could change the ACL of / ever again"]);

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::support::{Layout, TestCell, bramah, finish, look_until, stderr, stdout};
+use crate::support::{Layout, ProcessCell, bramah, finish, look_until, stderr, stdout};
 
 /// Checks a replica with the settings of its server and some more, and returns the exit code and the findings.
 fn check(layout: &Layout, replica: usize, data: &Path, more: &[&str]) -> (Option<i32>, Vec<Value>) {
@@ -51,7 +51,7 @@ fn a_machine_is_checked_before_its_replica_starts() {
 
 #[test]
 fn a_cell_is_checked_while_it_runs() {
-    let cell = TestCell::start(3);
+    let cell = ProcessCell::start(3);
     let data = cell.folder.path().join("replica-1");
     // A replica reports a problem while a sync stalls.
     let are_well = |findings: &Vec<Value>| {

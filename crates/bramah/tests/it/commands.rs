@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{TestCell, assert_fails, bramah, finish, look_until, run, stderr, stdout};
+use crate::support::{ProcessCell, assert_fails, bramah, finish, look_until, run, stderr, stdout};
 use crate::terminal::Terminal;
 
 #[test]
 fn files_and_directories() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     assert_eq!(cell.json(&["mkdir", "/etc"])["created"], true);
     let written = cell.json(&["set", "/etc/motd", "hello"]);
     assert_eq!(written["created"], true);
@@ -41,7 +41,7 @@ fn files_and_directories() {
 
 #[test]
 fn contents_are_bytes_from_anywhere() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let addresses = cell.layout.addresses();
     let bytes: Vec<u8> = (0..=255).collect();
     let file = cell.folder.path().join("bytes");
@@ -64,7 +64,7 @@ fn contents_are_bytes_from_anywhere() {
 /// Arguments and variables are any bytes: what has to be text is refused, and the rest is taken as it is.
 #[test]
 fn arguments_need_not_be_text() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let latin = OsStr::from_bytes(b"caf\xe9");
     let with_latin = |arguments: &[&str]| {
         let mut command = bramah(&["--addresses", &cell.layout.addresses()]);
@@ -83,7 +83,7 @@ fn arguments_need_not_be_text() {
 /// An address may be written as a URL, and a variable that is set but empty is as one that is not.
 #[test]
 fn what_people_write_is_understood() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut get = bramah(&["--addresses", &format!(" http://{}/, ", cell.layout.addresses()), "ls"]);
     get.env("BRAMAH_TOKEN_FILE", "").stdout(Stdio::piped()).stderr(Stdio::piped());
     let output = finish(get.spawn().expect("the binary starts"));
@@ -98,7 +98,7 @@ fn what_people_write_is_understood() {
 /// At a terminal the next line begins after a file's contents.
 #[test]
 fn contents_end_their_line_at_a_terminal() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     cell.json(&["set", "/f", "hello"]);
     let mut terminal = Terminal::open(&cell);
     terminal.types("bramah get /f; echo end\n");
@@ -109,7 +109,7 @@ fn contents_end_their_line_at_a_terminal() {
 /// Guarantee K-1.
 #[test]
 fn counters_add_refuse_and_reset() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     assert_eq!(stdout(&cell.run(&["counter", "incr", "/n"])), "1\n");
     assert_eq!(cell.json(&["counter", "incr", "/n", "-5"])["value"], -4);
     assert_eq!(cell.json(&["counter", "get", "/n"])["value"], -4);
@@ -135,7 +135,7 @@ fn counters_add_refuse_and_reset() {
 
 #[test]
 fn bad_input_is_refused_with_what_was_wrong() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let big = cell.folder.path().join("big");
     std::fs::write(&big, vec![b'x'; 256 * 1024 + 1]).expect("a file");
     assert_fails(
@@ -164,7 +164,7 @@ fn bad_input_is_refused_with_what_was_wrong() {
 /// Guarantee N-6: a wrong generation changes nothing, and the error carries the one now.
 #[test]
 fn a_wrong_generation_is_told_with_the_right_one() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let generation = cell.json(&["set", "/f", "one"])["generation"].as_u64().expect("a number").to_string();
     let output = cell.run(&["--json", "set", "/f", "two", "--if-generation", "77"]);
     assert_eq!(output.status.code(), Some(1));
@@ -205,7 +205,7 @@ fn nobody_there_is_exit_code_3() {
 /// A cell without a majority: the deadline passes, and the answer names the members.
 #[test]
 fn a_cell_without_majority_is_unavailable_in_time() {
-    let cell = TestCell::start_some(3, 1);
+    let cell = ProcessCell::start_some(3, 1);
     let began = Instant::now();
     while !cell.run(&["--timeout", "1s", "status"]).status.success() {
         assert!(began.elapsed() < crate::support::PATIENCE, "the one replica does not answer");
@@ -225,7 +225,7 @@ fn a_cell_without_majority_is_unavailable_in_time() {
 
 #[test]
 fn status_shows_every_replica_and_the_one_that_is_down() {
-    let mut cell = TestCell::start(3);
+    let mut cell = ProcessCell::start(3);
     cell.json(&["counter", "incr", "/n"]);
     // On a busy machine there may be an election at any moment, and a slow sync adds a line above the table.
     let has_one_leader = |status: &Value| {
@@ -269,7 +269,7 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
 
 #[test]
 fn every_bench_measures_something() {
-    let cell = TestCell::start(3);
+    let cell = ProcessCell::start(3);
     for workload in ["write", "read", "increment"] {
         let report =
             cell.bench(&["--workload", workload, "--clients", "8", "--warmup", "0.1", "--keys", "50"]);

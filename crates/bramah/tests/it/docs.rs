@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::{BRAMAH, TestCell, finish, finish_within};
+use crate::support::{BRAMAH, ProcessCell, finish, finish_within};
 
 const GUIDES: [&str; 13] = [
     "README.md",
@@ -76,7 +76,7 @@ fn without_sleeps(guide: &str, mut script: String) -> String {
 /// Where the guides expect a replica.
 const DEV_URL: &str = "http://localhost:7501";
 
-fn url_of(cell: &TestCell) -> String {
+fn url_of(cell: &ProcessCell) -> String {
     format!("http://{}", cell.layout.addresses().split(',').next().expect("a replica"))
 }
 
@@ -84,8 +84,14 @@ pub(crate) fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/bramah is two below").to_owned()
 }
 
+/// A value for `PATH` with which a shell finds the binary under test.
+pub(crate) fn path_with_bramah() -> String {
+    let folder = Path::new(BRAMAH).parent().expect("a binary is in a folder");
+    format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default())
+}
+
 /// The blocks of a page that are marked as this language.
-fn blocks(page: &str, language: &str) -> Vec<String> {
+pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {
@@ -133,7 +139,7 @@ fn is_like(line: &str, pattern: &str) -> bool {
 }
 
 /// Types all commands of a page into one shell, with a mark after each, and takes the output apart at the marks.
-fn type_in(guide: &str, page: &str, cell: &TestCell) -> Vec<(Step, Vec<String>)> {
+fn type_in(guide: &str, page: &str, cell: &ProcessCell) -> Vec<(Step, Vec<String>)> {
     let steps: Vec<Step> = blocks(page, "console").iter().flat_map(|block| steps(block)).collect();
     let mut script = String::from("exec 2>&1\n");
     for (number, step) in steps.iter().enumerate() {
@@ -143,12 +149,10 @@ fn type_in(guide: &str, page: &str, cell: &TestCell) -> Vec<(Step, Vec<String>)>
     // What runs on in the background ends with the shell.
     script.push_str("kill $(jobs -p) 2>/dev/null\nwait\n");
     let script = without_sleeps(guide, script).replace(DEV_URL, &url_of(cell));
-    let program = Path::new(BRAMAH).parent().expect("a binary is in a folder");
-    let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap_or_default());
     let shell = Command::new("bash")
         .args(["-c", &script])
         .current_dir(cell.folder.path())
-        .env("PATH", path)
+        .env("PATH", path_with_bramah())
         .env("BRAMAH_ADDRESSES", cell.layout.addresses())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -174,7 +178,7 @@ fn what_the_guides_show_is_what_is_printed() {
     let mut wrong = Vec::new();
     for guide in GUIDES {
         let page = std::fs::read_to_string(repository().join(guide)).expect("the guide is there");
-        let cell = TestCell::start_with_key();
+        let cell = ProcessCell::start_with_key();
         for (step, told) in type_in(guide, &page, &cell) {
             let alike = told.len() == step.output.len()
                 && told.iter().zip(&step.output).all(|(line, pattern)| is_like(line, pattern));
@@ -253,7 +257,7 @@ fn the_examples_of_the_guides_run() {
 fn http_example_runs(language: &str, file: &str, command: &[&str]) {
     let page =
         std::fs::read_to_string(repository().join("docs/http-examples.md")).expect("the guide is there");
-    let cell = TestCell::start_with_key();
+    let cell = ProcessCell::start_with_key();
     std::fs::write(cell.folder.path().join(file), &blocks(&page, language)[0]).expect("it is written");
     let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
     closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");

@@ -9,7 +9,7 @@ use bramah_etcd::{Client, pb};
 use prost::Message;
 use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, TestCell, assert_fails, look_until, ports, stdout};
+use crate::support::{PATIENCE, ProcessCell, assert_fails, look_until, ports, stdout};
 
 const OF_ETCD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd/__fuzz__/snapshot/corpus/of-etcd-3.7");
 
@@ -18,31 +18,31 @@ fn text(path: &Path) -> &str {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn call<Q: Message, R: Message + Default>(cell: &TestCell, method: Typed<Q, R>, request: Q) -> R {
+async fn call<Q: Message, R: Message + Default>(cell: &ProcessCell, method: Typed<Q, R>, request: Q) -> R {
     let client = Client::connect(&Tcp, &cell.layout.addresses()).await.expect("the replica listens");
     client.call(method, &request).await.expect("the call succeeds")
 }
 
-pub(crate) fn put(cell: &TestCell, key: &[u8], value: &[u8], lease: i64) {
+pub(crate) fn put(cell: &ProcessCell, key: &[u8], value: &[u8], lease: i64) {
     let (key, value) = (key.to_vec().into(), value.to_vec().into());
     call(cell, methods::PUT, pb::PutRequest { key, value, lease, ..Default::default() });
 }
 
 /// A new cell gets its keyspace a moment after its first leader, and a call waits only briefly for that.
-pub(crate) fn await_keyspace(cell: &TestCell) {
+pub(crate) fn await_keyspace(cell: &ProcessCell) {
     let is_newest = |status: &Value| status["cell_version"] == status["replicas"][0]["newest_version"];
     let status = look_until(|| cell.json(&["status"]), is_newest);
     assert!(is_newest(&status), "{status}");
 }
 
-fn new_cell() -> TestCell {
-    let cell = TestCell::start(1);
+fn new_cell() -> ProcessCell {
+    let cell = ProcessCell::start(1);
     await_keyspace(&cell);
     cell
 }
 
 /// A cell at revision 6, compacted at 3, with three keys and a lease.
-fn used_cell() -> TestCell {
+fn used_cell() -> ProcessCell {
     let cell = new_cell();
     call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 26, ttl: 3_600 });
     for value in ["one", "two", "three"] {

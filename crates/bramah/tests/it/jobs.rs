@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::locks::{Running, lock_of, runs, soon};
-use crate::support::{BRAMAH, PATIENCE, TestCell, assert_fails, finish_within, run, stderr, stdout, wait};
+use crate::support::{BRAMAH, PATIENCE, ProcessCell, assert_fails, finish_within, run, stderr, stdout, wait};
 use crate::terminal::Terminal;
 
 /// Starts a child, and a grandchild that makes a session of its own, and says who they are.
@@ -30,7 +30,7 @@ fn tell(process: &str, signal: Signal) {
 }
 
 /// By the name of its session.
-fn process_that_holds(cell: &TestCell, lock: &str) -> String {
+fn process_that_holds(cell: &ProcessCell, lock: &str) -> String {
     let lock = lock_of(cell, lock).expect("it is held");
     let client = lock["holders"][0]["client"].as_str().expect("a name").to_owned();
     let process = client.split_once("process ").expect("it says which").1;
@@ -64,7 +64,7 @@ fn command_line(process: &str) -> String {
 /// when it was started from a terminal, nor when the lock's file was deleted and there is another one.
 #[test]
 fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let slow = "trap 'until test -e go; do sleep 0.01; done; exit' TERM";
     let script = format!("{slow}; {FAMILY}while :; do sleep 0.01; done");
     let mut terminal = Terminal::open(&cell);
@@ -90,7 +90,7 @@ fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
 /// Whichever process of it is killed, nothing of the command is left.
 #[test]
 fn nothing_is_left_of_a_command_whose_processes_are_killed() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let script = format!("cd {}; {FAMILY}wait", cell.folder.path().display());
     for (number, victim) in ["lock", "supervise", "listen"].into_iter().enumerate() {
         let lock = format!("/{victim}");
@@ -122,7 +122,7 @@ fn nothing_is_left_of_a_command_whose_processes_are_killed() {
 /// What a command leaves running when it ends by itself ends before the lock is given back; that of a watch's command stays.
 #[test]
 fn what_a_command_leaves_ends_before_its_lock() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let leaves = format!("cd {}; {FAMILY}exit 3", cell.folder.path().display());
     let output = cell.run(&["lock", "/l", "--", "sh", "-c", &leaves]);
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
@@ -140,7 +140,7 @@ fn what_a_command_leaves_ends_before_its_lock() {
 /// as when systemd stops a unit.
 #[test]
 fn a_signal_reaches_the_command_once() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let folder = cell.folder.path().display();
     let traps = "for s in TERM INT HUP QUIT USR1; do trap \"echo $s\" $s; done; echo ready";
     let script = format!("{traps}; until test -e {folder}/go; do sleep 0.01; done; exit 0");
@@ -172,7 +172,7 @@ fn a_signal_reaches_the_command_once() {
 /// on with it; and it hears that the terminal is closed, and may clean up.
 #[test]
 fn a_command_is_at_home_in_its_terminal() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut terminal = Terminal::open(&cell);
     terminal
         .types("echo from the pipe | bramah lock /t -- sh -c 'read x </dev/tty; echo \"$x and $(cat)\"'\n");
@@ -220,7 +220,7 @@ fn a_command_is_at_home_in_its_terminal() {
 /// A signal to the group comes once even in the first moment of the command, when the other processes may still be starting.
 #[test]
 fn an_early_signal_to_the_group_reaches_the_command_once() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut terminal = Terminal::open(&cell);
     // The holder passes on SIGUSR2 after all that came before.
     let script = "trap 'echo got USR1' USR1; trap 'echo got USR2; exit' USR2; kill -USR1 0; echo up; \
@@ -238,7 +238,7 @@ fn an_early_signal_to_the_group_reaches_the_command_once() {
 /// One that is interrupted at a terminal ends the script that has started it, as it would without a lock.
 #[test]
 fn an_interrupted_command_interrupts_its_script() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut terminal = Terminal::open(&cell);
     // Without `exec`, a signal that comes just before the shell forks would not reach `sleep`.
     let script = "bramah lock /t -- sh -c 'echo up; exec sleep 1000'; echo went on";
@@ -260,7 +260,7 @@ fn an_interrupted_command_interrupts_its_script() {
 /// stopped at its terminal, nor one whose own process alone stands still.
 #[test]
 fn a_paused_holder_does_not_act_beside_the_next() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut terminal = Terminal::open(&cell);
     let busy = "echo family $$; while :; do sleep 0.01; done";
     let mut paused = Running::start(&cell, &["lock", "/process", "--", "sh", "-c", busy]);
@@ -290,7 +290,7 @@ fn a_command_runs_in_a_container() {
     if let Err(why) = crate::real::tool::tool("unshare", &["--pid", "--mount", "--fork", "true"]) {
         return crate::real::tool::left_out(&why);
     }
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let inside = |namespaces: &[&str], setup: &str, script: &str| {
         let lock = format!("{setup} && exec \"$0\" --addresses \"$1\" lock /l -- sh -c \"$2\"");
         let mut command = Command::new("unshare");
@@ -321,7 +321,7 @@ fn a_command_runs_in_a_container() {
 /// A watch that is told to end lets its command clean up; one whose output nobody reads ends by itself.
 #[test]
 fn a_watch_ends_as_it_should() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     cell.json(&["mkdir", "/d"]);
     cell.json(&["set", "/d/f", "x"]);
     let script = "trap 'echo cleaned; exit' TERM; echo up; while :; do sleep 0.01; done";
@@ -349,7 +349,7 @@ fn a_watch_ends_as_it_should() {
 /// A lock that many hold at once and one that a single one holds are the same, and so is the number of those.
 #[test]
 fn a_counted_lock_and_a_plain_one_exclude_each_other() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let holding = ["--", "sh", "-c", "echo held; exec sleep 1000"];
     let refused = |flags: &[&str]| {
         let output =
@@ -376,7 +376,7 @@ fn a_counted_lock_and_a_plain_one_exclude_each_other() {
 /// What went wrong before the command ran, or in spite of it, can be told from what the command says.
 #[test]
 fn a_failure_of_its_own_has_the_exit_code_that_is_asked_for() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let code = |arguments: &[&str]| {
         let output = cell.run(&[&["lock", "--failure-code", "125", "/l", "--"][..], arguments].concat());
         output.status.code()

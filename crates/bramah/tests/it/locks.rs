@@ -8,14 +8,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::{
-    BRAMAH, PATIENCE, TestCell, assert_fails, bramah, finish, foreground, stderr, stdout, wait,
+    BRAMAH, PATIENCE, ProcessCell, assert_fails, bramah, finish, foreground, stderr, stdout, wait,
 };
 
 /// A command that goes on, with what it prints in a pipe. It ends with its handle.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
-    pub(crate) fn start(cell: &TestCell, arguments: &[&str]) -> Self {
+    pub(crate) fn start(cell: &ProcessCell, arguments: &[&str]) -> Self {
         let mut command = foreground(BRAMAH);
         command.args(["--addresses", &cell.layout.addresses()]).args(arguments).stdin(Stdio::null());
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -61,7 +61,7 @@ pub(crate) fn soon(limit: Duration, what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-pub(crate) fn lock_of(cell: &TestCell, path: &str) -> Option<Value> {
+pub(crate) fn lock_of(cell: &ProcessCell, path: &str) -> Option<Value> {
     let locks = cell.json(&["lock", "ls"])["locks"].as_array().expect("a list").clone();
     locks.into_iter().find(|lock| lock["path"] == path)
 }
@@ -70,7 +70,7 @@ pub(crate) fn lock_of(cell: &TestCell, path: &str) -> Option<Value> {
 /// kept free for the lock-delay once its session has died.
 #[test]
 fn a_command_dies_with_the_process_that_holds_its_lock() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let script = ["--", "sh", "-c", "echo $$; exec sleep 1000"];
     let held = [
         (&["lock", "--lock-delay", "60s", "/one"][..], "/one"),
@@ -100,7 +100,7 @@ fn a_command_dies_with_the_process_that_holds_its_lock() {
 /// What is run under a lock is run as it is typed: its words, its exit code, its signals, and what is wrong with it.
 #[test]
 fn a_command_runs_under_a_lock_as_it_would_alone() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let run = |script: &str| cell.run(&["lock", "/l", "--", "sh", "-c", script, "sh", "a b", "--", "-x"]);
     let output = run("printf '%s|' \"$@\"; echo $BRAMAH_LOCK; exit 7");
     assert_eq!((stdout(&output).as_str(), output.status.code()), ("a b|--|-x|/l\n", Some(7)));
@@ -118,7 +118,7 @@ fn a_command_runs_under_a_lock_as_it_would_alone() {
 /// Guarantee L-1: those who share a lock hold it together, and so many hold a semaphore; nobody else does.
 #[test]
 fn locks_are_shared_and_counted() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let holding = ["--", "sh", "-c", "echo held; exec sleep 1000"];
     let flags: [&[&str]; 2] = [&["lock", "--shared", "/l"], &["lock", "--count", "2", "/l-2"]];
     for (flags, others) in flags
@@ -141,7 +141,7 @@ fn locks_are_shared_and_counted() {
 /// Guarantee E-1: the command of a watch runs for each event, one after the other.
 #[test]
 fn a_watch_runs_its_command_for_each_event() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let revision = cell.json(&["mkdir", "/d"])["revision"].as_u64().expect("a number").to_string();
     cell.json(&["set", "/d/f", "x"]);
     cell.json(&["set", "/d/f", "y"]);
@@ -158,7 +158,7 @@ fn a_watch_runs_its_command_for_each_event() {
 /// Guarantee N-9: what `--else` says is done when a guard does not hold, and the exit code tells.
 #[test]
 fn a_transaction_does_one_of_two_lists() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let txn = ["txn", "--if", "absent /f", "--then", "set /f one two", "--else", "incr /n 2"];
     let output = cell.run(&txn);
     assert_eq!((stdout(&output).as_str(), output.status.code()), ("done: the guards held\n", Some(0)));
@@ -178,7 +178,7 @@ fn a_transaction_does_one_of_two_lists() {
 /// Guarantees A-1, N-10: ACL names and quotas are set and shown; what is left out of one stays, of the other is no limit.
 #[test]
 fn acls_and_quotas_are_set_and_shown() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     for arguments in [&["mkdir", "/d"][..], &["mkdir", "/acl"], &["set", "/acl/staff", "*"]] {
         cell.json(arguments);
     }
@@ -207,7 +207,7 @@ fn acls_and_quotas_are_set_and_shown() {
 /// A tree is shown to the depth that is asked for.
 #[test]
 fn a_tree_is_shown_so_deep() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     cell.json(&["set", "--parents", "/a/b/c", "x"]);
     cell.json(&["counter", "incr", "/n"]);
     let shown = |depth: &str| stdout(&cell.run(&["tree", "--depth", depth]));
@@ -224,7 +224,7 @@ fn a_tree_is_shown_so_deep() {
 
 #[test]
 fn an_operator_finds_the_holder_of_a_lock_and_ends_its_session() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut holder = Running::start(&cell, &["lock", "/stuck", "--", "sh", "-c", "echo held; sleep 600"]);
     assert!((0..5).any(|_| holder.says() == "held"));
     let session = cell.json(&["lock", "ls"])["locks"][0]["holders"][0]["session"].to_string();

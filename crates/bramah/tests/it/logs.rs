@@ -8,7 +8,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{Layout, PATIENCE, Replica, TestCell, foreground, wait};
+use crate::support::{Layout, PATIENCE, ProcessCell, Replica, foreground, wait};
 
 fn objects(text: &str) -> Vec<Value> {
     let object = |line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -27,7 +27,7 @@ fn both_logs_are_json_that_names_the_replica() {
     command.args(["--audit-file", "-", "--log-format", "json"]);
     command.args(["--log-level", "info,bramah_server::changes=debug"]).env("OUTPUT", &output);
     let replicas = vec![Replica::spawn(command.stdin(Stdio::null()))];
-    let mut cell = TestCell { layout, replicas, folder };
+    let mut cell = ProcessCell { layout, replicas, folder };
     cell.wait_for_leader();
     assert!(cell.run(&["set", "/a", "the contents"]).status.success());
     let replica = cell.replicas.remove(0);
@@ -55,7 +55,7 @@ fn a_replica_works_and_stops_although_nobody_reads_its_log() {
     let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a folder"));
     let mut server = layout.server(1, &folder.path().join("data"));
     let mut replica = server.stderr(OwnedFd::from(full)).spawn().expect("the binary starts");
-    let cell = TestCell { layout, replicas: Vec::new(), folder };
+    let cell = ProcessCell { layout, replicas: Vec::new(), folder };
     cell.wait_for_leader();
     assert!(cell.run(&["set", "/a", "b"]).status.success());
     kill_process(Pid::from_child(&replica), Signal::TERM).expect("it is our child");

@@ -6,6 +6,7 @@ mod commands;
 mod demo;
 mod docs;
 mod docs_usage;
+mod docs_walks;
 mod etcd_commands;
 mod jobs;
 mod locks;

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{PATIENCE, TestCell};
+use crate::support::{PATIENCE, ProcessCell};
 
 const VALUE_BYTES: usize = 1 << 20;
 
@@ -32,7 +32,7 @@ fn post(path: &str, body: &[u8], missing: usize) -> Vec<u8> {
 /// Without a budget, each kind of client here would make the replica hold more than a gigabyte.
 #[tokio::test]
 async fn no_mix_of_clients_takes_much_memory() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let address = cell.layout.addresses();
     let connect = async || Client::connect_in_plain_text(&address).await.expect("the port is open");
     let good = connect().await;

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::support::{
-    Layout, PATIENCE, Replica, TestCell, assert_fails, bramah, finish, json, look_until, run, stderr, stdout,
+    Layout, PATIENCE, ProcessCell, Replica, assert_fails, bramah, finish, json, look_until, run, stderr,
+    stdout,
 };
 
 /// What is wrong with the replica at this address, as soon as that says so.
@@ -41,12 +42,12 @@ fn ports_that_changed_places_are_named() {
     drop(replicas);
 
     // Who joins is told at once, and so is who adds a replica.
-    let other = TestCell::start(1);
+    let other = ProcessCell::start(1);
     let (clients, peers) = other.layout.replicas[0].clone();
     let wrong = format!("{clients} is a client address");
     // Both ask the address with a short limit. If a stall exceeds it, the replica is added, so each try has a new cell.
     let is_told = |output: &Output| stderr(output).contains(&wrong);
-    let add = || TestCell::start(1).run(&["member", "add", &format!("2={clients}/{peers}")]);
+    let add = || ProcessCell::start(1).run(&["member", "add", &format!("2={clients}/{peers}")]);
     assert_fails(&look_until(add, is_told), 1, &[&wrong]);
     let mut joining = bramah(&["server", "--cell", "test", "--replica", "2", "--join", &clients, "--data"]);
     joining.arg(folder.path().join("joining")).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -88,7 +89,7 @@ fn copy(from: &Path, to: &Path) {
 /// Somebody copies a cell to other addresses to try something out, and it finds the cell that it was copied from.
 #[test]
 fn a_copy_of_a_replica_stands_aside() {
-    let mut cell = TestCell::start(3);
+    let mut cell = ProcessCell::start(3);
     cell.json(&["counter", "incr", "/n"]);
     let last = cell.folder.path().join("replica-3");
     cell.replicas.remove(2).kill();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::{PATIENCE, TestCell, assert_fails, bramah, first_line, run, stdout, wait};
+use crate::support::{PATIENCE, ProcessCell, assert_fails, bramah, first_line, run, stdout, wait};
 
 /// A server that answers every request with its name, on a thread that ends with the test's process.
 fn server(name: &'static str) -> u16 {
@@ -58,7 +58,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    fn start(cell: &TestCell, more: &[&str]) -> Self {
+    fn start(cell: &ProcessCell, more: &[&str]) -> Self {
         let addresses = cell.layout.addresses();
         let first = ["--json", "--addresses", &addresses, "proxy", "--listen", "127.0.0.1:0"];
         let mut command = bramah(&[&first[..], more].concat());
@@ -81,7 +81,7 @@ impl Drop for Proxy {
 
 #[test]
 fn commands_work_through_a_proxy_for_the_cell_until_it_is_stopped() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut proxy = Proxy::start(&cell, &["--cell"]);
     let address = proxy.address("listen").to_string();
     assert!(run(&["--addresses", &address, "counter", "incr", "/hits"]).status.success());
@@ -138,7 +138,7 @@ fn resolver() -> SocketAddr {
 /// when the cell is away.
 #[test]
 fn a_proxy_follows_a_service_and_outlives_the_cell() {
-    let mut cell = TestCell::start(1);
+    let mut cell = ProcessCell::start(1);
     let other = resolver();
     let forward = ["--dns-forward", &other.to_string()];
     let proxy =
@@ -174,7 +174,7 @@ fn a_proxy_follows_a_service_and_outlives_the_cell() {
 /// Datagrams go to an instance, and its answers back.
 #[test]
 fn a_proxy_carries_datagrams() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let to = resolver().to_string();
     let proxy = Proxy::start(&cell, &["--mode", "udp", "--udp-responses", "1", "--to", &to]);
     for name in ["one.example", "another.example"] {
@@ -185,7 +185,7 @@ fn a_proxy_carries_datagrams() {
 /// Guarantee F-2: told to end, it ends in order, and not by SIGHUP; what can't be is refused with the way out.
 #[test]
 fn a_proxy_ends_when_told_to() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut proxy = Proxy::start(&cell, &["--to", &format!("127.0.0.1:{}", server("a"))]);
     assert_eq!(get(proxy.address("listen")), ("200".into(), "a".into()));
     let pid = Pid::from_child(&proxy.child);

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Layout, PATIENCE, TestCell, assert_fails, json, run, stdout, until_success};
+use crate::support::{Layout, PATIENCE, ProcessCell, assert_fails, json, run, stdout, until_success};
 
 #[test]
 fn a_replica_that_serves_clients_is_ready() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let ready = json(&until_success(|| cell.run(&["--json", "ready"])));
     assert_eq!((&ready["replica"], &ready["cell"]), (&1.into(), &"test".into()));
     // Only the first address counts.
@@ -17,7 +17,7 @@ fn a_replica_that_serves_clients_is_ready() {
 
 #[test]
 fn a_replica_without_a_leader_is_only_alive() {
-    let cell = TestCell::start_some(3, 1);
+    let cell = ProcessCell::start_some(3, 1);
     let until = Instant::now() + PATIENCE;
     while !cell.run(&["ready", "--alive"]).status.success() {
         assert!(Instant::now() < until, "it does not answer");
@@ -38,7 +38,7 @@ fn without_a_replica_nothing_is_ready() {
 /// A health check has no token.
 #[test]
 fn who_may_read_nothing_still_learns_that_a_replica_is_ready() {
-    let cell = TestCell::start_with_key();
+    let cell = ProcessCell::start_with_key();
     let file = |name: &str| cell.folder.path().join(name).to_str().expect("a plain path").to_owned();
     let token = run(&["token", "create", "alice", "--key-file", &file("cell.key")]);
     std::fs::write(file("alice"), stdout(&token)).expect("it is written");

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use crate::rights::open_to;
-use crate::support::{PATIENCE, Replica, TestCell, assert_fails, json, run, stderr, stdout};
+use crate::support::{PATIENCE, ProcessCell, Replica, assert_fails, json, run, stderr, stdout};
 
 /// A cell of three with some data, of which replica 1 has all.
-fn cell_with_data() -> TestCell {
-    let cell = TestCell::start(3);
+fn cell_with_data() -> ProcessCell {
+    let cell = ProcessCell::start(3);
     cell.json(&["set", "--parents", "/config/greeting", "hello"]);
     cell.json(&["counter", "incr", "/visits", "41"]);
     let until = Instant::now() + PATIENCE;
@@ -22,7 +22,7 @@ fn cell_with_data() -> TestCell {
     }
 }
 
-fn data(cell: &TestCell, replica: usize) -> PathBuf {
+fn data(cell: &ProcessCell, replica: usize) -> PathBuf {
     cell.folder.path().join(format!("replica-{replica}"))
 }
 

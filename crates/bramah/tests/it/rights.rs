@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::{Layout, Replica, TestCell};
+use crate::support::{Layout, ProcessCell, Replica};
 
 /// What the group and others may do with all that is in a folder, itself included.
 pub(crate) fn open_to(folder: &Path, whom: u32) -> Vec<PathBuf> {
@@ -29,7 +29,7 @@ fn set_mode(path: &Path, mode: u32) {
 /// What an ACL guards is not to be read from the disk by everybody on the machine, wherever it gets.
 #[test]
 fn a_data_folder_is_for_its_owner() {
-    let mut cell = TestCell::start(1);
+    let mut cell = ProcessCell::start(1);
     cell.json(&["set", "/secret", "x"]);
     let data = cell.folder.path().join("replica-1");
     assert_eq!(open_to(&data, 0o077), Vec::<PathBuf>::new());
@@ -59,7 +59,7 @@ fn an_open_folder_is_to_be_owned_before_it_is_closed() {
     // With its sticky bit it stays as it is, like one of another user.
     set_mode(&data, 0o1777);
     let replicas = vec![Replica::spawn(&mut layout.server(1, &data))];
-    let cell = TestCell { replicas, layout, folder };
+    let cell = ProcessCell { replicas, layout, folder };
     cell.wait_for_leader();
     let log = cell.replicas[0].wait_for_log("chmod o= ");
     let (own, close) = (log.find("chown -R"), log.find("chmod o= "));
@@ -79,7 +79,7 @@ fn a_group_that_was_let_in_stays() {
         let script = format!("umask {umask}; exec \"$0\" \"$@\"");
         let mut command = Command::new("sh");
         command.args(["-c", &script]).arg(server.get_program()).args(server.get_args());
-        let cell = TestCell { replicas: vec![Replica::spawn(&mut command)], layout, folder };
+        let cell = ProcessCell { replicas: vec![Replica::spawn(&mut command)], layout, folder };
         cell.wait_for_leader();
         let mode = |path: &Path| std::fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
         assert_eq!([mode(&data.join("log")), mode(&data.join("snapshots"))], [of_folders; 2]);

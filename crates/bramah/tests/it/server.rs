@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::support::{Layout, PATIENCE, Replica, TestCell, assert_fails, finish, foreground, look_until};
+use crate::support::{Layout, PATIENCE, ProcessCell, Replica, assert_fails, finish, foreground, look_until};
 
 /// Runs a server that should not start.
 fn refused(command: &mut Command) -> std::process::Output {
@@ -30,7 +30,7 @@ fn a_taken_port_is_named() {
 
 #[test]
 fn a_data_folder_belongs_to_one_process() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let other = Layout::new(1);
     let data = cell.folder.path().join("replica-1");
     let output = refused(&mut other.server(1, &data));
@@ -40,7 +40,7 @@ fn a_data_folder_belongs_to_one_process() {
 
 #[test]
 fn a_data_folder_belongs_to_one_cell() {
-    let mut cell = TestCell::start(1);
+    let mut cell = ProcessCell::start(1);
     stop(cell.replicas.remove(0));
     let data = cell.folder.path().join("replica-1");
     cell.layout.cell = "other";
@@ -67,7 +67,7 @@ fn stop(replica: Replica) {
 /// Guarantee G-12: a stop finishes, exits 0, and what was acknowledged is there afterwards.
 #[test]
 fn a_stopped_replica_comes_back_with_everything() {
-    let mut cell = TestCell::start(1);
+    let mut cell = ProcessCell::start(1);
     assert_eq!(cell.json(&["counter", "incr", "/a/b", "5"])["value"], 5);
     for signal in [Signal::TERM, Signal::INT] {
         let replica = cell.replicas.remove(0);
@@ -85,7 +85,7 @@ fn a_stopped_replica_comes_back_with_everything() {
 /// timeout in which nobody does.
 #[test]
 fn a_stopped_leader_hands_over() {
-    let mut cell = TestCell::start(3);
+    let mut cell = ProcessCell::start(3);
     assert_eq!(cell.json(&["counter", "incr", "/a"])["value"], 1);
     let leader = cell.wait_for_leader();
     stop(cell.replicas.remove(leader - 1));
@@ -99,7 +99,7 @@ fn a_stopped_leader_hands_over() {
 
 /// Sends two signals to a leader that cannot hand over, and returns how it ended and what it had logged.
 fn signal_a_leader_twice() -> (ExitStatus, String) {
-    let mut cell = TestCell::start(3);
+    let mut cell = ProcessCell::start(3);
     let leader = cell.wait_for_leader();
     let replica = cell.replicas.remove(leader - 1);
     // With the others held still nobody can take leadership over, so the stop has something to wait for.

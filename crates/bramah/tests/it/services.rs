@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::support::{PATIENCE, TestCell, assert_fails, bramah, finish, stderr, stdout, wait};
+use crate::support::{PATIENCE, ProcessCell, assert_fails, bramah, finish, stderr, stdout, wait};
 
-fn ids(cell: &TestCell, more: &[&str]) -> Vec<String> {
+fn ids(cell: &ProcessCell, more: &[&str]) -> Vec<String> {
     let mut arguments = vec!["--json", "service", "lookup", "web"];
     arguments.extend(more);
     let output = cell.run(&arguments);
@@ -35,7 +35,7 @@ fn until(what: impl Fn() -> bool) {
 /// Guarantees R-1, R-2: an operator registers and deregisters; all can see it, in words and as JSON.
 #[test]
 fn instances_are_registered_and_shown() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     assert_eq!(stdout(&cell.run(&["service", "ls"])), "no services\n");
     assert_fails(&cell.run(&["service", "lookup", "web"]), 1, &["web has no matching instance"]);
     let mut arguments = vec!["service", "register", "web", "a", "--address", "10.0.0.7", "--port", "8080"];
@@ -84,7 +84,7 @@ fn instances_are_registered_and_shown() {
 /// Guarantee R-1: the list first, then changes with revisions, and on from one of them.
 #[test]
 fn a_watch_prints_changes() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let register = |port: &str| {
         cell.json(&["service", "register", "web", "a", "--address", "10.0.0.7", "--port", port])["revision"]
             .to_string()
@@ -109,7 +109,7 @@ fn a_watch_prints_changes() {
 }
 
 /// `bramah run … -- COMMAND`, with a pipe to the command's standard input.
-fn start(cell: &TestCell, more: &[&str], command: &[&str]) -> Child {
+fn start(cell: &ProcessCell, more: &[&str], command: &[&str]) -> Child {
     let addresses = cell.layout.addresses();
     let first = ["--addresses", &addresses, "run", "--service", "web", "--id", "w"];
     let arguments = [&first[..], more, &["--"], command].concat();
@@ -124,7 +124,7 @@ const UNTIL_CLOSED: [&str; 3] = ["sh", "-c", "echo $BRAMAH_SERVICE/$BRAMAH_INSTA
 /// Guarantees R-1, R-2: registered while the command runs, and its exit code is passed on.
 #[test]
 fn a_command_is_an_instance_while_it_runs() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut run = start(&cell, &["--port", "8080", "--weight", "2"], &UNTIL_CLOSED);
     until(|| ids(&cell, &[]) == ["w"]);
     let found = cell.json(&["service", "lookup", "web"]);
@@ -159,7 +159,7 @@ fn web(status: Arc<AtomicU16>) -> (u16, Arc<AtomicU64>) {
 /// Guarantee R-3: registered when the check passes first, as well as it is from then on; the signal to end is passed on.
 #[test]
 fn a_command_is_registered_when_its_check_passes() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let status = Arc::new(AtomicU16::new(503));
     let (port, asked) = web(status.clone());
     let port = port.to_string();
@@ -182,7 +182,7 @@ fn a_command_is_registered_when_its_check_passes() {
 /// Guarantee R-2: killed without a word, it is gone when its lease is over, and one that was started again takes its place at once.
 #[test]
 fn a_killed_instance_is_gone_within_its_lease() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut killed = start(&cell, &["--port", "1", "--lease", "1s"], &UNTIL_CLOSED);
     until(|| ids(&cell, &[]) == ["w"]);
     killed.kill().expect("it is our child");

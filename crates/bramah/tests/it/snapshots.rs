@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Instant;
 
 use crate::support::{
-    Layout, PATIENCE, Replica, TestCell, assert_fails, bramah, finish, json, look_until, run, stdout,
+    Layout, PATIENCE, ProcessCell, Replica, assert_fails, bramah, finish, json, look_until, run, stdout,
 };
 
 fn text(path: &Path) -> &str {
@@ -16,7 +16,7 @@ fn text(path: &Path) -> &str {
 /// Guarantee B-5: what was acknowledged before the backup is in the new cell, and the old cell knows nothing of it.
 #[test]
 fn a_new_cell_begins_with_a_backup_of_a_running_one() {
-    let cell = TestCell::start(3);
+    let cell = ProcessCell::start(3);
     cell.json(&["set", "--parents", "/config/greeting", "hello"]);
     cell.json(&["counter", "incr", "/visits", "41"]);
     let file = cell.folder.path().join("test.backup");
@@ -50,7 +50,7 @@ fn a_new_cell_begins_with_a_backup_of_a_running_one() {
     );
 
     let replicas = vec![Replica::spawn(&mut layout.server(1, &data))];
-    let restored = TestCell { layout, replicas, folder: tempfile::tempdir().expect("a temporary folder") };
+    let restored = ProcessCell { layout, replicas, folder: tempfile::tempdir().expect("a temporary folder") };
     restored.wait_for_leader();
     assert_eq!(stdout(&restored.run(&["get", "/config/greeting"])).trim_end(), "hello");
     assert_eq!(stdout(&restored.run(&["counter", "incr", "/visits"])), "42\n");
@@ -60,7 +60,7 @@ fn a_new_cell_begins_with_a_backup_of_a_running_one() {
 /// A backup travels through a pipe, and the cell can get another name.
 #[test]
 fn a_backup_goes_through_standard_streams() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     cell.json(&["set", "/greeting", "hello"]);
     let backup = cell.run(&["snapshot", "save", "-"]);
     assert!(backup.status.success() && backup.stdout.starts_with(b"brambak\n"));
@@ -85,7 +85,7 @@ fn a_backup_goes_through_standard_streams() {
 /// Each mistake is named, and nothing is left behind.
 #[test]
 fn files_that_are_no_backups_are_refused() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     cell.json(&["set", "/greeting", "hello"]);
     let folder = cell.folder.path().join("backups");
     std::fs::create_dir(&folder).expect("a new folder");
@@ -131,7 +131,7 @@ fn a_replica_makes_backups_by_its_settings() {
     std::fs::create_dir(&backups).expect("a new folder");
     let mut server = layout.server(1, &folder.path().join("data"));
     let replicas = vec![Replica::spawn(server.args(["--backup-to", text(&backups), "--backup-every", "1h"]))];
-    let cell = TestCell { layout, replicas, folder };
+    let cell = ProcessCell { layout, replicas, folder };
     cell.wait_for_leader();
     let until = Instant::now() + PATIENCE;
     let newest = loop {
@@ -160,7 +160,7 @@ fn a_cell_is_restored_by_its_settings_to_the_moment_before_a_deletion() {
             .map(|replica| Replica::spawn(server(replica).args(["--backup-to", backups]).args(more)))
             .collect()
     };
-    let mut cell = TestCell { replicas: start(&layout, &folder.path().join("old"), &[]), layout, folder };
+    let mut cell = ProcessCell { replicas: start(&layout, &folder.path().join("old"), &[]), layout, folder };
     cell.wait_for_leader();
     let listed = look_until(|| run(&["snapshot", "list", backups]), |listed| listed.status.success());
     assert!(stdout(&listed).contains("restorable"), "{}", stdout(&listed));

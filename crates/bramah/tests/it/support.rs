@@ -287,13 +287,13 @@ impl Drop for Replica {
 }
 
 /// A cell of real processes, started and with a leader.
-pub(crate) struct TestCell {
+pub(crate) struct ProcessCell {
     pub(crate) layout: Layout,
     pub(crate) replicas: Vec<Replica>,
     pub(crate) folder: TempDir,
 }
 
-impl TestCell {
+impl ProcessCell {
     pub(crate) fn start(replicas: usize) -> Self {
         let cell = Self::start_some(replicas, replicas);
         cell.wait_for_leader();

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::{BRAMAH, PATIENCE, TestCell, foreground};
+use crate::support::{BRAMAH, PATIENCE, ProcessCell, foreground};
 
 /// What is typed here goes to a shell at a pseudo-terminal, which `script` makes. Dropping it is what closing a window is.
 pub(crate) struct Terminal {
@@ -15,7 +15,7 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    pub(crate) fn open(cell: &TestCell) -> Self {
+    pub(crate) fn open(cell: &ProcessCell) -> Self {
         let programs = Path::new(BRAMAH).parent().expect("a binary is in a folder");
         let mut script = foreground("script")
             .args(["--quiet", "--flush", "--command", "bash --norc --noprofile --noediting -i", "/dev/null"])

@@ -2,11 +2,11 @@
 
 use std::process::Output;
 
-use crate::support::{Layout, Replica, TestCell, assert_fails, json, run, stdout, until_success};
+use crate::support::{Layout, ProcessCell, Replica, assert_fails, json, run, stdout, until_success};
 
 /// A cell of one replica with certificates from `bramah cert`.
 struct SecureCell {
-    cell: TestCell,
+    cell: ProcessCell,
     /// The settings of the replica, as flags.
     settings: Vec<String>,
 }
@@ -27,7 +27,7 @@ impl SecureCell {
         let settings =
             server.get_args().skip(1).map(|flag| flag.to_str().expect("text").to_owned()).collect();
         let replicas = vec![Replica::spawn(&mut server)];
-        Self { cell: TestCell { layout, replicas, folder }, settings }
+        Self { cell: ProcessCell { layout, replicas, folder }, settings }
     }
 
     fn file(&self, name: &str) -> String {

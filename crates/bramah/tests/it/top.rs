@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use crate::locks::Running;
-use crate::support::{TestCell, assert_fails, json, look_until, run, stdout, until_success};
+use crate::support::{ProcessCell, assert_fails, json, look_until, run, stdout, until_success};
 use crate::terminal::Terminal;
 
 #[test]
 fn one_picture_is_printed_where_nobody_watches() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut holder = Running::start(&cell, &["lock", "/job", "--", "sh", "-c", "echo held; exec sleep 1000"]);
     assert_eq!(holder.says(), "held");
     let _waiter = Running::start(&cell, &["lock", "/job", "--", "true"]);
@@ -30,7 +30,7 @@ fn one_picture_is_printed_where_nobody_watches() {
 
 #[test]
 fn a_terminal_shows_it_live_until_q_is_pressed() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut terminal = Terminal::open(&cell);
     terminal.types("TERM=xterm NO_COLOR=1 bramah top --interval 200ms\n");
     terminal.shows("leader is replica 1");

@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-use crate::support::{BRAMAH, TestCell, assert_fails, bramah, finish, run, stderr, stdout};
+use crate::support::{BRAMAH, ProcessCell, assert_fails, bramah, finish, run, stderr, stdout};
 use crate::terminal::Terminal;
 
 /// Runs a command with this on its standard input.
-fn fed(cell: &TestCell, arguments: &[&str], input: &[u8]) -> Output {
+fn fed(cell: &ProcessCell, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = bramah(&["--addresses", &cell.layout.addresses()]);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary starts");
@@ -19,7 +19,7 @@ fn fed(cell: &TestCell, arguments: &[&str], input: &[u8]) -> Output {
 /// A variable without a value, and contents that are taken for a flag, leave nothing but an empty standard input.
 #[test]
 fn a_file_is_not_emptied_by_mistake() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     cell.json(&["set", "/f", "old"]);
     for flags in [&[][..], &["-p"], &["--parents"]] {
         let output = cell.run(&[&["set", "/f"], flags].concat());
@@ -54,7 +54,7 @@ fn a_file_is_not_emptied_by_mistake() {
 /// Who has left the contents out at a terminal is told what is waited for.
 #[test]
 fn a_terminal_says_that_it_is_read() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let mut terminal = Terminal::open(&cell);
     terminal.types("bramah set /f\n");
     terminal.shows("end them with Ctrl-D");
@@ -67,7 +67,7 @@ fn a_terminal_says_that_it_is_read() {
 
 #[test]
 fn a_transaction_reaches_names_with_blanks() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let done = |arguments: &[&str]| {
         let output = cell.run(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
@@ -87,7 +87,7 @@ fn a_transaction_reaches_names_with_blanks() {
 /// A transaction comes from a file as any editor saves it, or from standard input; none is no success.
 #[test]
 fn a_transaction_is_read_from_a_file() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     let text = "# one step\r\nif absent /done\r\nthen set '/a b' größer\r\nthen set /done yes\r\nelse incr /again 1\r\n";
     let saved: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let file = cell.folder.path().join("step.txt");
@@ -108,7 +108,7 @@ fn a_transaction_is_read_from_a_file() {
 /// The cell says it to programs, too; who types has a flag for it.
 #[test]
 fn missing_directories_are_made_by_a_flag() {
-    let cell = TestCell::start(1);
+    let cell = ProcessCell::start(1);
     for arguments in [&["set", "/a/b", "c"][..], &["mkdir", "/a/b"], &["txn", "--then", "set /a/b c"]] {
         assert_fails(&cell.run(arguments), 1, &["the directory /a does not exist", "add --parents"]);
     }

@@ -1,0 +1,193 @@
+# The walks of docs_walks.rs: one function for each page, which runs its blocks and does what the prose between them says.
+# The shell has a network of its own, and the page's blocks are the files blocks/LANGUAGE-NUMBER.
+set -eo pipefail
+ip link set lo up
+for machine in 1 2 3 4; do ip address add 10.0.0.$machine/32 dev lo; done
+mkdir -p etc/bramah var/lib var/log/bramah var/tmp mnt/backups
+MEMBERS=1=10.0.0.1:7502/10.0.0.1:7501,2=10.0.0.2:7502/10.0.0.2:7501,3=10.0.0.3:7502/10.0.0.3:7501
+
+wait_until() {
+    local end=$((SECONDS + 60))
+    until "$@" >attempt 2>&1; do
+        ((SECONDS < end)) || { echo "not within 60 s: $*"; cat attempt; return 1; }
+        sleep 0.1
+    done
+}
+
+# Commands that serve would each have a terminal of their own.
+bramah() {
+    case $1 in
+    server | dev | proxy) command bramah "$@" & ;;
+    *) command bramah "$@" ;;
+    esac
+}
+
+# Prints a block for machine $MACHINE, with its folders below the current one. `…` stands for $OTHER_FLAGS.
+block() {
+    touch "blocks/$1.used"
+    sed -E "s#( |\")/(etc|var|mnt)/#\1$PWD/\2/#g; s#0\.0\.0\.0:#10.0.0.${MACHINE:-1}:#g; s#…#$OTHER_FLAGS#" "blocks/$1"
+}
+
+run() { eval "$(block "$1")"; }
+
+# For a block of which only the commands are real, and the output is an example.
+run_commands() { eval "$(block "$1" | sed -n 's/^\$ //p')"; }
+
+needs() {
+    for program; do
+        command -v "$program" >/dev/null || { echo "LEFT OUT: $program is not installed"; exit 77; }
+    done
+}
+
+settings_of() {
+    printf 'cell = "west"\nreplica = %s\ndata = "%s"\nbootstrap = true\nmembers = "%s"\n' "$1" "$PWD/var/lib/$1" "$MEMBERS"
+    cat
+    printf '[clients]\nlisten = "10.0.0.%s:7501"\n[peers]\nlisten = "10.0.0.%s:7502"\n' "$1" "$1"
+}
+
+# Starts these replicas, with the further settings in the variable SETTINGS.
+start() {
+    for replica; do
+        echo "${SETTINGS//10.0.0.1/10.0.0.$replica}" | settings_of "$replica" >"etc/$replica.toml"
+        bramah server --config "etc/$replica.toml"
+    done
+    export BRAMAH_ADDRESSES=10.0.0.1:7501,10.0.0.2:7501,10.0.0.3:7501
+}
+
+start_alone() {
+    MEMBERS=${MEMBERS%%,*}
+    start 1
+    BRAMAH_ADDRESSES=10.0.0.1:7501
+    wait_until serves
+}
+
+is_healthy() { bramah status --check --timeout 2s; }
+
+serves() { bramah ls / --timeout 2s "$@"; }
+
+# Registers an instance of the service `web`. Any HTTP server will do, such as the replica.
+register_web() {
+    bramah service register web web-1 --address 10.0.0.1 --port 7501 --tag v2
+}
+
+walk_getting_started() {
+    run sh-1
+    wait_until is_healthy
+    kill $! && wait $! || true
+    run sh-3
+    wait_until is_healthy
+}
+
+walk_operating() {
+    start 2 3
+    run sh-1
+    wait_until is_healthy
+    wait_until run sh-2
+    sed "s#/var/lib/2#/var/lib/bramah#; s/replica = 2/replica = 1/; s/\"10.0.0.2:/\"10.0.0.1:/" etc/2.toml >etc/bramah/bramah.toml
+    # The verdicts on disk and clock depend on the machine.
+    { run sh-3 || true; } | grep '^PASS  settings'
+    wait_until run sh-4
+    run_commands console-1
+}
+
+walk_tls() {
+    run sh-1
+    for machine in 2 3; do bramah cert member --cell west 10.0.0.$machine; done
+    cp ca.pem 10.0.0.?.pem etc/bramah
+    SETTINGS=$(block toml-1) start 1 2 3
+    wait_until bramah --addresses https://10.0.0.1:7501 --ca-file ca.pem set --parents /config/greeting hello
+    run sh-2 | grep hello
+}
+
+walk_members() {
+    start 1 2 3
+    wait_until is_healthy
+    MACHINE=4 run sh-1
+    bramah member ls | grep 10.0.0.4:7502
+}
+
+walk_backups() {
+    SETTINGS=$(block toml-1) start_alone
+    bramah set /greeting hello
+    gpg() { cat; }
+    run sh-2
+    bramah snapshot verify west.backup.gpg
+    wait_until bramah snapshot verify mnt/backups
+    # This cell has no past of 15 minutes.
+    wait_until eval "bramah counter incr /ticks && $(block sh-1 | sed "s/'15m ago'/'$(date -u -d '1 second' +%FT%TZ)'/") <<<trial"
+}
+
+walk_logging() {
+    needs jq openssl
+    MEMBERS=${MEMBERS%%,*}
+    { block toml-1; block toml-2; } | settings_of 1 >etc/bramah/bramah.toml
+    run sh-1 &
+    export BRAMAH_ADDRESSES=10.0.0.1:7501
+    wait_until serves
+    run sh-2
+    wait_until grep /config/greeting var/log/bramah/audit.log
+}
+
+walk_permissions() {
+    bramah token key cell.key
+    SETTINGS='token_key_file = "cell.key"' start_alone
+    bramah token create alice --key-file cell.key >alice.token
+    bramah --token-file alice.token acl init --admin alice
+    run sh-1
+    bramah acl set / --change-acl admins
+}
+
+walk_sessions() {
+    start 1 2 3
+    eval "$(MACHINE=4 block sh-1 | sed 's/west-/10.0.0./g')"
+    wait_until serves --addresses 10.0.0.4:7501
+}
+
+walk_proxy() {
+    start_alone
+    register_web
+    run_commands console-1
+    wait_until curl --fail http://127.0.0.1:8090/metrics
+    kill $! && wait $! || true
+    # The lines are alternatives.
+    while read -r line; do
+        eval "$line"
+        wait_until answers "$(grep -oP -- '-listen \K\S+' <<<"$line")"
+        kill $! && wait $! || true
+    done < <(block sh-1)
+}
+
+answers() {
+    case $1 in
+    *:5353) dig +short +time=1 -p 5353 @127.0.0.1 web.service.west.internal | grep 10.0.0.1 ;;
+    *) curl --fail "http://$1/livez" ;;
+    esac
+}
+
+walk_dns() {
+    MEMBERS=${MEMBERS%%,*}
+    settings_of 1 </dev/null >etc/1.toml
+    export BRAMAH_ADDRESSES=10.0.0.1:7501
+    eval "$(OTHER_FLAGS='--config etc/1.toml' block sh-1 | grep ^bramah)"
+    wait_until serves
+    register_web
+    wait_until answers 127.0.0.1:5353
+    eval "$(block sh-1 | grep ^dig)" | grep -E 'SRV.* 7501 '
+}
+
+walk_http() {
+    start_alone
+    bramah mkdir /config
+    CELL=http://10.0.0.1:7501 run sh-1 >events &
+    wait_until eval 'bramah set /config/colour blue && grep /config/colour events'
+}
+
+# `cargo xtask conformance` tests etcdctl.
+walk_etcd() {
+    etcdctl() { wait_until is_healthy; }
+    run sh-1 >answer
+    grep '"revision"' answer
+    run sh-2
+}
+
+"walk_$1"
