@@ -97,7 +97,7 @@ test("an addition whose answer was lost counts once, and the counter can be set"
   await button(page, "Add…").click();
   await page.getByLabel("Amount").fill("5");
   await button(page, "Add").click();
-  await sees(page, "dialog", "may have been made");
+  await sees(page, "dialog", "may still have been applied");
   await answer(page, "Add");
   assert.equal((await cell.call("GET", "counters/edits/count")).value, 15);
   await sees(page, ".counter-value", /^15$/);

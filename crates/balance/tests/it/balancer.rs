@@ -24,7 +24,7 @@ fn nobody_to_pick_is_an_error_that_says_why() {
     assert_eq!(error(&balancer), PickError::NoInstances);
     balancer.update(at(0), instances(3).into_iter().map(|one| one.with_weight(0)));
     assert_eq!(error(&balancer), PickError::AllDrained { count: 3 });
-    assert!(error(&balancer).to_string().contains("all 3 of the service are being drained"));
+    assert!(error(&balancer).to_string().contains("all 3 instances of the service are being drained"));
     let strict = Balancer::new(Settings { panic_below: 0.0, ..round_robin() }, at(0));
     strict.update(at(0), instances(3).into_iter().map(Instance::unhealthy));
     assert_eq!(error(&strict), PickError::NoneHealthy { count: 3 });
