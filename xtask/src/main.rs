@@ -8,7 +8,6 @@ mod processes;
 mod ports;
 mod http;
 mod go_programs;
-mod licences;
 mod features;
 mod bench;
 mod monitoring;
@@ -34,13 +33,12 @@ Usage: cargo xtask COMMAND [OPTIONS]
 
   test                 run every check, and print a summary
                          --quick  only the format, tidy, the alerts, the chart, clippy and the tests in Rust
-                         --full   also replay every seed of the storm that once failed, not only the newest
+                         --full   also all seeds that once failed, each feature of the client, and wider searches
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
   helm                 check the Helm chart, and that the manifest for Kubernetes agrees with it, if `helm` is installed
                          --write  first generate the manifest from the chart
-  licences             check licences, banned crates and sources of all dependencies against deny.toml
   conformance          let programs that were written for etcd, and their tests, use Bramah; installs what they need
                          --only SUITE    one suite, named as in the summary; may be repeated
                          --quick         without Kubernetes and Patroni, and with fewer random calls
@@ -53,6 +51,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (10; with --quick 5)
                          --turns N    number of turns of each system (3); the results are medians
                          --kills N    for `failover` and `silent_leader`: how many leaders fail in each system (9)
+                         --picture FILE  draw the results, as SVG
                          --json       print one JSON object on one line at the end
   bench --peer etcd --suite cache  cached reads, and writes to a file that up to 1,000 clients cache
                          --seconds S  duration of each measurement (4)
@@ -76,9 +75,9 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (5; with --quick 4)
                          --turns N    number of turns of each server (3); the results are medians
                          --json       print one JSON object on one line at the end
-  bench --suite costs  measure the memory and CPU time of idle replicas, and the cost of TLS, in under two minutes
+  bench --suite costs  measure the memory and CPU time of idle replicas, and the cost of TLS and of the log archive
                          --seconds S  duration of each load (4)
-                         --turns N    number of turns with and without TLS (3); the results are medians
+                         --turns N    number of turns of each variant (3); the results are medians
                          --json       print one JSON object on one line at the end
   bench … --program PATH  measure an existing program, instead of building one
   package deb          build the Debian package with the program, its unit, settings, manual and completions
@@ -122,7 +121,6 @@ fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     match command.to_str() {
         Some("test") => test::run(arguments),
         Some("tidy") => tidy::run(arguments),
-        Some("licences") => licences::run(arguments),
         Some("monitoring") => monitoring::run(arguments),
         Some("helm") => helm::run(arguments),
         Some("conformance") => conformance::run(arguments),

@@ -15,7 +15,7 @@ use lexopt::Arg::Long;
 use crate::processes::{self, Process};
 use crate::test_output::TestOutput;
 use crate::test_programs::{self, Build, TestProgram, has_component};
-use crate::{conformance, dashboard, features, helm, licences, monitoring, openapi, storm, tidy, workspace};
+use crate::{conformance, dashboard, features, helm, monitoring, openapi, storm, tidy, workspace};
 
 /// How long a step may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
@@ -140,7 +140,7 @@ fn real_time_steps<'a>(
     bramah: &'a Path,
     extent: Extent,
 ) -> Result<Vec<Pending<'a>>> {
-    let mut steps = vec![tests("faults".to_owned(), build.program("bramah/it")?, vec![REAL_FAULTS])];
+    let mut steps = vec![tests("faults".to_owned(), build.program("bramah/it")?, vec![REAL_FAULTS], extent)];
     for program in &build.programs {
         let skipped = match COMPUTING.iter().find(|(name, _)| *name == program.name) {
             Some((_, "")) => continue,
@@ -148,7 +148,7 @@ fn real_time_steps<'a>(
             None if program.name == "bramah/it" => vec!["--skip", REAL_FAULTS],
             None => Vec::new(),
         };
-        steps.push(tests(program.name.clone(), program, skipped));
+        steps.push(tests(program.name.clone(), program, skipped, extent));
     }
     steps.extend([
         slow_step("dashboard", extent, move || the_dashboard(root, bramah)),
@@ -170,12 +170,14 @@ fn computing_steps<'a>(
     let mut steps = vec![slow_step("storm", extent, move || the_storm(root, simulator, extent))];
     for (name, module) in COMPUTING {
         let title = format!("{name} {}", module.trim_end_matches(':'));
-        steps.push(tests(title.trim_end().to_owned(), build.program(name)?, vec![module]));
+        steps.push(tests(title.trim_end().to_owned(), build.program(name)?, vec![module], extent));
     }
     steps.extend([
         Box::new(|| step("doc tests", || doc_tests(root))),
-        slow_step("features", extent, || problems("features", features::problems(root))),
-        slow_step("licences", extent, || problems("licences", licences::problems(root))),
+        slow_step("features", extent, move || {
+            problems("features", features::problems(root, extent == Extent::Full))
+        }),
+        slow_step("licences", extent, || licences(root)),
     ]);
     Ok(steps)
 }
@@ -212,11 +214,23 @@ fn step(name: &str, check: impl FnOnce() -> Outcome) -> Step {
 }
 
 fn format(root: &Path) -> Outcome {
-    if !has_component(root, "fmt") {
-        return Outcome::left_out("format", "not installed; `rustup component add rustfmt` installs it");
+    cargo_tool(root, &["fmt", "--all", "--check"], "rustup component add rustfmt")
+}
+
+/// Checks licences, banned crates and sources against `deny.toml`.
+fn licences(root: &Path) -> Outcome {
+    let arguments = ["deny", "--locked", "--log-level=error", "check", "licenses", "bans", "sources"];
+    cargo_tool(root, &arguments, "cargo install --locked cargo-deny")
+}
+
+/// Runs a cargo command that may not be installed.
+fn cargo_tool(root: &Path, arguments: &[&str], installer: &str) -> Outcome {
+    let name = format!("cargo {}", arguments[0]);
+    if !has_component(root, arguments[0]) {
+        return Outcome::left_out(&name, &format!("not installed; `{installer}` installs it"));
     }
-    let formatted = stream(workspace::cargo(root, &["fmt", "--all", "--check"]), |_| true);
-    problems("format", formatted.map(|ok| Vec::from_iter((!ok).then(|| "run `cargo fmt --all`".to_owned()))))
+    let ran = stream(workspace::cargo(root, arguments), |_| true);
+    problems(&name, ran.map(|succeeded| Vec::from_iter((!succeeded).then(|| "see above".to_owned()))))
 }
 
 /// Runs a check of this program, and prints what it found.
@@ -263,9 +277,9 @@ fn etcd_client(root: &Path, program: &Path) -> Outcome {
 }
 
 /// The selected tests of one program.
-fn tests<'a>(name: String, program: &'a TestProgram, selection: Vec<&'a str>) -> Pending<'a> {
+fn tests<'a>(name: String, program: &'a TestProgram, selection: Vec<&'a str>, extent: Extent) -> Pending<'a> {
     let mut command = program.command();
-    command.args(selection);
+    command.args(selection).envs((extent == Extent::Full).then_some(("BRAMAH_FULL_TESTS", "1")));
     Box::new(move || step(&name, || count_tests(&program.name, command)))
 }
 

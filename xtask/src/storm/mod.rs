@@ -31,7 +31,7 @@ const DEFAULT_SEEDS: u64 = 16;
 /// same each time.
 const FIXED_SEEDS: u64 = 3;
 /// How many of the seeds that once failed are in `cargo xtask test` without `--full`.
-const NEWEST_FOUND_SEEDS: usize = 4;
+const NEWEST_FOUND_SEEDS: usize = 1;
 /// Seeds that run twice, to check that both runs are the same.
 const REPEATED_SEEDS: [u64; 1] = [2];
 /// A run in `cargo xtask test` with each lasting fault for the shortest time, and its seed.

@@ -147,14 +147,16 @@ fn history(keys: u64, each: usize, clients: u32, unknown: u64) -> History {
 }
 
 #[test]
-fn a_million_operations_on_a_thousand_keys() {
+fn many_keys_with_a_thousand_operations_each() {
+    // Keys are checked one by one, so more of them only repeat the test.
+    let keys = if crate::linear_exhaustive::is_full() { 1000 } else { 100 };
     for (clients, unknown) in [(8, 0), (8, 10), (64, 0), (64, 10)] {
-        let history = history(1000, 1000, clients, unknown);
+        let history = history(keys, 1000, clients, unknown);
         let start = Instant::now();
         let report = linear::check(&history, STEPS);
         let spent = start.elapsed();
         println!("{clients} clients a key, {unknown} ‰ unknown: {} operations in {spent:?}", report.checked);
-        assert!(report.is_clean() && report.checked == 1_000_000, "{report}");
+        assert!(report.is_clean() && report.checked == history.operations.len(), "{report}");
     }
 }
 

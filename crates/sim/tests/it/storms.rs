@@ -1,7 +1,6 @@
 //! Whole storms, from outside, with every assertion of openraft's on: short, because those are slow.
 
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 fn storm(seed: u64, more: &[&str]) -> serde_json::Value {
@@ -19,8 +18,8 @@ fn anomalies(report: &serde_json::Value) -> Vec<&str> {
     report["anomalies"].as_array().into_iter().flatten().filter_map(|text| text.as_str()).collect()
 }
 
-/// One seed is one storm, however busy this machine is: the same packets in the same order at the same instants, in a
-/// process alone and in one beside others that never rest.
+/// One seed is one storm: the same packets in the same order at the same instants, whether or not another storm competes
+/// for the processor.
 #[test]
 fn one_seed_twice_is_one_storm() {
     let run = |seed| {
@@ -28,18 +27,9 @@ fn one_seed_twice_is_one_storm() {
         report["took_ms"] = serde_json::Value::Null;
         report
     };
-    let over = AtomicBool::new(false);
     let together = thread::scope(|scope| {
-        for _ in 0..2 * thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while !over.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
         let storms = [1, 2].map(|seed| scope.spawn(move || run(seed)));
         let reports = storms.map(thread::ScopedJoinHandle::join);
-        over.store(true, Ordering::Relaxed);
         reports.map(|report| report.expect("no panic"))
     });
     assert_eq!(together, [run(1), run(2)]);

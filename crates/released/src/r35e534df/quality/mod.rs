@@ -7,9 +7,9 @@
 //!
 //! The same code always draws exactly the same pictures. A folder as argument replaces `docs/pictures`.
 
-mod picture;
-mod scenarios;
 mod simulator;
+mod scenarios;
+mod picture;
 
 use std::path::PathBuf;
 
