@@ -156,7 +156,7 @@ fn many_keys_with_a_thousand_operations_each() {
         let report = linear::check(&history, STEPS);
         let spent = start.elapsed();
         println!("{clients} clients a key, {unknown} ‰ unknown: {} operations in {spent:?}", report.checked);
-        assert!(report.is_clean() && report.checked == history.operations.len(), "{report}");
+        assert!(report.is_clean() && report.checked == keys * 1000, "{report}");
     }
 }
 
