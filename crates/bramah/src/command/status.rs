@@ -42,7 +42,10 @@ pub(super) fn nobody<T>(addresses: &[String], replies: &[(String, Result<T, Erro
     let error = replies.iter().find_map(|(_, reply)| reply.as_ref().err());
     let reason = error.map(|error| format!(" ({error})"));
     let next = match error {
-        Some(Error::Unauthenticated { .. }) => "give valid credentials with --cert-file or --token-file",
+        // The TLS handshake fails with this error, too.
+        Some(Error::Unauthenticated { .. }) => {
+            "for TLS, use https:// and --ca-file; give credentials with --cert-file or --token-file"
+        }
         _ => "start one with `bramah dev`, or give the addresses of the cell with --addresses",
     };
     Failure {
@@ -79,7 +82,7 @@ impl View<'_> {
             "snapshot disk",
             "memory",
             "up",
-            "program",
+            "binary",
             "supports version",
             "state",
             "sync",
@@ -260,7 +263,7 @@ fn warnings(replicas: &[Replica]) -> String {
 }
 
 fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -> Vec<String> {
-    let mut state = String::from(if is_well { "well" } else { "see above" });
+    let mut state = String::from(if is_well { "healthy" } else { "see above" });
     if let (true, Some(sum)) = (digest, status.digest) {
         state = format!("{state}; digest {sum:016x} at {}", status.digest_index);
     }

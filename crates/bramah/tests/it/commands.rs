@@ -212,7 +212,7 @@ fn a_cell_without_majority_is_unavailable_in_time() {
     }
     let output = cell.run(&["--timeout", "1s", "status", "--check"]);
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
-    assert!(!stdout(&output).contains("well"), "{}", stdout(&output));
+    assert!(!stdout(&output).contains("healthy"), "{}", stdout(&output));
     let increment = ["--timeout", "2s", "counter", "incr", "/n"];
     // The command gives the replicas one second to say what is missing, and a stall may take longer.
     let output = look_until(
@@ -235,7 +235,7 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
     let rows =
         |table: &str| table.lines().skip_while(|line| !line.contains("supports version")).skip(1).count();
     let table_at = |address: &str| {
-        let is_complete = |table: &String| rows(table) == 3 && table.matches(" well").count() == 3;
+        let is_complete = |table: &String| rows(table) == 3 && table.matches(" healthy").count() == 3;
         look_until(|| stdout(&run(&["--addresses", address, "status"])), is_complete)
     };
     let status = look_until(|| cell.json(&["status", "--digest"]), has_one_leader);

@@ -57,7 +57,7 @@ pub(super) fn text(findings: &[Finding]) -> String {
         lines.extend(finding.advice.lines().map(|line| format!("      {line}")));
     }
     let [passed, warnings, failed] = counts(findings);
-    lines.push(format!("{passed} passed, {warnings} to look at, {failed} failed"));
+    lines.push(format!("{passed} passed, {warnings} with a warning, {failed} failed"));
     lines.join("\n")
 }
 
@@ -102,7 +102,7 @@ mod tests {
             [Finding::pass("disk", "fast"), Finding::fail("ports", "in use", "stop the other program")];
         assert_eq!(
             text(&findings),
-            "PASS  disk: fast\nFAIL  ports: in use\n      stop the other program\n1 passed, 0 to look at, 1 failed"
+            "PASS  disk: fast\nFAIL  ports: in use\n      stop the other program\n1 passed, 0 with a warning, 1 failed"
         );
         let json = as_json(&findings);
         assert_eq!((&json["failed"], &json["findings"][0]["advice"]), (&json!(1), &Value::Null));

@@ -81,7 +81,10 @@ pub(super) async fn findings(
 
 fn running(settings: &Settings, status: &bramah_client::ReplicaStatus) -> Finding {
     let up = duration(Duration::from_millis(status.uptime_ms));
-    let found = format!("this replica runs at {} for {up}, as {}", settings.clients_listen, status.role);
+    let found = format!(
+        "this replica has been running at {} for {up}, and is a {}",
+        settings.clients_listen, status.role
+    );
     match status.trouble.as_str() {
         "" => Finding::pass(CHECK, found),
         trouble => {
