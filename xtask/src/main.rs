@@ -31,7 +31,7 @@ use lexopt::Arg::{Long, Short, Value};
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND [OPTIONS]
 
-  test                 run every check, and print a summary
+  test                 run the checks, and print a summary
                          --quick  only the format, tidy, the alerts, the chart, clippy and the tests in Rust
                          --full   also all seeds that once failed, each feature of the client, and wider searches
   tidy                 check rules of this repository that no compiler knows

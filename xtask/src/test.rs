@@ -1,4 +1,4 @@
-//! `cargo xtask test`: runs every check, and prints a summary.
+//! `cargo xtask test`: runs the checks, and prints a summary.
 
 use std::io::{BufRead, BufReader, Read, Write, pipe, stdout};
 use std::num::NonZero;

@@ -84,10 +84,10 @@ pub(crate) fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/bramah is two below").to_owned()
 }
 
-/// A value for `PATH` with which a shell finds the binary under test.
+/// A value for `PATH` with which a shell finds the binary under test, and the examples.
 pub(crate) fn path_with_bramah() -> String {
     let folder = Path::new(BRAMAH).parent().expect("a binary is in a folder");
-    format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default())
+    format!("{0}:{0}/examples:{1}", folder.display(), std::env::var("PATH").unwrap_or_default())
 }
 
 /// The blocks of a page that are marked as this language.
@@ -95,8 +95,13 @@ pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {
-        let Some(mark) = line.strip_prefix("```").filter(|mark| !mark.is_empty()) else { continue };
-        let body: Vec<&str> = lines.by_ref().take_while(|line| *line != "```").collect();
+        // A block in a list is indented.
+        let Some((indent, mark)) = line.split_once("```").filter(|(indent, _)| indent.trim().is_empty())
+        else {
+            continue;
+        };
+        let body = lines.by_ref().take_while(|line| line.trim() != "```");
+        let body: Vec<&str> = body.map(|line| line.strip_prefix(indent).unwrap_or(line)).collect();
         if mark == language {
             found.push(body.join("\n"));
         }
@@ -310,4 +315,5 @@ fn a_pattern_is_like_its_lines() {
     assert!(is_like("anything", "…") && is_like("x 1 y 2 z", "x … y … z") && is_like("a  b", "a b"));
     assert_eq!(steps("$ a \\\n  b\nout\n$ c").len(), 2);
     assert_eq!(blocks("```console\n$ a\n```\n```rust\nb\n```\n", "rust"), ["b"]);
+    assert_eq!(blocks("1. Run:\n   ```sh\n   a\n   ```\n", "sh"), ["a"]);
 }

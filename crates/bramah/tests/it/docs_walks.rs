@@ -90,6 +90,7 @@ walks!(
     getting_started,
     http,
     logging,
+    lost_majority,
     members,
     operating,
     permissions,

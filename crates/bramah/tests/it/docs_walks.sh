@@ -3,7 +3,7 @@
 set -eo pipefail
 ip link set lo up
 for machine in 1 2 3 4; do ip address add 10.0.0.$machine/32 dev lo; done
-mkdir -p etc/bramah var/lib var/log/bramah var/tmp mnt/backups
+mkdir -p etc/bramah var/lib/{1,2,3,4} var/log/bramah var/tmp mnt/backups
 MEMBERS=1=10.0.0.1:7502/10.0.0.1:7501,2=10.0.0.2:7502/10.0.0.2:7501,3=10.0.0.3:7502/10.0.0.3:7501
 
 wait_until() {
@@ -25,7 +25,9 @@ bramah() {
 # Prints a block for machine $MACHINE, with its folders below the current one. `…` stands for $OTHER_FLAGS.
 block() {
     touch "blocks/$1.used"
-    sed -E "s#( |\")/(etc|var|mnt)/#\1$PWD/\2/#g; s#0\.0\.0\.0:#10.0.0.${MACHINE:-1}:#g; s#…#$OTHER_FLAGS#" "blocks/$1"
+    local machine=${MACHINE:-1}
+    sed -E "s#/var/lib/#/var/lib/$machine/#g; s#( |\")/(etc|var|mnt)/#\1$PWD/\2/#g" "blocks/$1" |
+        sed "s#0\.0\.0\.0:#10.0.0.$machine:#g; s#…#$OTHER_FLAGS#; s#^sudo ##"
 }
 
 run() { eval "$(block "$1")"; }
@@ -40,7 +42,7 @@ needs() {
 }
 
 settings_of() {
-    printf 'cell = "west"\nreplica = %s\ndata = "%s"\nbootstrap = true\nmembers = "%s"\n' "$1" "$PWD/var/lib/$1" "$MEMBERS"
+    printf 'cell = "west"\nreplica = %s\ndata = "%s"\nbootstrap = true\nmembers = "%s"\n' "$1" "$PWD/var/lib/$1/bramah" "$MEMBERS"
     cat
     printf '[clients]\nlisten = "10.0.0.%s:7501"\n[peers]\nlisten = "10.0.0.%s:7502"\n' "$1" "$1"
 }
@@ -48,7 +50,7 @@ settings_of() {
 # Starts these replicas, with the further settings in the variable SETTINGS.
 start() {
     for replica; do
-        echo "${SETTINGS//10.0.0.1/10.0.0.$replica}" | settings_of "$replica" >"etc/$replica.toml"
+        settings_of "$replica" <<<"$SETTINGS" >"etc/$replica.toml"
         bramah server --config "etc/$replica.toml"
     done
     export BRAMAH_ADDRESSES=10.0.0.1:7501,10.0.0.2:7501,10.0.0.3:7501
@@ -59,6 +61,12 @@ start_alone() {
     start 1
     BRAMAH_ADDRESSES=10.0.0.1:7501
     wait_until serves
+}
+
+# Stops the command that was started last.
+stop_last() {
+    kill $!
+    wait $! || true
 }
 
 is_healthy() { bramah status --check --timeout 2s; }
@@ -73,7 +81,7 @@ register_web() {
 walk_getting_started() {
     run sh-1
     wait_until is_healthy
-    kill $! && wait $! || true
+    stop_last
     run sh-3
     wait_until is_healthy
 }
@@ -82,21 +90,42 @@ walk_operating() {
     start 2 3
     run sh-1
     wait_until is_healthy
-    wait_until run sh-2
-    sed "s#/var/lib/2#/var/lib/bramah#; s/replica = 2/replica = 1/; s/\"10.0.0.2:/\"10.0.0.1:/" etc/2.toml >etc/bramah/bramah.toml
+    run sh-2
+    settings_of 1 </dev/null >etc/bramah/bramah.toml
     # The verdicts on disk and clock depend on the machine.
     { run sh-3 || true; } | grep '^PASS  settings'
-    wait_until run sh-4
+    wait_until eval "$(block sh-4 | sed 's/$/ \&\&/') true"
     run_commands console-1
 }
 
 walk_tls() {
     run sh-1
-    for machine in 2 3; do bramah cert member --cell west 10.0.0.$machine; done
     cp ca.pem 10.0.0.?.pem etc/bramah
-    SETTINGS=$(block toml-1) start 1 2 3
-    wait_until bramah --addresses https://10.0.0.1:7501 --ca-file ca.pem set --parents /config/greeting hello
-    run sh-2 | grep hello
+    for machine in 1 2 3; do
+        MACHINE=$machine block toml-1 | sed "s/^replica = 1/replica = $machine/; s/1.pem/$machine.pem/" >etc/bramah/bramah.toml
+        run sh-2
+        wait_until curl --cacert ca.pem "https://10.0.0.$machine:7501/livez"
+    done
+    wait_until curl --fail --cacert ca.pem https://10.0.0.2:7501/readyz
+    run sh-3 | grep hello
+    tls_client | grep 'visitor 1'
+    unset BRAMAH_CA_FILE
+    { bramah --addresses 10.0.0.1:7501 status 2>&1 || true; } | grep 'for TLS, use https://'
+}
+
+walk_lost_majority() {
+    start 2 3 1
+    wait_until is_healthy
+    bramah set /greeting hello
+    wait_until bramah --addresses 10.0.0.1:7501 get /greeting
+    kill -KILL $(jobs -p)
+    wait || true
+    run sh-1 <<<west
+    start 1
+    wait_until serves
+    rm -r var/lib/2/bramah
+    MACHINE=2 run sh-2
+    bramah get /greeting | grep hello
 }
 
 walk_members() {
@@ -106,15 +135,25 @@ walk_members() {
     bramah member ls | grep 10.0.0.4:7502
 }
 
+# Calls etcd's gateway. The key is /registry/a.
+keyspace() { curl --fail --silent "http://10.0.0.1:7501/v3/kv/$1" -d '{"key": "L3JlZ2lzdHJ5L2E="}'; }
+
 walk_backups() {
-    SETTINGS=$(block toml-1) start_alone
-    bramah set /greeting hello
+    SETTINGS=$(block toml-2) start_alone
     gpg() { cat; }
-    run sh-2
+    run sh-4
     bramah snapshot verify west.backup.gpg
     wait_until bramah snapshot verify mnt/backups
     # This cell has no past of 15 minutes.
-    wait_until eval "bramah counter incr /ticks && $(block sh-1 | sed "s/'15m ago'/'$(date -u -d '1 second' +%FT%TZ)'/") <<<trial"
+    wait_until eval "bramah counter incr /ticks && $(block sh-3 | sed "s/'15m ago'/$(date -u -d '1 second' +%FT%TZ)/") <<<trial"
+
+    keyspace put
+    keyspace deleterange
+    wait_until eval "$(block sh-1) | grep -o 'etcd:[0-9]*' >moment"
+    stop_last
+    run sh-2
+    SETTINGS=$(block toml-1 | sed "s/etcd:[0-9]*/$(cat moment)/") start_alone
+    keyspace range | grep '"count":"1"'
 }
 
 walk_logging() {
@@ -148,12 +187,12 @@ walk_proxy() {
     register_web
     run_commands console-1
     wait_until curl --fail http://127.0.0.1:8090/metrics
-    kill $! && wait $! || true
+    stop_last
     # The lines are alternatives.
     while read -r line; do
         eval "$line"
         wait_until answers "$(grep -oP -- '-listen \K\S+' <<<"$line")"
-        kill $! && wait $! || true
+        stop_last
     done < <(block sh-1)
 }
 

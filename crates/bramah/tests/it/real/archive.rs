@@ -41,13 +41,15 @@ impl Relay {
             (replica.into_split(), store.into_split());
         tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_replica).await });
         let mut buffer = vec![0; 1 << 16];
+        let mut is_upload = false;
         loop {
             let count = requests.read(&mut buffer).await?;
             if count == 0 {
                 return Ok(());
             }
-            let is_upload = buffer[..count].starts_with(b"PUT ") && count > 4_096;
-            if is_upload && self.stops_next_upload.load(Ordering::Relaxed) {
+            // The body may arrive with the head, or after it. Other requests have no large body.
+            is_upload |= buffer[..count].starts_with(b"PUT ");
+            if is_upload && count > 4_096 && self.stops_next_upload.load(Ordering::Relaxed) {
                 // The store gets the head and a part of the body. The connection ends with the replica.
                 to_store.write_all(&buffer[..count - 1_000]).await?;
                 self.stops_next_upload.store(false, Ordering::Relaxed);
