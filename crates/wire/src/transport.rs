@@ -24,7 +24,7 @@ use tonic::transport::{Channel, Endpoint, Error, Uri};
 pub use self::happy_eyeballs::first_success;
 pub use self::reserved_ports::ReservedPorts;
 
-/// The response of a TLS-only port to a plain-text request.
+/// The response of a TLS-only port to a plain-text request. Clients of other releases match this text.
 pub const TLS_ONLY: &str =
     "this port speaks TLS only: connect to https://HOST:PORT, and trust the authority of the cell";
 

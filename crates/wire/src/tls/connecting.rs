@@ -87,7 +87,7 @@ impl Connector {
             return Ok(Secured::ConnectInPlainText);
         }
         let error = if is_closed(&error) {
-            let why = "closed the connection during the TLS handshake: does it speak plain text only?";
+            let why = "closed the connection during the TLS handshake: it has stopped, or does not use TLS";
             io::Error::new(error.kind(), format!("{address} {why}"))
         } else {
             explain(error, address)

@@ -150,7 +150,8 @@ fn alert_problem(alert: AlertDescription) -> Option<&'static str> {
             "refused our certificate, because it has expired or is not valid yet: renew it, or compare the clocks"
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "refused our certificate, because it trusts other authorities: use a certificate that one of them signed"
+            "refused our certificate, because it trusts other authorities: give it the ca.pem of this cell, or use a \
+             certificate that one of them signed"
         }
         AlertDescription::BadCertificate => {
             "refused our certificate, because it is for another name: is it for this cell?"
