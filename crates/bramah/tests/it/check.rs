@@ -60,7 +60,7 @@ fn a_cell_is_checked_while_it_runs() {
     };
     let findings = look_until(|| check(&cell.layout, 1, &data, &[]).1, are_well);
     assert_found(&findings, "data folder", &["PASS"], "belongs to this replica");
-    assert_found(&findings, "ports", &["PASS"], "this replica runs");
+    assert_found(&findings, "ports", &["PASS"], "this replica has been running");
     assert_found(&findings, "members", &["PASS"; 4], "at its peer address");
     assert_found(&findings, "settings of others", &["PASS"], "consistent with");
 

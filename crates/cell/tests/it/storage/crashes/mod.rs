@@ -136,10 +136,8 @@ const SCRIPTS: &[(&str, &[Step])] = &[
     ),
 ];
 
-/// What `cargo test` tries. It is enough to find every error that `teeth` plants.
-const FIXED: Share = Share { exhaustive: 16, samples: 4, depth: 2, recoveries: 0, seed: 1 };
-/// What `cargo xtask test --full` tries.
-const FULL: Share = Share { exhaustive: 64, samples: 8, ..FIXED };
+/// What `cargo test` tries.
+const FIXED: Share = Share { exhaustive: 64, samples: 8, depth: 2, recoveries: 0, seed: 1 };
 /// What a storm tries in each round.
 const STORM: Share = Share { exhaustive: 1 << 12, samples: 64, depth: 2, recoveries: 1, seed: 1 };
 
@@ -185,8 +183,7 @@ fn report(line: &str) {
 fn every_crash_point() {
     let (least, began) = (number("BRAMAH_CRASH_POINTS").unwrap_or(0), Instant::now());
     let seed = number("BRAMAH_CRASH_SEED").unwrap_or(1);
-    let fixed = if std::env::var_os("BRAMAH_FULL_TESTS").is_some() { FULL } else { FIXED };
-    let mut share = Share { seed, ..if least > 0 { STORM } else { fixed } };
+    let mut share = Share { seed, ..if least > 0 { STORM } else { FIXED } };
     let mut counts = round(share, least);
     while counts.points < least {
         share.seed += 1;
