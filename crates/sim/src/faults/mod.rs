@@ -37,6 +37,7 @@ mod partition;
 mod paused;
 mod power_cut;
 mod reset_connections;
+mod returning_leader;
 mod rolling_restart;
 mod rolling_upgrade;
 mod silent_cache;
@@ -133,5 +134,7 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         Box::new(slow_replica::SlowReplica),
         Box::new(slow_syncs::SlowSyncs),
         Box::new(stalled_watcher::StalledWatcher),
+        // Last, because `Plan::of_seed` selects it separately.
+        Box::new(returning_leader::ReturningLeader),
     ]
 }

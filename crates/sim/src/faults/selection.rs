@@ -35,8 +35,9 @@ impl Plan {
     /// Selects the fault that reveals a planted bug, where a random selection seldom would.
     pub fn show(&mut self, bug: Bug) {
         let faults: &[&str] = match bug {
+            Bug::LeaderRestore => &["returning leader"],
             Bug::ChecksumIgnored => &["flipped bit", "power cut", "rolling restart"],
-            Bug::LockDelayIgnored => &["applications die"],
+            Bug::LockDelayIgnored | Bug::EphemeralStays => &["applications die"],
             Bug::KeylessRepeated => &["reset connections"],
             Bug::DeletedShown => &["curious caller"],
             Bug::ConfirmationIgnored => &["silent session"],
@@ -70,13 +71,16 @@ impl Plan {
     /// Derives the options from a seed.
     pub fn of_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
-        let names = names_of(&of_cell());
+        let mut names = names_of(&of_cell());
+        // It is not drawn at random, so that the seeds which once failed keep their faults.
+        let returning_leader = names.pop().filter(|_| seed % 8 == 5);
         // Some storms have a few frequent faults, others all of them.
         let some = if random.random_ratio(1, 3) { names.len() } else { random.random_range(2..7) };
         let mut chosen = names;
         while chosen.len() > some {
             chosen.swap_remove(random.random_range(0..chosen.len()));
         }
+        chosen.extend(returning_leader);
         if seed % 4 == 2 {
             chosen.extend(names_of(&of_caches()));
         }
