@@ -154,8 +154,13 @@ pub(crate) fn fixed_share(root: &Path, program: &Path, all_found: bool) -> Resul
 /// Whether a fault has an effect, and the cell survives it, in a short storm without other faults. Among others, some
 /// faults seldom find the situation that they need.
 fn counts_alone(program: &Path, fault: &str) -> bool {
-    // Restores cannot be chosen. They are counted in the seeds that have an archive.
-    let (seed, chosen) = if fault == "restore from the archive" { (3, "crash") } else { (2, fault) };
+    // Some events cannot be chosen, but follow from a fault.
+    let (seed, chosen) = match fault {
+        "restore from the archive" => (3, "crash"),
+        "torn write" => (1, "power cut"),
+        "repair from the others" => (2, "flipped bit"),
+        _ => (2, fault),
+    };
     let arguments = ["--seconds", "12", "--far-apart", "0", "--faults", chosen].map(str::to_owned);
     one(program, seed, &arguments).is_ok_and(|report| {
         report["faults"][fault].as_u64() > Some(0)

@@ -60,7 +60,7 @@ fn commands_connect_by_tls() {
     // The settings of the replica say how to ask it.
     let settings: Vec<&str> = secure.settings.iter().map(String::as_str).collect();
     let checked = stdout(&run(&[&["--json", "check"][..], &settings].concat()));
-    assert!(checked.contains("this replica runs"), "{checked}");
+    assert!(checked.contains("this replica has been running"), "{checked}");
 
     let shown = stdout(&run(&["cert", "show", &secure.file("a.example.pem")]));
     assert!(shown.contains("member.test.bramah, a.example, localhost"), "{shown}");
