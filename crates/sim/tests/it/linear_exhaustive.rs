@@ -306,6 +306,7 @@ fn every_small_history_of_a_file() {
     let long = compare_all(&alphabet[..if is_full() { 14 } else { 8 }], 4);
     println!("files: (compared, linearizable) of 1, 2, 3 operations {short:?}, of 4 {long:?}");
     assert!(short[2].0 > 200_000 && long.0 > 100_000 && long.1 > 5_000);
+    assert!(!is_full() || (long.0 > 1_000_000 && long.1 > 50_000));
 }
 
 /// All histories of up to three operations of 16 kinds on a counter, of four of 8 or 12, and of five of 5.
@@ -316,6 +317,7 @@ fn every_small_history_of_a_counter() {
     let long = [compare_all(&alphabet[..if is_full() { 12 } else { 8 }], 4), compare_all(&alphabet[3..8], 5)];
     println!("counters: (compared, linearizable) of 1, 2, 3 operations {short:?}, of 4 and 5 {long:?}");
     assert!(short[2].0 > 40_000 && long[0].0 > 100_000 && long[1].0 > 200_000 && long[1].1 > 3_000);
+    assert!(!is_full() || long[0].0 > 1_000_000);
 }
 
 /// Larger ones, on a clock so coarse that many times are the same. Most answers come from a real order, so that about half of
