@@ -126,6 +126,6 @@ async fn ask(
         ..IntroduceRequest::default()
     };
     peers::introduce(&world.transport, address, request, limit).await.inspect_err(|status| {
-        tracing::info!(address, status = status.message(), "no member of the cell answers there");
+        tracing::info!(address, status = status.message(), "no cell member answered at this address");
     })
 }

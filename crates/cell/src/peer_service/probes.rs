@@ -32,7 +32,8 @@ impl PeerService {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }
         let cost = links.of_majority(Link::cost).filter(|_| self.elections.may_stand());
-        let majority_cost = cost.filter(|_| self.disk_health.report().is_none());
+        let their_sync = link.as_ref().and_then(|link| link.condition().sync);
+        let majority_cost = cost.filter(|_| !self.disk_health.is_worse_than(their_sync));
         let backups = *gossip.backups.lock();
         Ok(IntroduceReply {
             cell_id: *cell_id,

@@ -119,6 +119,12 @@ impl DiskHealth {
         !matches!(self.log.space(), Space::Short { .. }) && self.log.longest_wait() < HANG
     }
 
+    /// Whether this disk would make its replica hand leadership back to a member whose syncs take `theirs`.
+    pub(crate) fn is_worse_than(&self, theirs: Option<Duration>) -> bool {
+        let is_slower = theirs.is_none_or(|theirs| is_much_faster(theirs, self.log.longest_sync()));
+        !self.takes_entries() || self.report().is_some() && is_slower
+    }
+
     /// Why this replica should not lead: what is wrong with its disk now, or was a moment ago.
     pub(crate) fn report(&self) -> Option<String> {
         let lately = || self.slow_at.lock().filter(|at| at.elapsed() < RECOVERY);
@@ -130,6 +136,11 @@ impl DiskHealth {
 /// Whether space is missing. Creating a file may have failed for another reason.
 fn is_full(shortage: &Space) -> bool {
     matches!(shortage, Space::Short { free, needed } if free < needed)
+}
+
+/// If all disks are alike, no replica is better, whichever happened to wait longest.
+fn is_much_faster(sync: Duration, than: Duration) -> bool {
+    sync * 2 < than
 }
 
 fn slow(waited: Duration) -> String {
@@ -189,8 +200,7 @@ async fn hand_over(replica: &Replica, problem: &DiskProblem) -> Duration {
 }
 
 /// The other voters that report good disks. `sync` is how long a sync takes here, if that is the problem. The
-/// others must then need less than half of that. If all disks are alike, no replica is better, whichever
-/// happened to wait longest.
+/// others must then be much faster.
 async fn well_voters(
     replica: &Replica,
     membership: &Membership<ReplicaId, Member>,
@@ -199,7 +209,7 @@ async fn well_voters(
     let others =
         membership.voter_ids().filter(|id| replica.network.links.to(*id).is_ok_and(|link| link.is_up()));
     let is_faster = |theirs: Option<u64>| {
-        sync.zip(theirs).is_none_or(|(ours, theirs)| Duration::from_micros(theirs) * 2 < ours)
+        sync.zip(theirs).is_none_or(|(ours, theirs)| is_much_faster(Duration::from_micros(theirs), ours))
     };
     let asked = others.map(|id| async move {
         let answer = replica.network.answer_of(id, ask(replica, id)).await;

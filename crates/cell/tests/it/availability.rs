@@ -87,6 +87,23 @@ async fn a_leader_on_slow_links_serves_and_then_hands_over() {
     }
 }
 
+/// Slow disks keep a voter from taking over only if they are slower than the leader's.
+#[tokio::test(start_paused = true)]
+async fn a_leader_on_slow_links_hands_over_if_all_disks_are_slow() {
+    for (own_sync_ms, hands_over) in [(1_100, true), (1, false)] {
+        let cell = settled(3).await;
+        let [leader, one, other] = ids(&cell);
+        for (replica, sync_ms) in cell.replicas.iter().zip([own_sync_ms, 1_100, 1_100]) {
+            replica.sync_ms.store(sync_ms, Ordering::Relaxed);
+        }
+        write(&cell.replicas[0].cell).await;
+        cell.wires.set(one, leader, delayed(MS * 70));
+        cell.wires.set(other, leader, delayed(MS * 70));
+        keep_serving(&cell.replicas[1..], SECOND * 10, SECOND * 25).await;
+        assert_eq!(cell.replicas[1].leader() != Some(leader), hands_over, "{own_sync_ms} ms");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cell_between_continents_elects_once_and_fails_over() {
     let wires = Wires::default();

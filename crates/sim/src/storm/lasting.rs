@@ -226,10 +226,6 @@ impl Storm {
 
     /// Demands that another replica leads soon, and until the fault ends.
     pub fn expect_hand_over(&mut self, leader: usize, during: String) {
-        // A replica with a slow disk is no better leader.
-        if self.sync_ms > 0 {
-            return;
-        }
         for after_ms in [HAND_OVER_MS, self.time_left_ms()] {
             let during = during.clone();
             self.later(after_ms, move |storm| {
