@@ -165,11 +165,9 @@ fn serializable_reads_are_measured_only_in_the_protocol_of_etcd() {
 
 #[test]
 fn an_import_names_the_limits_that_the_cell_lacks() {
-    let (layout, folder) = (crate::support::Layout::new(1), tempfile::tempdir().expect("a folder"));
-    let mut source = layout.server(1, folder.path());
-    source.args(["--etcd-max-txn-ops", "1000", "--etcd-max-request-bytes", "4MiB"]);
-    let _source = crate::support::Replica::spawn(&mut source);
-    let from = layout.addresses();
+    let limits = ["--etcd-max-txn-ops", "1000", "--etcd-max-request-bytes", "4MiB"];
+    let source = ProcessCell::spawn(tempfile::tempdir().expect("a folder"), 1, 1, &limits);
+    let from = source.layout.addresses();
     crate::support::until_success(|| {
         crate::support::run(&["--addresses", &from, "quota", "set", "/", "--bytes", "8GiB"])
     });

@@ -126,12 +126,10 @@ fn files_that_are_no_backups_are_refused() {
 /// Guarantee B-6: the settings of a replica are enough for backups, and the status names the newest one.
 #[test]
 fn a_replica_makes_backups_by_its_settings() {
-    let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
+    let folder = tempfile::tempdir().expect("a temporary folder");
     let backups = folder.path().join("backups");
     std::fs::create_dir(&backups).expect("a new folder");
-    let mut server = layout.server(1, &folder.path().join("data"));
-    let replicas = vec![Replica::spawn(server.args(["--backup-to", text(&backups), "--backup-every", "1h"]))];
-    let cell = ProcessCell { layout, replicas, folder };
+    let cell = ProcessCell::spawn(folder, 1, 1, &["--backup-to", text(&backups), "--backup-every", "1h"]);
     cell.wait_for_leader();
     let until = Instant::now() + PATIENCE;
     let newest = loop {

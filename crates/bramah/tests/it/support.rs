@@ -306,24 +306,26 @@ impl ProcessCell {
 
     /// A cell of one replica that tells callers apart. Its key is `cell.key` in its folder.
     pub(crate) fn start_with_key() -> Self {
-        let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
+        let folder = tempfile::tempdir().expect("a temporary folder");
         let key = folder.path().join("cell.key");
         let key = key.to_str().expect("a plain path");
         assert!(run(&["token", "key", key]).status.success());
-        let mut server = layout.server(1, &folder.path().join("replica-1"));
-        let replicas = vec![Replica::spawn(server.args(["--token-key-file", key]))];
-        let cell = Self { replicas, layout, folder };
+        let cell = Self::spawn(folder, 1, 1, &["--token-key-file", key]);
         cell.wait_for_leader();
         cell
     }
 
     /// A cell of which only the first few replicas are started.
     pub(crate) fn start_some(replicas: usize, started: usize) -> Self {
+        Self::spawn(tempfile::tempdir().expect("a temporary folder"), replicas, started, &[])
+    }
+
+    /// The same in this folder, with further flags for each replica. It does not wait for a leader.
+    pub(crate) fn spawn(folder: TempDir, replicas: usize, started: usize, flags: &[&str]) -> Self {
         let layout = Layout::new(replicas);
-        let folder = tempfile::tempdir().expect("a temporary folder");
         let data = |replica: usize| folder.path().join(format!("replica-{replica}"));
         let running =
-            (1..=started).map(|replica| Replica::spawn(&mut layout.server(replica, &data(replica))));
+            (1..=started).map(|replica| Replica::spawn(layout.server(replica, &data(replica)).args(flags)));
         Self { replicas: running.collect(), layout, folder }
     }
 

@@ -13,21 +13,22 @@ struct SecureCell {
 
 impl SecureCell {
     fn start() -> Self {
-        let (layout, folder) = (Layout::new(1), tempfile::tempdir().expect("a temporary folder"));
+        let folder = tempfile::tempdir().expect("a temporary folder");
         let path = |name: &str| folder.path().join(name).to_str().expect("a plain path").to_owned();
         let tls = path("tls");
         assert!(run(&["cert", "authority", "--folder", &tls]).status.success());
         let member = ["cert", "member", "--cell", "test", "--folder", &tls, "a.example"];
         assert!(run(&member).status.success());
         assert!(run(&["cert", "user", "ann", "--folder", &tls]).status.success());
-        let mut server = layout.server(1, &folder.path().join("replica-1"));
         let (certificate, authority) = (path("tls/a.example.pem"), path("tls/ca.pem"));
-        server.args(["--tls-cert", &certificate, "--tls-ca", &authority, "--require-tls"]);
+        let flags = ["--tls-cert", certificate.as_str(), "--tls-ca", authority.as_str(), "--require-tls"];
+        let cell = ProcessCell::spawn(folder, 1, 1, &flags);
+        let mut server = cell.layout.server(1, &cell.folder.path().join("replica-1"));
+        server.args(flags);
         // The first argument is the command.
         let settings =
             server.get_args().skip(1).map(|flag| flag.to_str().expect("text").to_owned()).collect();
-        let replicas = vec![Replica::spawn(&mut server)];
-        Self { cell: ProcessCell { layout, replicas, folder }, settings }
+        Self { cell, settings }
     }
 
     fn file(&self, name: &str) -> String {

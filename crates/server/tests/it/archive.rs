@@ -7,7 +7,7 @@ use bramah_client::Client;
 use bramah_server::backup::Until;
 use bramah_server::{BackupSchedule, BackupTarget, Server, ServerConfig, ServerOptions, StoredHistory};
 
-use crate::raw::{LIMIT, config_in, configs_of_three, eventually, leader_among, status_of};
+use crate::raw::{LIMIT, config_in, eventually, leader_among, status_of, three_in};
 
 pub(crate) fn daily(target: BackupTarget) -> ServerOptions {
     let mut options = ServerOptions::default();
@@ -58,10 +58,7 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
 async fn the_moment_before_a_deletion_is_found_and_restored_although_the_leader_died() {
     let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let target = BackupTarget::folder(folder.path());
-    let mut servers = Vec::new();
-    for config in configs_of_three(data.path()) {
-        servers.push(Server::start_with(config, daily(target.clone())).await.expect("a new cell starts"));
-    }
+    let mut servers = three_in(data.path(), vec![daily(target.clone()); 3]).await;
     let (leader, _) = leader_among(&servers.iter().collect::<Vec<_>>()).await;
     eventually("there is a backup", async || target.has_backups().await.ok().filter(|has| *has)).await;
     let client = connect(&servers.iter().collect::<Vec<_>>()).await;
@@ -176,12 +173,9 @@ async fn a_folder_that_was_put_back_does_not_continue_the_archive() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_warns_of_voters_that_would_make_no_backups() {
     let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut options = daily(BackupTarget::folder(folder.path()));
-    let mut servers = Vec::new();
-    for config in configs_of_three(data.path()) {
-        servers
-            .push(Server::start_with(config, std::mem::take(&mut options)).await.expect("a new cell starts"));
-    }
+    let first = daily(BackupTarget::folder(folder.path()));
+    let servers =
+        three_in(data.path(), vec![first, ServerOptions::default(), ServerOptions::default()]).await;
     let address = servers[0].client_address().to_string();
     eventually("it warns of both", async || {
         let warnings = status_of(&address).await.warnings;

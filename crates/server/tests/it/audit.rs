@@ -7,12 +7,16 @@ use bramah_client::{Client, Route};
 use bramah_server::{AuditOptions, Server, ServerConfig, ServerOptions};
 use serde_json::Value;
 
-use crate::raw::{LIMIT, config_in, configs_of_three, leader_among, reached};
+use crate::raw::{LIMIT, config_in, leader_among, reached, three_in};
 
-async fn start(config: ServerConfig, file: &Path) -> Server {
+fn audited(file: &Path) -> ServerOptions {
     let mut options = ServerOptions::default();
     options.audit = Some(AuditOptions::File { path: file.to_owned(), max_bytes: 1 << 20, keep: 1 });
-    Server::start_with(config, options).await.expect("a new cell starts")
+    options
+}
+
+async fn start(config: ServerConfig, file: &Path) -> Server {
+    Server::start_with(config, audited(file)).await.expect("a new cell starts")
 }
 
 fn records(file: &Path) -> Vec<Value> {
@@ -58,11 +62,10 @@ async fn each_acknowledged_change_has_a_record_without_its_contents() {
 #[tokio::test]
 async fn the_files_of_all_replicas_have_every_change_across_a_change_of_leader() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (mut servers, mut files) = (Vec::new(), Vec::new());
-    for (number, config) in configs_of_three(folder.path()).into_iter().enumerate() {
-        files.push(folder.path().join(format!("audit-{number}")));
-        servers.push(Some(start(config, &files[number]).await));
-    }
+    let files = [0, 1, 2].map(|number| folder.path().join(format!("audit-{number}")));
+    let options: Vec<ServerOptions> = files.iter().map(|file| audited(file)).collect();
+    let mut servers: Vec<Option<Server>> =
+        three_in(folder.path(), options).await.into_iter().map(Some).collect();
     let addresses: Vec<String> =
         servers.iter().flatten().map(|server| server.client_address().to_string()).collect();
     let client = Client::builder().addresses(addresses).route(Route::Leader).deadline(LIMIT);

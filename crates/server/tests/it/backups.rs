@@ -9,8 +9,7 @@ use bramah_server::{BackupSchedule, BackupTarget, Server, ServerConfig, ServerOp
 
 use crate::principals::key_file;
 use crate::raw::{
-    Alone, LIMIT, alone, alone_with, alone_with_options, config_in, configs_of_three, eventually, reached,
-    status_of,
+    Alone, LIMIT, alone, alone_with, alone_with_options, config_in, eventually, reached, status_of, three_in,
 };
 
 const KEY: [u8; 32] = [42; 32];
@@ -102,10 +101,7 @@ async fn backups_are_made_on_schedule() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let options = schedule(folder.path(), 2);
     let data = tempfile::tempdir().expect("a temporary folder");
-    let mut replicas = Vec::new();
-    for config in configs_of_three(data.path()) {
-        replicas.push(Server::start_with(config, options.clone()).await.expect("a new cell starts"));
-    }
+    let replicas = three_in(data.path(), vec![options; 3]).await;
     let mut seen = std::collections::BTreeSet::new();
     until("old backups are removed", async || {
         seen.extend(names(folder.path()).into_iter().filter(|name| name.ends_with(".backup")));

@@ -112,6 +112,16 @@ pub(crate) async fn three_with(change: impl Fn(&mut ServerConfig)) -> Vec<Alone>
     replicas
 }
 
+/// A cell of three below this folder, with options for each replica. It does not wait for a leader.
+pub(crate) async fn three_in(folder: &std::path::Path, options: Vec<ServerOptions>) -> Vec<Server> {
+    assert_eq!(options.len(), 3, "options for each replica");
+    let mut servers = Vec::new();
+    for (config, options) in configs_of_three(folder).into_iter().zip(options) {
+        servers.push(Server::start_with(config, options).await.expect("a new cell starts"));
+    }
+    servers
+}
+
 fn config(replica: u64, members: &[(u64, Member)]) -> (tempfile::TempDir, ServerConfig) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let config = config_of(folder.path(), replica, members);

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use bramah_client::Client;
 use bramah_server::backup::Until;
-use bramah_server::{BackupTarget, S3Bucket, Server};
+use bramah_server::{BackupTarget, S3Bucket};
 
 use crate::archive::{archived, daily};
-use crate::raw::{LIMIT, LONG_LIMIT, configs_of_three, eventually, free_port, leader_among};
+use crate::raw::{LIMIT, LONG_LIMIT, eventually, free_port, leader_among, three_in};
 
 /// The server's process. It is killed with this value.
 struct Store(Child);
@@ -62,10 +62,7 @@ async fn backups_are_made_in_an_object_store() {
     bucket.prefix = "zürich/~ops".to_owned();
     bucket.endpoint = Some(format!("http://{address}"));
     let target = BackupTarget::s3(&bucket).expect("good settings");
-    let mut servers = Vec::new();
-    for config in configs_of_three(data.path()) {
-        servers.push(Server::start_with(config, daily(target.clone())).await.expect("a new cell starts"));
-    }
+    let mut servers = three_in(data.path(), vec![daily(target.clone()); 3]).await;
     eventually("there is a backup", async || target.has_backups().await.ok().filter(|has| *has)).await;
     assert!(folder.path().join("cells/zürich/~ops").is_dir());
 

@@ -15,7 +15,7 @@ use bramah_server::{
 use tower::ServiceExt;
 
 use crate::cell_proxy::Proxy;
-use crate::raw::{LIMIT, config_of, eventually, member, reached};
+use crate::raw::{LIMIT, eventually, reached, three_in};
 use crate::recipes::in_time;
 
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
@@ -66,16 +66,8 @@ impl Files {
 impl SecureCell {
     /// `options` are those of each replica.
     async fn start(files: Files, options: [ServerOptions; 3]) -> Self {
-        let members = [(1, member()), (2, member()), (3, member())];
-        let addresses = members.iter().map(|(_, member)| member.client_address.clone()).collect();
-        let mut replicas = Vec::new();
-        for ((number, own), options) in members.iter().zip(options) {
-            let data = files.folder.path().join(format!("replica-{number}"));
-            std::fs::create_dir(&data).expect("a new folder");
-            let mut config = config_of(&data, *number, &members);
-            config.clients_listen.clone_from(&own.client_address);
-            replicas.push(Server::start_with(config, options).await.expect("a new cell starts"));
-        }
+        let replicas = three_in(files.folder.path(), Vec::from(options)).await;
+        let addresses = replicas.iter().map(|replica| replica.client_address().to_string()).collect();
         Self { _replicas: replicas, addresses, files }
     }
 
