@@ -36,12 +36,9 @@ impl Cell {
     /// cell has removed this replica, or the state of this replica was wrong.
     /// [`Status::trouble`](crate::Status::trouble) says which.
     pub async fn failed(&self) {
-        let mut metrics = self.inner.replica.raft.metrics();
-        while metrics.borrow_watched().running_state.is_ok() {
-            if metrics.changed().await.is_err() {
-                return;
-            }
-        }
+        // The channel closes when openraft stops. Its other metrics would wake this task several times for each entry.
+        let mut metrics = self.inner.replica.raft.server_metrics();
+        while metrics.changed().await.is_ok() {}
     }
 
     /// Asks the most advanced other voter to take over leadership, and waits until it leads. Does nothing if
