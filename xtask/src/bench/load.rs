@@ -25,6 +25,8 @@ pub(super) struct Load {
     pub(super) clients: u32,
     /// How many files are used.
     pub(super) keys: &'static str,
+    /// Whether the callers are `spread` over the replicas, or all use the `leader`.
+    route: &'static str,
     /// The suite that contains it.
     pub(super) suite: Suite,
     /// Whether `--quick` includes it.
@@ -45,7 +47,7 @@ pub(super) enum Suite {
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
-    Load { key, workload, clients, keys: KEYS, suite: Suite::Files, quick }
+    Load { key, workload, clients, keys: KEYS, route: "spread", suite: Suite::Files, quick }
 }
 
 const fn lock_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
@@ -83,6 +85,7 @@ pub(super) const LOADS: &[Load] = &[
     Load { key: "http_write", suite: Suite::Http, ..WRITE_256 },
     Load { key: "http_read", suite: Suite::Http, ..READ_256 },
     etcd_load(ETCD_PUT, "write", 256),
+    Load { route: "leader", ..etcd_load("etcd_leader", "write", 256) },
     etcd_load("etcd_range", "read", 256),
     etcd_load("etcd_front", "serializable-read", 256),
     etcd_load("etcd_txn", "update", 256),
@@ -102,6 +105,23 @@ pub(super) struct Measured {
     pub(super) errors: f64,
     /// The complete output of the generator.
     pub(super) raw: Value,
+}
+
+impl Measured {
+    /// The CPU time of the busiest server thread for each operation; NaN if it was not measured.
+    pub(super) fn busiest_thread_us(&self) -> f64 {
+        self.per_operation("busiest_thread_cpu_seconds") * 1e6
+    }
+
+    /// The wake-ups of all server threads for each operation; NaN if they were not measured.
+    pub(super) fn wake_ups(&self) -> f64 {
+        self.per_operation("server_wake_ups")
+    }
+
+    fn per_operation(&self, field: &str) -> f64 {
+        let number = |field: &str| self.raw[field].as_f64().unwrap_or(f64::NAN);
+        number(field) / number("operations").max(1.0)
+    }
 }
 
 /// How long to measure, and how long to run before that, in seconds.
@@ -142,7 +162,7 @@ pub(super) fn run(
     command
         .args(["bench", "--json", "--protocol", protocol, "--workload", load.workload])
         .args(["--addresses", &cell.addresses(), "--server-pids", &cell.pids()])
-        .args(["--clients", &load.clients.to_string(), "--route", "spread"])
+        .args(["--clients", &load.clients.to_string(), "--route", load.route])
         .args(["--seconds", &times.seconds.to_string(), "--warmup", &times.warmup.to_string()])
         .args(["--keys", load.keys, "--value-bytes", VALUE_BYTES, "--counters", "1"])
         .args(rate.map(|rate| format!("--rate={rate:.0}")))
@@ -194,10 +214,13 @@ mod tests {
             "operations": 2_000, "operations_per_second": 1_000.0, "errors": 0,
             "latency_us": { "p50": 900, "p99": 1_500 },
             "generator_cpu_seconds": 0.1, "server_cpu_seconds": 0.4,
+            "busiest_thread_cpu_seconds": 0.2, "server_wake_ups": 500,
         }));
         let measured = measured.unwrap();
         assert!((measured.server_cpu_us - 200.0).abs() < 1e-6);
         assert!((measured.client_cpu_us - 50.0).abs() < 1e-6);
+        assert!((measured.busiest_thread_us() - 100.0).abs() < 1e-6);
+        assert!((measured.wake_ups() - 0.25).abs() < 1e-6);
         assert!(read(json!({ "operations": 1 })).is_err(), "a number that is missing is not zero");
     }
 

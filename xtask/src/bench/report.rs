@@ -79,12 +79,20 @@ impl Results {
 
     pub(super) fn table(&self) -> String {
         let mut lines = vec![format!(
-            "{:<13} {:>22} {:>7}   {:>17} {:>17}   {:>15} {:>15}",
-            "", "operations/s", "ratio", "p50 ms", "p99 ms", "server µs/op", "client µs/op"
+            "{:<13} {:>22} {:>7}   {:>17} {:>17}   {:>15} {:>15}   {:>15} {:>15}",
+            "",
+            "operations/s",
+            "ratio",
+            "p50 ms",
+            "p99 ms",
+            "server µs/op",
+            "client µs/op",
+            "busiest µs/op",
+            "wake-ups/op"
         )];
         lines.push(format!(
-            "{:<13} {:>11} {:>10} {:>7}   {:>8} {:>8} {:>8} {:>8}   {:>7} {:>7} {:>7} {:>7}",
-            "", PEER, OURS, "", PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS
+            "{:<13} {:>11} {:>10} {:>7}   {:>8} {:>8} {:>8} {:>8}   {:>7} {:>7} {:>7} {:>7}   {:>7} {:>7} {:>7} {:>7}",
+            "", PEER, OURS, "", PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS
         ));
         lines.extend(LOADS.iter().filter_map(|load| self.row(load.key)));
         lines.extend(Failure::ALL.into_iter().filter_map(|failure| self.outage_row(failure)));
@@ -109,8 +117,14 @@ impl Results {
         let server = both(|measured| measured.server_cpu_us)?;
         let client = both(|measured| measured.client_cpu_us)?;
         let ratio = self.ratio(key)?;
+        let each = |pick: fn(&Measured) -> f64, digits: usize| {
+            let column =
+                |value: f64| if value.is_nan() { "-".to_owned() } else { format!("{value:.digits$}") };
+            both(pick).map(|(theirs, ours)| format!("{:>7} {:>7}", column(theirs), column(ours)))
+        };
+        let (busiest, wake_ups) = (each(Measured::busiest_thread_us, 1)?, each(Measured::wake_ups, 2)?);
         Some(format!(
-            "{key:<13} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {:>7.1} {:>7.1} {:>7.1} {:>7.1}",
+            "{key:<13} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {:>7.1} {:>7.1} {:>7.1} {:>7.1}   {busiest} {wake_ups}",
             rate.0, rate.1, p50.0, p50.1, p99.0, p99.1, server.0, server.1, client.0, client.1
         ))
     }
@@ -128,6 +142,8 @@ impl Results {
                 "p99_us": self.middle(system, key, |measured| measured.p99_us),
                 "server_cpu_us": self.middle(system, key, |measured| measured.server_cpu_us).map(rounded),
                 "client_cpu_us": self.middle(system, key, |measured| measured.client_cpu_us).map(rounded),
+                "busiest_thread_us": self.middle(system, key, Measured::busiest_thread_us).map(rounded),
+                "wake_ups": self.middle(system, key, Measured::wake_ups).map(rounded),
                 "turns": raw,
             });
         }

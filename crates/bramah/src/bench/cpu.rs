@@ -1,5 +1,7 @@
 //! CPU time of this process, and of servers on this machine.
 
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -42,6 +44,54 @@ fn ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
+/// What one thread has used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ThreadUse {
+    cpu: Duration,
+    wake_ups: u64,
+}
+
+/// What each thread of some processes has used so far, by its folder in `/proc`.
+#[derive(Debug)]
+pub(crate) struct Threads(BTreeMap<PathBuf, ThreadUse>);
+
+/// What the threads of some processes used during a benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ThreadTotals {
+    /// The CPU time of the busiest thread. It bounds the rate on a machine with any number of cores.
+    pub(crate) busiest: Duration,
+    /// How often a thread slept and was woken.
+    pub(crate) wake_ups: u64,
+}
+
+impl Threads {
+    /// `None` if there are no processes, or the kernel keeps no scheduler statistics.
+    pub(crate) fn of(pids: &[u32]) -> Option<Threads> {
+        let folders = pids.iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task"))).flatten();
+        let threads = folders.flatten().filter_map(|entry| Some((entry.path(), of_thread(&entry.path())?)));
+        Some(Threads(threads.collect())).filter(|threads| !threads.0.is_empty())
+    }
+
+    /// Threads that have ended meanwhile are not counted.
+    pub(crate) fn since(&self, before: &Threads) -> ThreadTotals {
+        let mut totals = ThreadTotals { busiest: Duration::ZERO, wake_ups: 0 };
+        for (thread, now) in &self.0 {
+            let before = before.0.get(thread).copied().unwrap_or_default();
+            totals.busiest = totals.busiest.max(now.cpu.saturating_sub(before.cpu));
+            totals.wake_ups += now.wake_ups.saturating_sub(before.wake_ups);
+        }
+        totals
+    }
+}
+
+fn of_thread(folder: &Path) -> Option<ThreadUse> {
+    let read = |name| std::fs::read_to_string(folder.join(name)).ok();
+    let nanoseconds = read("schedstat")?.split(' ').next()?.parse().ok()?;
+    let status = read("status")?;
+    let sleeps = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+    Some(ThreadUse { cpu: Duration::from_nanos(nanoseconds), wake_ups: sleeps.trim().parse().ok()? })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,6 +100,22 @@ mod tests {
     fn a_program_name_cannot_confuse_the_fields() {
         let stat = "7 (a) 1 2 (b) S 1 7 7 0 -1 4194560 9 9 9 9 120 34 5 6 20 0 1 0 99";
         assert_eq!(ticks(stat), Some(154));
+    }
+
+    #[test]
+    fn the_busiest_thread_is_the_one_that_used_most_meanwhile() {
+        let threads = |all: &[(&str, u64, u64)]| {
+            let each = all.iter().map(|&(name, seconds, wake_ups)| {
+                (PathBuf::from(name), ThreadUse { cpu: Duration::from_secs(seconds), wake_ups })
+            });
+            Threads(each.collect())
+        };
+        let before = threads(&[("old", 100, 10), ("ended", 50, 10)]);
+        let totals = threads(&[("old", 101, 13), ("new", 2, 4)]).since(&before);
+        assert_eq!(totals, ThreadTotals { busiest: Duration::from_secs(2), wake_ups: 7 });
+        assert!(Threads::of(&[u32::MAX]).is_none());
+        let has_statistics = Path::new("/proc/self/schedstat").exists();
+        assert_eq!(Threads::of(&[std::process::id()]).is_some(), has_statistics);
     }
 
     #[test]

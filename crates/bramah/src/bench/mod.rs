@@ -190,11 +190,13 @@ async fn measure<T: Target>(
 async fn cpu_between(shared: &Shared, args: &BenchArgs, plan: &Plan) -> CpuTime {
     tokio::time::sleep_until(plan.begin.into()).await;
     let (servers_before, generator_before) = (server_cpu(shared, args).await, cpu::own());
+    let threads_before = cpu::Threads::of(&args.server_pids);
     tokio::time::sleep_until(plan.end.into()).await;
     let generator = cpu::own().saturating_sub(generator_before);
     let servers_after = server_cpu(shared, args).await;
     let servers = servers_before.zip(servers_after).map(|(before, after)| after.saturating_sub(before));
-    CpuTime { generator, servers }
+    let threads = threads_before.and_then(|before| Some(cpu::Threads::of(&args.server_pids)?.since(&before)));
+    CpuTime { generator, servers, threads }
 }
 
 async fn server_cpu(shared: &Shared, args: &BenchArgs) -> Option<Duration> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::cpu::ThreadTotals;
 use super::generator::Measured;
 use crate::cli::{BenchArgs, BenchRoute, Protocol, Workload};
 use crate::numbers::with_separators;
@@ -15,6 +16,8 @@ pub(crate) struct CpuTime {
     pub(crate) generator: Duration,
     /// Of all servers together, if known.
     pub(crate) servers: Option<Duration>,
+    /// Of the threads of the servers, if they run on this machine.
+    pub(crate) threads: Option<ThreadTotals>,
 }
 
 /// One line of JSON for programs.
@@ -41,6 +44,8 @@ pub(crate) fn json(args: &BenchArgs, connections: usize, measured: &Measured, cp
         },
         "generator_cpu_seconds": cpu.generator.as_secs_f64(),
         "server_cpu_seconds": cpu.servers.map(|time| time.as_secs_f64()),
+        "busiest_thread_cpu_seconds": cpu.threads.map(|threads| threads.busiest.as_secs_f64()),
+        "server_wake_ups": cpu.threads.map(|threads| threads.wake_ups),
     })
 }
 
@@ -69,6 +74,13 @@ pub(crate) fn text(args: &BenchArgs, connections: usize, measured: &Measured, cp
     );
     if let Some(servers) = cpu.servers {
         text.push_str(&format!("; servers {}", each(servers)));
+    }
+    if let Some(ThreadTotals { busiest, wake_ups }) = cpu.threads {
+        let wake_ups = wake_ups as f64 / operations;
+        text.push_str(&format!(
+            "\n  busiest server thread {}; {wake_ups:.2} wake-ups per operation",
+            each(busiest)
+        ));
     }
     if let Some(error) = &measured.first_error {
         text.push_str(&format!("\n  {} failed; the first error: {error}", measured.errors));
