@@ -23,6 +23,7 @@ mod etcd;
 mod http;
 mod port;
 mod relay;
+mod threads;
 mod server;
 mod in_place;
 #[cfg(feature = "testing")]

@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -12,7 +13,7 @@ use bramah_cell::recovery::{RestorePart, roll_call};
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, Member, ReplicaId, StartError, Status, Tuning, WallClock, World};
 use bramah_wire::transport::{Listener, Transport};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 
 use crate::admission::Admission;
@@ -26,6 +27,7 @@ use crate::identity::authenticator::Policy;
 use crate::identity::token_keys::TokenKeys;
 use crate::options::ServerOptions;
 use crate::port::{self, ServeOptions};
+use crate::threads::spawn;
 use crate::traces::{Exporter, Exporting, TraceOptions};
 use crate::warnings::Warnings;
 
@@ -94,7 +96,7 @@ pub struct Server {
     cell: Option<Cell>,
     /// Scheduled backups, if there are any.
     backups: Option<BackupWork>,
-    /// The thread of the fronts, and that of consensus, each with the sender of its instructions.
+    /// The front-end thread and the consensus thread, each with the sender of its instructions.
     threads: Vec<(watch::Sender<Instruction>, JoinHandle<()>)>,
     audit: Option<AuditLog>,
     ended: watch::Receiver<bool>,
@@ -128,7 +130,7 @@ impl Server {
         let (ending, ended) = watch::channel(false);
         let (started, starting) = oneshot::channel();
         let (cell_config, of_cell) = (cell_config(&config), spans.clone());
-        let consensus = spawn("consensus", move |runtime| {
+        let consensus = spawn("consensus", NonZeroUsize::MIN, move |runtime| {
             consensus(runtime, cell_config, peers, of_cell, received, started, ending);
         })?;
         let cell = starting.await.unwrap_or_else(|_| Err(engine_error("the consensus thread ended")))?;
@@ -137,7 +139,7 @@ impl Server {
         let (front_instructions, received) = watch::channel(Instruction::Run);
         let front_cell = cell.clone();
         let traces = options.traces.map(|options| Traces { options, spans });
-        let front = spawn("front", move |runtime| {
+        let front = spawn("front", options.client_threads.unwrap_or(NonZeroUsize::MIN), move |runtime| {
             let fronts = Fronts { config, transport: clients, options: serving, traces };
             front(runtime, fronts, front_cell, received, started);
         })?;
@@ -200,7 +202,7 @@ impl Server {
         let cell = self.cell.clone().expect("it is only taken when the server stops");
         let (work, thread) = BackupWork::new();
         let following = backups::follow(cell, schedule, reports, WallClock::system());
-        spawn("backups", move |runtime| runtime.block_on(thread.run(following)))?;
+        spawn("backups", NonZeroUsize::MIN, move |runtime| runtime.block_on(thread.run(following)))?;
         self.backups = Some(work);
         Ok(())
     }
@@ -338,23 +340,6 @@ fn open_audit(options: &AuditOptions, config: &ServerConfig) -> Result<AuditLog,
 
 fn engine_error(why: &str) -> StartError {
     StartError::Engine(why.to_owned())
-}
-
-/// Starts a thread with its own runtime. In measurements, single-threaded runtimes made the largest batches,
-/// because their tasks do not wake each other across cores.
-fn spawn(name: &str, run: impl FnOnce(&Runtime) + Send + 'static) -> Result<JoinHandle<()>, StartError> {
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .thread_name(format!("{name}-background"))
-        .build()
-        .map_err(|error| engine_error(&format!("cannot create the runtime for {name}: {error}")))?;
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(move || {
-            run(&runtime);
-            runtime.shutdown_background();
-        })
-        .map_err(|error| engine_error(&format!("cannot start the thread for {name}: {error}")))
 }
 
 async fn next_instruction(instructions: &mut watch::Receiver<Instruction>) -> Instruction {

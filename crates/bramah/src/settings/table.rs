@@ -128,6 +128,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "Address at which clients reach this replica. The replica refuses to start if `members` lists a different address, which catches mistakes in that list",
     },
     Setting {
+        key: "clients.threads",
+        kind: Kind::Number,
+        default: Default::Derived("half of the cores, at most 8"),
+        help: "Number of threads that serve clients. The default takes the CPU limit of a container into account",
+    },
+    Setting {
         key: "peers.listen",
         kind: Kind::Address,
         default: Default::Value("127.0.0.1:7502"),

@@ -1,6 +1,7 @@
 //! The options that concern the whole replica.
 
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use bramah_wire::tls::CertificateFiles;
@@ -48,6 +49,8 @@ pub struct ServerOptions {
     pub principal_rates: Vec<(String, u32)>,
     /// Reverse proxies whose `X-Forwarded-For` header is trusted to give the client address.
     pub trusted_proxies: Vec<IpAddr>,
+    /// The number of front-end threads, which serve clients. `None` means one.
+    pub client_threads: Option<NonZeroUsize>,
 }
 
 /// TLS settings for one port.
