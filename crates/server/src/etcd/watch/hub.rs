@@ -25,6 +25,7 @@ const MAX_WATCHES: usize = 1_000_000;
 /// The watches of a replica.
 pub(in crate::etcd) struct Hub {
     cell: Cell,
+    /// The state of the cell is read under this lock, so never take it inside [`Cell::read`].
     table: Mutex<Table>,
     has_paced_streams: Notify,
 }
@@ -173,11 +174,13 @@ impl Watcher {
         let start = if options.range.start.is_empty() { &[0] } else { &*options.range.start };
         options.range =
             KeyRange { start: Bytes::copy_from_slice(start), end: options.range.end.to_vec().into() };
+        // Locked first, so that the hub cannot pass `revision`. Otherwise a watch from the next revision would begin
+        // behind, where a compaction can cancel it.
+        let table = &mut *self.hub.table.lock();
         let (revision, compacted, permitted) = self.hub.cell.read(|state| {
             let store = state.keyspace().store();
             (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
         });
-        let table = &mut *self.hub.table.lock();
         let is_full = !table.has_room(self.stream, &options.range);
         let reached = table.revision;
         let stream = table.stream(self.stream);
