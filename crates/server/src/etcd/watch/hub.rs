@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 use bramah_cell::{Cell, KeyspaceNews};
@@ -27,6 +28,9 @@ pub(in crate::etcd) struct Hub {
     cell: Cell,
     /// The state of the cell is read under this lock, so never take it inside [`Cell::read`].
     table: Mutex<Table>,
+    /// Whether the permissions of a watch have to be checked before it sends events. Once true, it stays so. It is set
+    /// under the lock of the table, together with the events that it concerns.
+    is_restricted: AtomicBool,
     has_paced_streams: Notify,
 }
 
@@ -34,8 +38,6 @@ pub(in crate::etcd) struct Hub {
 struct Table {
     /// Live watches have got all events up to here. The state of the replica may be further.
     revision: i64,
-    /// Whether the permissions of a watch have to be checked before it sends events. Once true, it stays so.
-    is_restricted: bool,
     streams: BTreeMap<u64, Stream>,
     streams_opened: u64,
     index: Index,
@@ -48,7 +50,12 @@ struct Table {
 
 impl Hub {
     pub(in crate::etcd) fn new(cell: Cell) -> Arc<Hub> {
-        Arc::new(Hub { cell, table: Mutex::default(), has_paced_streams: Notify::new() })
+        Arc::new(Hub {
+            cell,
+            table: Mutex::default(),
+            is_restricted: AtomicBool::new(false),
+            has_paced_streams: Notify::new(),
+        })
     }
 
     /// The number of watches.
@@ -58,7 +65,7 @@ impl Hub {
 
     /// Whether any caller has lacked a permission since the replica started.
     pub(in crate::etcd) fn is_restricted(&self) -> bool {
-        self.table.lock().is_restricted
+        self.is_restricted.load(Relaxed)
     }
 
     /// Takes the events up to a revision. After a gap, watches read them from the history.
@@ -81,7 +88,9 @@ impl Hub {
             }
         }
         table.revision = revision;
-        table.is_restricted |= is_restricted;
+        if is_restricted {
+            self.is_restricted.store(true, Relaxed);
+        }
         for stream in std::mem::take(&mut table.awaiting) {
             if let Some(stream) = table.streams.get_mut(&stream) {
                 stream.wake();
@@ -241,7 +250,7 @@ impl Watcher {
 
     pub(in crate::etcd) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Message> {
         let table = &mut *self.hub.table.lock();
-        let (reached, is_restricted) = (table.revision, table.is_restricted);
+        let (reached, is_restricted) = (table.revision, self.hub.is_restricted());
         let stream = table.stream(self.stream);
         let message = match stream.next_due(reached) {
             Some(Due::Notice(notice)) => return Poll::Ready(notice),
