@@ -5,14 +5,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
-use bramah_cell::{KeyspaceFeed, Leadership, Outage};
+use bramah_cell::{KeyspaceFeed, KeyspaceNews, Leadership, Outage};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
 use bramah_machine::keyspace::{
     Access, Applied, Error, Found, Keyspace, Operation, Query, Reading, SINCE_VERSION,
 };
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -100,17 +100,26 @@ impl Etcd {
         }
     }
 
-    /// Passes what happens in the keyspace to the watches, and then to the writers.
+    /// Passes on what happens in the keyspace.
     pub(super) async fn follow(self: Arc<Self>, mut feed: KeyspaceFeed) {
         let passing = async {
             loop {
-                let mut news = feed.next().await;
-                let replies = std::mem::take(&mut news.replies);
-                self.hub.publish(news);
-                self.writer.deliver(replies);
+                self.pass_on(feed.next().await);
+                // Other threads can keep the feed full, which would starve the pacing and the tasks that this one wakes.
+                if let Some(news) = feed.next().now_or_never() {
+                    self.pass_on(news);
+                    tokio::task::yield_now().await;
+                }
             }
         };
         tokio::join!(biased; passing, self.hub.pace());
+    }
+
+    /// Passes news to the watches, and then to the writers.
+    fn pass_on(&self, mut news: KeyspaceNews) {
+        let replies = std::mem::take(&mut news.replies);
+        self.hub.publish(news);
+        self.writer.deliver(replies);
     }
 
     /// The number of watches of the keyspace at this replica.
