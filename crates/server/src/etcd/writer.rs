@@ -155,7 +155,8 @@ impl Writer {
         Ok(awaited)
     }
 
-    /// Submits the calls that arrive together, once all connections that are ready have had their turn.
+    /// Submits the calls that arrive together, once the connections that are ready on this thread have had their turn.
+    /// It may overtake a full submission of another thread, because the state admits numbers in any order.
     pub(super) async fn submit_calls(self: Arc<Self>) {
         loop {
             self.unsent.notified().await;
@@ -214,8 +215,12 @@ impl Writer {
 
     pub(super) fn deliver(&self, replies: Vec<(u64, Result<Applied, Error>)>) {
         let mut calls = self.calls.lock();
-        for (number, result) in replies {
-            let Some(Waiting { reply, audited, .. }) = calls.take(number) else { continue };
+        let answered: Vec<_> =
+            replies.into_iter().map(|(number, result)| (calls.take(number), result)).collect();
+        // New calls and the consensus thread need the lock, and must not wait for logging or wake-ups.
+        drop(calls);
+        for (waiting, result) in answered {
+            let Some(Waiting { reply, audited, .. }) = waiting else { continue };
             if let (Some(audited), Ok(applied)) = (audited, &result) {
                 audited.report(&self.observer, applied);
             }
