@@ -437,9 +437,10 @@ impl Follower {
         if let Some(place) = state.ring_from {
             return revision_before(place);
         }
-        let handed_out = self.hub.handed_out_revision.load(Ordering::Acquire).max(state.delivered_revision);
         // An event can be delivered shortly before the dispatch task records that it handed the event out.
         let ahead = state.delivered > self.hub.handed_out.load(Ordering::Acquire);
+        // Read after the place, so that it is at least as new.
+        let handed_out = self.hub.handed_out_revision.load(Ordering::Acquire).max(state.delivered_revision);
         if ahead { handed_out.max(revision_before(state.delivered)) } else { handed_out }
     }
 }

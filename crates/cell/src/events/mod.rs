@@ -208,8 +208,9 @@ impl Hub {
     }
 
     fn handed_out_to(&self, place: u64, revision: u64) {
-        self.handed_out.fetch_max(place, Ordering::Release);
+        // The revision comes first: a follower that sees the place relies on it.
         self.handed_out_revision.fetch_max(revision, Ordering::Release);
+        self.handed_out.fetch_max(place, Ordering::Release);
     }
 
     async fn hand_out_batches(&self, batches: &[ring::Batch]) {
