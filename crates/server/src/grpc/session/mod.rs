@@ -306,7 +306,7 @@ impl Session {
     fn admit_message(&mut self, message: &v1::SessionRequest) -> Result<(), v1::Failure> {
         self.reason_to_refuse(message).map_or(Ok(()), Err)?;
         if !message.calls.is_empty() {
-            self.backlog.charge_calls(decoded_bytes(message))?;
+            self.backlog.accept_calls(message.calls.len(), decoded_bytes(message))?;
         }
         Ok(self.charge_watches(message)?)
     }
@@ -390,10 +390,11 @@ impl Session {
         let mut refuse = |call: Call, failure: v1::Failure| {
             refused.push(failed(&arrival, call, arrival.elapsed(), failure));
         };
+        let mut later = calls.len();
         for v1::SessionCall { number, deadline_ms, operation, traceparent } in calls {
             let call = Call { number, kind: RequestKind::of(operation.as_ref()) };
-            self.backlog.in_flight.fetch_add(1, Ordering::Relaxed);
-            let work = self.admit(number).and_then(|()| translate::work_for(&self.cell, operation));
+            later -= 1;
+            let work = self.admit(number, later).and_then(|()| translate::work_for(&self.cell, operation));
             match work {
                 Ok(Work::Read(read)) => {
                     let deadline = translate::deadline(deadline_ms);
@@ -438,11 +439,12 @@ impl Session {
         }
     }
 
-    fn admit(&self, number: u64) -> Result<(), v1::Failure> {
+    /// `later` calls follow this one in its message, and count as in flight already.
+    fn admit(&self, number: u64, later: usize) -> Result<(), v1::Failure> {
         if number == 0 {
             return Err(translate::invalid("call numbers start at 1"));
         }
-        let waiting = self.backlog.in_flight.load(Ordering::Relaxed);
+        let waiting = self.backlog.in_flight.load(Ordering::Relaxed).saturating_sub(later);
         if waiting > MAX_IN_FLIGHT {
             return Err(translate::propose_failure(&ProposeError::Overloaded {
                 waiting,

@@ -117,15 +117,26 @@ impl Backlog {
         Self { memory: Some(Mutex::new(memory)), ..Self::default() }
     }
 
+    /// Charges and counts calls under one lock. Otherwise an earlier answer could return their memory in between.
+    pub(super) fn accept_calls(&self, calls: usize, bytes: usize) -> Result<(), NoMemory> {
+        let mut memory = self.memory.as_ref().map(|memory| memory.lock());
+        if let Some(memory) = &mut memory {
+            memory.grow(bytes)?;
+        }
+        self.in_flight.fetch_add(calls, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Charges more for calls that are in flight already.
     pub(super) fn charge_calls(&self, bytes: usize) -> Result<(), NoMemory> {
         self.memory.as_ref().map_or(Ok(()), |memory| memory.lock().grow(bytes))
     }
 
     /// Each answer returns the mean of what the calls in flight take.
     fn note_answered(&self, answers: usize) {
+        let memory = self.memory.as_ref().filter(|_| answers > 0).map(|memory| memory.lock());
         let in_flight = self.in_flight.fetch_sub(answers, Ordering::Relaxed);
-        if let Some(memory) = self.memory.as_ref().filter(|_| answers > 0) {
-            let mut memory = memory.lock();
+        if let Some(mut memory) = memory {
             let bytes = memory.bytes() * answers / in_flight.max(answers);
             memory.shrink(bytes);
         }
