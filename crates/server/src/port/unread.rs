@@ -1,13 +1,17 @@
 //! Counts the request data that HTTP/2 has received and no call has read yet, which may be megabytes for each connection.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::{Sleep, sleep};
 
 use super::authority::{AuthorityFilter, FRAME_HEAD_BYTES, payload_length};
 use super::connection::HTTP2_BEGINNING;
@@ -22,6 +26,15 @@ const DATA: u8 = 0;
 /// A byte of headers makes HTTP/2 hold up to this many until their answer is written.
 const ANSWER_FACTOR: usize = 48;
 
+/// The lengths of small data frames. HTTP/2 ends a connection that has about 8,000 unread ones.
+const SMALL_FRAME: Range<usize> = 1..256;
+
+/// With more unread small frames than this, a connection stops reading. Its calls wake it at half as many.
+const MAX_SMALL_FRAMES: usize = 2_048;
+
+/// How long it waits at most, because the calls may be blocked or cancelled.
+const CATCH_UP_LIMIT: Duration = Duration::from_millis(100);
+
 /// The unread data of a connection. That of cancelled calls is dropped unseen, so this is an upper bound.
 pub(super) struct Unread(Mutex<Count>);
 
@@ -30,6 +43,9 @@ struct Count {
     memory: Share,
     /// The open bodies of calls with one request, and of streams.
     open_bodies: [usize; 2],
+    small_frames: usize,
+    /// The task of the connection, while it waits for its calls.
+    waiting: Option<Waker>,
 }
 
 /// A request body that may have unread data.
@@ -44,6 +60,8 @@ impl Unread {
             charge: memory.empty_charge(),
             memory: memory.clone(),
             open_bodies: [0; 2],
+            small_frames: 0,
+            waiting: None,
         })))
     }
 
@@ -52,15 +70,26 @@ impl Unread {
         OpenBody { unread: Arc::clone(self), is_stream }
     }
 
-    fn note_received(&self, bytes: usize) -> Result<(), NoMemory> {
-        let charge = &mut self.0.lock().charge;
+    fn note_received(&self, bytes: usize, small_frames: usize) -> Result<(), NoMemory> {
+        let mut count = self.0.lock();
+        count.small_frames = count.small_frames.saturating_add(small_frames);
+        let charge = &mut count.charge;
         charge.resize_taken((charge.bytes() + bytes).min(CONNECTION_WINDOW as usize))
     }
 }
 
 impl OpenBody {
+    /// The call has read a frame of this length.
     pub(super) fn note_read(&self, bytes: usize) {
-        self.unread.0.lock().charge.shrink(bytes);
+        let mut count = self.unread.0.lock();
+        count.charge.shrink(bytes);
+        count.small_frames = count.small_frames.saturating_sub(usize::from(SMALL_FRAME.contains(&bytes)));
+        if count.small_frames <= MAX_SMALL_FRAMES / 2
+            && let Some(connection) = count.waiting.take()
+        {
+            drop(count);
+            connection.wake();
+        }
     }
 }
 
@@ -84,6 +113,8 @@ struct Frames {
     head: [u8; FRAME_HEAD_BYTES],
     head_bytes: usize,
     payload_left: usize,
+    /// The small data frames that have begun since this was reset.
+    small: usize,
 }
 
 impl Frames {
@@ -105,6 +136,7 @@ impl Frames {
             if self.head_bytes == FRAME_HEAD_BYTES {
                 self.head_bytes = 0;
                 self.payload_left = payload_length(&self.head);
+                self.small += usize::from(self.head[3] == DATA && SMALL_FRAME.contains(&self.payload_left));
             }
         }
         data
@@ -120,12 +152,41 @@ pub(super) struct Inspected<S> {
     /// Whether the client has stopped reading, and the memory for the calls that it has begun since.
     is_blocked: bool,
     unwritten: Charge,
+    /// Whether calls may run on other threads. Yielding does not give them a turn then.
+    has_parallel_calls: bool,
+    /// Runs while the connection waits for its calls.
+    catching_up: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Inspected<S> {
     pub(super) fn new(stream: S, unread: Arc<Unread>) -> Self {
         let (filter, unwritten) = (Some(AuthorityFilter::default()), unread.0.lock().memory.empty_charge());
-        Self { stream, filter, frames: Frames::default(), unread, is_blocked: false, unwritten }
+        Self {
+            stream,
+            filter,
+            frames: Frames::default(),
+            unread,
+            is_blocked: false,
+            unwritten,
+            has_parallel_calls: Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread,
+            catching_up: None,
+        }
+    }
+
+    /// Ready when the calls have read enough of their small frames for the connection to read more.
+    fn poll_caught_up(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let mut count = self.unread.0.lock();
+        if count.small_frames > MAX_SMALL_FRAMES {
+            let limit = self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP_LIMIT)));
+            if limit.as_mut().poll(context).is_pending() {
+                count.waiting = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            // The frames of cancelled calls are never read.
+            count.small_frames = 0;
+        }
+        self.catching_up = None;
+        Poll::Ready(())
     }
 
     fn note_read(&mut self, bytes: &[u8]) -> Result<(), NoMemory> {
@@ -133,7 +194,11 @@ impl<S> Inspected<S> {
         if self.is_blocked && !self.frames.is_http1 {
             self.unwritten.grow(ANSWER_FACTOR * (bytes.len() - data))?;
         }
-        if data == 0 { Ok(()) } else { self.unread.note_received(data) }
+        if data == 0 {
+            Ok(())
+        } else {
+            self.unread.note_received(data, std::mem::take(&mut self.frames.small))
+        }
     }
 
     fn note_written(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
@@ -172,6 +237,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Inspected<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buffer.filled().len());
+        if this.has_parallel_calls {
+            ready!(this.poll_caught_up(context));
+        }
         ready!(this.poll_filtered(context, buffer))?;
         Poll::Ready(this.note_read(&buffer.filled()[before..]).map_err(io::Error::other))
     }
@@ -211,7 +279,25 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::Instant;
+
     use super::*;
+    use crate::admission::Budget;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_waits_a_while_for_its_calls_to_read_small_frames() {
+        for (read, waited) in [(MAX_SMALL_FRAMES, Duration::ZERO), (0, CATCH_UP_LIMIT)] {
+            let unread = Unread::new(&Budget::new(64 << 20).share());
+            let (body, mut connection) = (unread.open_body(true), Inspected::new((), Arc::clone(&unread)));
+            let frames = [0, 0, 1, DATA, 0, 0, 0, 0, 1, 7].repeat(MAX_SMALL_FRAMES + 1);
+            connection.note_read(HTTP2_BEGINNING).expect("there is room");
+            connection.note_read(&frames).expect("there is room");
+            tokio::spawn(async move { (0..read).for_each(|_| body.note_read(1)) });
+            let began = Instant::now();
+            std::future::poll_fn(|context| connection.poll_caught_up(context)).await;
+            assert_eq!(began.elapsed(), waited);
+        }
+    }
 
     #[test]
     fn only_the_payload_of_data_frames_counts() {
