@@ -85,7 +85,9 @@ impl Observer {
     }
 
     pub(crate) fn note_grpc_call(&self, connection: Option<SocketAddr>) {
-        let (now, mut activity) = (Instant::now(), self.activity.lock());
+        let now = Instant::now();
+        // No call waits for this lock. Pacing looks at seconds of activity, so one call hardly matters.
+        let Some(mut activity) = self.activity.try_lock() else { return };
         activity.last_grpc_call = Some(now);
         activity.connections.note(connection, now);
     }
