@@ -1,7 +1,7 @@
 //! A replica with its client protocols, which you can run or embed.
 //!
-//! [`Server`] starts a replica. The consensus thread is separate from the front-end thread, so that client load cannot
-//! delay a heartbeat. The front ends use only the cell's public interface.
+//! [`Server`] starts a replica. The consensus thread is separate from the front-end threads, so that client load
+//! cannot delay a heartbeat. The front ends use only the cell's public interface.
 
 mod process;
 mod panics;

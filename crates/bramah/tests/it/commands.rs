@@ -268,6 +268,22 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
 }
 
 #[test]
+fn the_setting_decides_how_many_threads_serve_clients() {
+    let cell = ProcessCell::spawn(tempfile::tempdir().expect("a folder"), 1, 1, &["--clients-threads", "5"]);
+    cell.wait_for_leader();
+    let pid = cell.replicas[0].pid().to_string();
+    let workers = || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
+        let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+        names.filter(|name| name.trim() == "front-worker").count()
+    };
+    assert!(look_until(workers, |workers| *workers >= 5) >= 5);
+    let report = cell.bench(&["--workload", "increment", "--warmup", "0", "--server-pids", &pid]);
+    assert!(report["busiest_thread_cpu_seconds"].as_f64() > Some(0.0), "{report}");
+    assert!(report["server_wake_ups"].as_u64() > Some(0), "{report}");
+}
+
+#[test]
 fn every_bench_measures_something() {
     let cell = ProcessCell::start(3);
     for workload in ["write", "read", "increment"] {

@@ -23,6 +23,7 @@ mod s3;
 mod session;
 mod single_calls;
 mod test_cell;
+mod threads;
 mod tls;
 mod tree_cache;
 mod watches;

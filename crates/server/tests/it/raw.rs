@@ -65,6 +65,13 @@ pub(crate) struct Alone {
     _folder: tempfile::TempDir,
 }
 
+/// Options with four front-end threads.
+pub(crate) fn with_threads() -> ServerOptions {
+    let mut options = ServerOptions::default();
+    options.client_threads = std::num::NonZeroUsize::new(4);
+    options
+}
+
 /// A cell of one replica.
 pub(crate) async fn alone() -> Alone {
     alone_with(|_| ()).await

@@ -168,6 +168,10 @@ impl RealCell {
             command.env("BRAMAH_FAULTS_CLOCK", self.clock_file(replica));
             command.env("BRAMAH_FAULTS_DISK", self.disk_file(replica));
         }
+        // Whatever the cores of the machine, both one front-end thread and several meet the faults.
+        if replica <= 2 && !self.old.contains(&replica) {
+            command.args(["--clients-threads", if replica == 1 { "4" } else { "1" }]);
+        }
         let command = if self.old.contains(&replica) { upgrade::by_old_program(command) } else { command };
         let process = Replica::spawn(&mut self.network.enclose(replica, command));
         self.replicas[replica - 1] = Some(process);

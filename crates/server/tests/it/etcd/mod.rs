@@ -6,6 +6,7 @@ mod keys;
 mod leases;
 mod locks;
 mod members;
+mod threads;
 mod watches;
 
 use std::time::Duration;
@@ -14,11 +15,11 @@ use bramah_etcd::keyspace::KeyRange;
 use bramah_etcd::methods::{self, Typed};
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Client, Requests, Responses, Status, pb};
-use bramah_server::{EtcdOptions, ServerOptions, TestCell};
+use bramah_server::{EtcdOptions, TestCell};
 use bytes::Bytes;
 use prost::Message;
 
-use crate::raw::{Alone, alone_with_options};
+use crate::raw::{Alone, alone_with_options, with_threads};
 use crate::recipes::in_time;
 
 #[derive(Clone)]
@@ -44,8 +45,9 @@ fn watch_of(keys: &str, start_revision: i64) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 
+/// A replica with several front-end threads. Those of [`three`] have one each.
 async fn alone_with(change: impl FnOnce(&mut EtcdOptions)) -> (Alone, Etcd) {
-    let mut options = ServerOptions::default();
+    let mut options = with_threads();
     change(&mut options.etcd);
     let replica = alone_with_options(options).await;
     let etcd = Etcd::at(&replica.server.client_address().to_string()).await;
