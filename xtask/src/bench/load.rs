@@ -26,7 +26,7 @@ pub(super) struct Load {
     /// How many files are used.
     pub(super) keys: &'static str,
     /// Whether the callers are `spread` over the replicas, or all use the `leader`.
-    route: &'static str,
+    pub(super) route: &'static str,
     /// The suite that contains it.
     pub(super) suite: Suite,
     /// Whether `--quick` includes it.

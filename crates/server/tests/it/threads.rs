@@ -30,7 +30,7 @@ async fn count(client: Client) -> Vec<i64> {
     values
 }
 
-/// Guarantees E-1, L-1 and S-3.
+/// Guarantees E-1 and L-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn increments_count_once_and_no_event_or_grant_is_missed() {
     let replica = alone_with_options(with_threads()).await;

@@ -186,7 +186,7 @@ async fn a_password_may_be_given_as_its_hash_and_is_not_empty_then() {
 /// Guarantee A-9.
 #[tokio::test]
 async fn a_replica_that_requires_an_identity_serves_only_probes_and_signing_in_to_strangers() {
-    let mut options = ServerOptions::default();
+    let mut options = with_threads();
     options.require_identity = true;
     let replica = alone_with_key(options).await;
     let address = replica.server.client_address();
@@ -226,7 +226,7 @@ async fn a_strangers_import_makes_no_log_entry() {
 
 #[tokio::test]
 async fn a_principal_keeps_to_its_rate_and_others_are_not_affected() {
-    let mut options = ServerOptions::default();
+    let mut options = with_threads();
     options.principal_rates = vec![("batch".to_owned(), 1)];
     let replica = alone_with_key(options).await;
     let anybody = Etcd::at(&replica.server.client_address().to_string()).await;

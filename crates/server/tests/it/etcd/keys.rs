@@ -180,7 +180,7 @@ async fn the_oldest_history_is_compacted_when_there_is_too_much() {
 #[tokio::test]
 async fn keys_are_served_on_a_port_of_their_own_and_audited_without_their_values() {
     let (folder, address, mut options) =
-        (tempfile::tempdir().unwrap(), member().client_address, ServerOptions::default());
+        (tempfile::tempdir().unwrap(), member().client_address, with_threads());
     let path = folder.path().join("audit.log");
     options.etcd.listen = Some(address.clone());
     options.audit = Some(AuditOptions::File { path: path.clone(), max_bytes: 1 << 20, keep: 1 });
