@@ -34,8 +34,7 @@ async fn getting_started(addresses: Vec<String>) -> Result<(), Error> {
 }
 
 async fn locks(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
-    client.mkdir("/jobs").await?;
-    let lock = client.lock("/jobs/backup").await?;
+    let lock = client.lock("/jobs/backup").parents().await?;
     println!("held as {}", lock.sequencer());
     // … the work …
     lock.release().await?;

@@ -123,9 +123,7 @@ pub enum StartError {
     #[error("the newest snapshot cannot be used: {0}")]
     Snapshot(#[source] std::io::Error),
     /// The replica can't listen on an address.
-    #[error(
-        "cannot listen on {address}: {error}; is another process using the port? choose another one, or stop that process"
-    )]
+    #[error("cannot listen on {address}: {error}; {}", listen_advice(error))]
     Listen {
         /// The address.
         address: String,
@@ -173,6 +171,14 @@ pub enum StartError {
     NotBootstrapped(String),
 }
 
+fn listen_advice(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        std::io::ErrorKind::AddrNotAvailable => "use an address of this machine, or 0.0.0.0 for all of them",
+        std::io::ErrorKind::PermissionDenied => "ports below 1024 need privileges: choose a higher one",
+        _ => "is another process using the port? choose another one, or stop that process",
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,5 +188,16 @@ mod tests {
         let error =
             ProposeError::NoLeader { waited: Duration::from_nanos(2_518_287_129), members: "1".to_owned() };
         assert!(error.to_string().contains("waited 2.5s for one"), "{error}");
+    }
+
+    #[test]
+    fn the_advice_for_a_port_fits_the_cause() {
+        use std::io::ErrorKind::{AddrInUse, AddrNotAvailable, PermissionDenied};
+        for (kind, advice) in
+            [(AddrInUse, "another process"), (AddrNotAvailable, "this machine"), (PermissionDenied, "1024")]
+        {
+            let text = StartError::Listen { address: "a:1".to_owned(), error: kind.into() }.to_string();
+            assert!(text.contains(advice), "{text}");
+        }
     }
 }

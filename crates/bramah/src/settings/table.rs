@@ -131,7 +131,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "clients.threads",
         kind: Kind::Number,
         default: Default::Derived("half of the cores, at most 8"),
-        help: "Number of threads that serve clients. The default takes the CPU limit of a container into account",
+        help: "Number of threads that serve clients, from 1 to 1,024. The default takes the CPU limit of a container into account",
     },
     Setting {
         key: "peers.listen",
@@ -149,7 +149,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "members",
         kind: Kind::Members,
         default: Default::Derived("required without `join`"),
-        help: "The initial members of the cell, including this replica. Use the same list on every replica. Later membership changes are stored in the cell itself. In the settings file, use [[member]] tables",
+        help: "The initial members of the cell, including this replica. Use the same list on every replica. Later membership changes are stored in the cell itself. In the settings file, [[member]] tables can take its place",
     },
     Setting {
         key: "bootstrap",

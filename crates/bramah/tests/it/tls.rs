@@ -62,6 +62,16 @@ fn commands_connect_by_tls() {
     let settings: Vec<&str> = secure.settings.iter().map(String::as_str).collect();
     let checked = stdout(&run(&[&["--json", "check"][..], &settings].concat()));
     assert!(checked.contains("this replica has been running"), "{checked}");
+    assert!(!checked.contains("refuse this"), "{checked}");
+    let as_user = settings.iter().map(|flag| flag.replace("a.example.pem", "ann.pem")).collect::<Vec<_>>();
+    let as_user: Vec<&str> = as_user.iter().map(String::as_str).collect();
+    let checked = run(&[&["--json", "check"][..], &as_user].concat());
+    assert!(!checked.status.success());
+    for finding in
+        ["other replicas with these settings refuse this one", "refuse this replica: the certificate in"]
+    {
+        assert!(stdout(&checked).contains(finding), "{}", stdout(&checked));
+    }
 
     let shown = stdout(&run(&["cert", "show", &secure.file("a.example.pem")]));
     assert!(shown.contains("member.test.bramah, a.example, localhost"), "{shown}");

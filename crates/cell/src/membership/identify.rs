@@ -32,6 +32,12 @@ pub(crate) async fn identify(
 ) -> Result<(Owner, Option<Entrance>), StartError> {
     let owner = |cell_id| Owner { cell: config.cell.clone(), cell_id, replica: config.replica };
     if let Some(found) = stored(config, world).await? {
+        if config.bootstrap && found.cell_id != config.cell_id() {
+            tracing::warn!(
+                "the data folder belongs to a cell that was not founded with these `members`, so `bootstrap` has no \
+                 effect: the cell keeps its own members, which `bramah member` changes"
+            );
+        }
         let replaced = config.replace.then_some(Entrance::Replacing);
         return Ok((owner(found.cell_id), replaced));
     }

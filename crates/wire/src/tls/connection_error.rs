@@ -97,8 +97,10 @@ pub(super) fn certificate_problem(problem: &CertificateError) -> String {
                     "has the address {ip} as a DNS name: issue it again with `subjectAltName=IP:{ip}`"
                 );
             }
-            let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
-            format!("is for {names}, but not for {}", expected.to_str())
+            if names.is_empty() {
+                return format!("has no host names, and is not for {}", expected.to_str());
+            }
+            format!("is for {}, but not for {}", names.join(", "), expected.to_str())
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is for another purpose: a replica needs one for servers and clients, and a user one for clients"

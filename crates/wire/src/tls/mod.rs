@@ -21,6 +21,7 @@ mod plain_text;
 mod connecting;
 mod accepting;
 mod encrypted_transport;
+mod preflight;
 
 pub use accepting::AcceptSettings;
 pub use configuration::{CertificateFiles, client_config, server_config};

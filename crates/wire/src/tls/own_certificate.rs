@@ -56,7 +56,7 @@ pub(super) fn check_as_caller(
     }
 }
 
-fn invalid(files: &CertificateFiles, problem: &CertificateError) -> TlsError {
+pub(super) fn invalid(files: &CertificateFiles, problem: &CertificateError) -> TlsError {
     // The log repeats an error whenever its text changes, so the text must not count seconds.
     let is_expired = matches!(problem, CertificateError::ExpiredContext { .. });
     let problem = certificate_problem(if is_expired { &CertificateError::Expired } else { problem });

@@ -5,11 +5,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bramah_server::CertificateInfo;
+use bramah_client::tls::member_name;
+use bramah_server::{CertificateInfo, PortTls};
 
 use super::finding::Finding;
-use crate::settings::Values;
 use crate::settings::table::{Kind, SETTINGS};
+use crate::settings::{Settings, Values};
 
 const CHECK: &str = "certificates";
 
@@ -50,6 +51,28 @@ pub(super) fn findings(files: &[PathBuf]) -> Vec<Finding> {
         Err(error) => Finding::fail(CHECK, error.to_string(), ""),
     };
     files.iter().map(judge).collect()
+}
+
+/// Why other replicas or clients would refuse the certificates of this replica. Blocks.
+pub(super) fn refusals(settings: &Settings) -> Vec<Finding> {
+    let options = &settings.options;
+    let mut findings = Vec::new();
+    let name = options.member_name.clone().unwrap_or_else(|| member_name(&settings.cell));
+    if let Some(PortTls { certificate, authorities: Some(authorities) }) = &options.peers_tls
+        && let Err(error) = certificate.check_as_member(authorities, &name)
+    {
+        let found = format!("other replicas with these settings refuse this one: {error}");
+        findings.push(Finding::fail(CHECK, found, "`bramah cert member` creates a suitable certificate"));
+    }
+    // Only a warning, because clients may use another address, or be told which name to expect.
+    if let Some(tls) = &options.clients_tls
+        && let Some(own) = settings.members.iter().find(|member| member.id == settings.replica)
+        && let Err(error) = tls.certificate.check_for_address(&own.clients)
+    {
+        let found = format!("clients that connect to {} refuse this replica: {error}", own.clients);
+        findings.push(Finding::warn(CHECK, found, "issue a certificate that also names this host"));
+    }
+    findings
 }
 
 /// Each certificate in a file is needed, so the worst one counts. The words are those of the replica's warnings.

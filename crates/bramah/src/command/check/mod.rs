@@ -92,7 +92,10 @@ fn read_keys(settings: &Settings, mut files: Vec<PathBuf>) -> Keys {
     let peers = PeerProbe::new(&settings.options, &settings.cell, settings.replica);
     files.retain(|file| certificates::contains_certificate(file));
     let mut of_certificates: Vec<Finding> = certificates::findings(&files);
-    of_certificates.extend(peers.as_ref().err().map(|error| Finding::fail("tls", error.to_string(), "")));
+    match &peers {
+        Ok(_) => of_certificates.extend(certificates::refusals(settings)),
+        Err(error) => of_certificates.push(Finding::fail("tls", error.to_string(), "")),
+    }
     Keys { peers: peers.ok(), of_settings: of_settings(settings), of_certificates }
 }
 

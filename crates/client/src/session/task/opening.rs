@@ -8,6 +8,9 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 
+/// The cause if no address gave an error.
+const NO_ANSWER: &str = "no replica answered; the cell may have no leader";
+
 /// The caller who waits for the first session; empty once that caller has an answer.
 pub(crate) struct Opening(Option<Caller>);
 
@@ -62,7 +65,7 @@ impl Opening {
                 message: format!(
                     "no session was opened within {} s: {}",
                     caller.allowed.as_secs_f64(),
-                    errors()
+                    Some(errors()).filter(|errors| !errors.is_empty()).as_deref().unwrap_or(NO_ANSWER)
                 ),
                 may_have_been_done: false,
                 retry_after: Duration::ZERO,
