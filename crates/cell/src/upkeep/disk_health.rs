@@ -55,7 +55,8 @@ pub(crate) struct DiskHealth {
     snapshots: SnapshotStore,
     /// How long the log may wait for the disk; zero if no disk counts as slow.
     slow_disk: Duration,
-    slow_at: Mutex<Option<Instant>>,
+    /// When the disk was last slow, and how long a sync took then.
+    slow_at: Mutex<Option<(Instant, Duration)>>,
 }
 
 /// What is wrong with a disk.
@@ -108,9 +109,9 @@ impl DiskHealth {
             return Some(DiskProblem { text, sync: None });
         }
         let waited = self.delay()?;
-        *self.slow_at.lock() = Some(Instant::now());
         // A disk may hang outside of a sync. An ordinary wait lasts fewer syncs than this.
         let sync = self.log.longest_sync().max(waited / 4);
+        *self.slow_at.lock() = Some((Instant::now(), sync));
         Some(DiskProblem { text: slow(waited), sync: Some(sync) })
     }
 
@@ -121,15 +122,20 @@ impl DiskHealth {
 
     /// Whether this disk would make its replica hand leadership back to a member whose syncs take `theirs`.
     pub(crate) fn is_worse_than(&self, theirs: Option<Duration>) -> bool {
-        let is_slower = theirs.is_none_or(|theirs| is_much_faster(theirs, self.log.longest_sync()));
-        !self.takes_entries() || self.report().is_some() && is_slower
+        let is_slower = |(_, ours)| theirs.is_none_or(|theirs| is_much_faster(theirs, ours));
+        !self.takes_entries() || self.recently_slow().is_some_and(is_slower)
+    }
+
+    fn recently_slow(&self) -> Option<(Instant, Duration)> {
+        self.slow_at.lock().filter(|(at, _)| at.elapsed() < RECOVERY)
     }
 
     /// Why this replica should not lead: what is wrong with its disk now, or was a moment ago.
     pub(crate) fn report(&self) -> Option<String> {
-        let lately = || self.slow_at.lock().filter(|at| at.elapsed() < RECOVERY);
         let now = self.problem().map(|problem| problem.text);
-        now.or_else(|| lately().map(|at| format!("the disk was slow {:?} ago", at.elapsed())))
+        now.or_else(|| {
+            self.recently_slow().map(|(at, _)| format!("the disk was slow {:?} ago", at.elapsed()))
+        })
     }
 }
 
