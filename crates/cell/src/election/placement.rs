@@ -19,12 +19,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// By how many comparisons a voter must have been better more often than not. With lost packets, the costs vary.
 const COMPARISONS: u32 = 8;
 
-/// A cost is much worse than another if it exceeds this multiple of it by [`MARGIN`].
-const FACTOR: u32 = 3;
-
-/// Differences below this are not worth an election.
-const MARGIN: Duration = Duration::from_millis(30);
-
 /// How many entries the successor may lack.
 const MAX_LAG: u64 = 1_000;
 
@@ -55,7 +49,7 @@ pub(crate) async fn hand_over_to_better_links(
 impl Elections {
     /// The voter that would lead much better, with its cost and this replica's.
     fn better_voter(&self) -> Option<(ReplicaId, Duration, Duration)> {
-        let ours = self.network.links.of_majority(|link| link.cost()).filter(|ours| *ours > MARGIN)?;
+        let ours = self.network.links.of_majority(|link| link.cost())?;
         let own_sync = self.network.log.longest_sync();
         let metrics = self.raft.metrics().borrow_watched().clone();
         let has_caught_up = |id: &ReplicaId| {
@@ -65,11 +59,7 @@ impl Elections {
         let voters = self.network.links.to_voters().into_iter();
         let fit = voters.filter(|(id, link)| link.is_up() && has_caught_up(id)).filter_map(|(id, link)| {
             let condition = link.condition();
-            // A slower disk would take back what the links gain, and make that replica hand over in turn.
-            let penalty = condition.sync?.saturating_sub(own_sync);
-            let theirs = condition.majority_cost?;
-            (ours > theirs.saturating_mul(FACTOR).saturating_add(MARGIN).saturating_add(penalty))
-                .then_some((theirs, id))
+            condition.majority_cost.filter(|_| condition.beats(ours, own_sync)).map(|theirs| (theirs, id))
         });
         fit.min().map(|(theirs, id)| (id, theirs, ours))
     }

@@ -20,6 +20,11 @@ use crate::raft::is_majority;
 /// How long entries may wait without any commit, besides the time for the links and the disks.
 const COMMIT_LIMIT: Duration = Duration::from_secs(2);
 
+/// How long a majority may keep this leader waiting while the other voters have good links among themselves. Heavy
+/// packet loss raises the allowances so far that the leader would stay until the leases of its clients expire. A
+/// hand-over would not help, because it needs several round trips on the same links.
+const STARVATION_LIMIT: Duration = Duration::from_millis(1_500);
+
 /// How many syncs a commit may have to wait for.
 const SYNCS: u32 = 4;
 
@@ -35,6 +40,8 @@ pub(super) struct Tenure {
     /// These count only the time in which this replica ran. After a stall of its own, the answers are already there.
     without_majority: Duration,
     without_commit: Duration,
+    /// Grows while this leader [is starved](is_starved), and shrinks half as fast otherwise.
+    starved: Duration,
 }
 
 /// Why a leader does not claim to lead.
@@ -57,6 +64,7 @@ impl Tenure {
             committed: None,
             without_majority: zero,
             without_commit: zero,
+            starved: zero,
         }
     }
 
@@ -73,6 +81,16 @@ impl Tenure {
         let is_stuck = committed == self.committed && raft.last_log_index > committed;
         self.committed = committed;
         self.without_commit = if is_stuck { self.without_commit + ran } else { Duration::ZERO };
+        self.starved = match is_starved(raft, network, tuning) {
+            // Beyond the limit, so that the resignation lasts until it has passed the bad links.
+            true if self.starved + ran > STARVATION_LIMIT => STARVATION_LIMIT * 2,
+            true => self.starved + ran,
+            false => self.starved.saturating_sub(ran / 2),
+        };
+        if self.starved > STARVATION_LIMIT {
+            let reason = "its links stall, and the other voters have good links to each other".to_owned();
+            return Some(Doubt { reason, resigns: true, is_stuck: true });
+        }
 
         let membership = raft.membership_config.membership();
         let answering: BTreeSet<ReplicaId> =
@@ -126,6 +144,18 @@ impl Tenure {
         let allowance = || link().map(|link| link.allowance()).unwrap_or_default();
         id == raft.id || age < tuning.election_max || age < tuning.election_max + allowance()
     }
+}
+
+/// Whether the latest answers of a majority are much older than they would be for any voter of a majority without
+/// this leader.
+fn is_starved(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork, tuning: &Tuning) -> bool {
+    let age = raft.last_quorum_acked.map(|sent| sent.elapsed());
+    let Some(excess) = age.and_then(|age| age.checked_sub(tuning.election_max)) else { return false };
+    let own_sync = network.log.longest_sync();
+    let voters = network.links.to_voters().into_iter();
+    let better = voters.filter(|(_, link)| link.is_up() && link.condition().beats(excess, own_sync));
+    is_majority(raft.membership_config.membership(), &better.map(|(id, _)| id).collect())
+        && others_could_commit(raft, network)
 }
 
 /// Whether a majority without this leader is fit to commit. If disks are full or a voter is getting a snapshot, a

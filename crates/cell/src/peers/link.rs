@@ -18,6 +18,12 @@ use crate::consensus::ReplicaId;
 /// How long a call waits for a link that is down, in case it is about to come up.
 const CONNECT_WAIT: Duration = Duration::from_millis(500);
 
+/// A cost is much worse than another if it exceeds this multiple of it by [`COST_MARGIN`].
+const COST_FACTOR: u32 = 3;
+
+/// Differences below this are not worth an election.
+const COST_MARGIN: Duration = Duration::from_millis(30);
+
 /// The connections of a link. They are separate so that large messages never delay urgent ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
@@ -67,6 +73,17 @@ pub(crate) struct Condition {
     pub(crate) fit_to_commit: bool,
     /// Whether it makes backups when it leads.
     pub(crate) makes_backups: Option<bool>,
+}
+
+impl Condition {
+    /// Whether the member would lead much better than a replica with this cost of a majority and this sync time.
+    pub(crate) fn beats(&self, cost: Duration, sync: Duration) -> bool {
+        self.majority_cost.zip(self.sync).is_some_and(|(their_cost, their_sync)| {
+            // A slower disk would take back what the links gain, and make that replica hand over in turn.
+            let penalty = their_sync.saturating_sub(sync);
+            cost > their_cost.saturating_mul(COST_FACTOR).saturating_add(COST_MARGIN).saturating_add(penalty)
+        })
+    }
 }
 
 /// An interruption of a link.

@@ -87,6 +87,19 @@ async fn a_leader_on_slow_links_serves_and_then_hands_over() {
     }
 }
 
+/// The timeouts follow a link that degrades step by step, so no follower gives up on the leader.
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_majority_is_overdue_resigns_soon() {
+    let cell = settled(3).await;
+    let [leader, one, other] = ids(&cell);
+    for (delay, lasts) in [(MS * 100, MS * 500), (MS * 400, SECOND * 4)] {
+        cell.wires.set(one, leader, delayed(delay));
+        cell.wires.set(other, leader, delayed(delay));
+        sleep(lasts).await;
+    }
+    serve_within(&cell.replicas[1..], MS * 20).await;
+}
+
 /// Slow disks keep a voter from taking over only if they are slower than the leader's.
 #[tokio::test(start_paused = true)]
 async fn a_leader_on_slow_links_hands_over_if_all_disks_are_slow() {
