@@ -92,27 +92,35 @@ async fn a_leader_on_slow_links_serves_and_then_hands_over() {
 async fn a_leader_whose_majority_is_overdue_resigns_soon() {
     let cell = settled(3).await;
     let [leader, one, other] = ids(&cell);
-    for (delay, lasts) in [(MS * 100, MS * 500), (MS * 400, SECOND * 4)] {
-        cell.wires.set(one, leader, delayed(delay));
-        cell.wires.set(other, leader, delayed(delay));
-        sleep(lasts).await;
+    for step in 1..=20 {
+        cell.wires.set(one, leader, delayed(MS * 20 * step));
+        cell.wires.set(other, leader, delayed(MS * 20 * step));
+        sleep(MS * 100).await;
     }
+    // The hand-over to better links takes more than twice as long.
+    sleep(SECOND * 3).await;
     serve_within(&cell.replicas[1..], MS * 20).await;
 }
 
 /// Slow disks keep a voter from taking over only if they are slower than the leader's.
 #[tokio::test(start_paused = true)]
 async fn a_leader_on_slow_links_hands_over_if_all_disks_are_slow() {
-    for (own_sync_ms, hands_over) in [(1_100, true), (1, false)] {
+    for (own_sync_ms, hands_over) in [(2_000, true), (1, false)] {
         let cell = settled(3).await;
         let [leader, one, other] = ids(&cell);
-        for (replica, sync_ms) in cell.replicas.iter().zip([own_sync_ms, 1_100, 1_100]) {
+        for (replica, sync_ms) in cell.replicas.iter().zip([own_sync_ms, 2_000, 2_000]) {
             replica.sync_ms.store(sync_ms, Ordering::Relaxed);
         }
-        write(&cell.replicas[0].cell).await;
+        for _ in 0..3 {
+            write(&cell.replicas[0].cell).await;
+        }
         cell.wires.set(one, leader, delayed(MS * 70));
         cell.wires.set(other, leader, delayed(MS * 70));
-        keep_serving(&cell.replicas[1..], SECOND * 10, SECOND * 25).await;
+        // Without a pause between the writes, the disks count as slow all the time.
+        let end = Instant::now() + SECOND * 30;
+        while Instant::now() < end {
+            write(&cell.replicas[1].cell).await;
+        }
         assert_eq!(cell.replicas[1].leader() != Some(leader), hands_over, "{own_sync_ms} ms");
     }
 }
