@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
+use openraft::{RaftState, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use super::contact::Contact;
@@ -112,7 +112,13 @@ impl Elections {
 
     /// This replica's vote, and the end of its log.
     pub(super) async fn position(&self) -> Result<Position, Fatal<TypeConfig>> {
-        self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied())).await
+        // `with_raft_state` logs an error if its caller is gone, and campaigns are dropped all the time.
+        let (told, position) = oneshot::channel();
+        let ask = move |state: &RaftState<TypeConfig>| {
+            let _ = told.send((*state.vote_ref(), state.log_ids.last().copied()));
+        };
+        self.raft.external_request(ask).await?;
+        position.await.map_err(|_| Fatal::Stopped)
     }
 
     fn is_loyal(&self, candidate: ReplicaId) -> bool {

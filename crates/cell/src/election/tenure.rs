@@ -158,14 +158,22 @@ fn is_starved(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork, tuning: &Tu
         && others_could_commit(raft, network)
 }
 
-/// Whether a majority without this leader is fit to commit. If disks are full or a voter is getting a snapshot, a
-/// successor would do no better, and an election would only stop the reads and restart the transfer.
+/// Whether some voter could commit with a majority that does not include this leader. That voter says whom it reaches,
+/// because this leader may not reach them itself.
 fn others_could_commit(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork) -> bool {
-    let matched = |id: &ReplicaId| raft.replication.as_ref().and_then(|all| *all.get(id)?);
-    let voters = network.links.to_voters().into_iter();
-    let fit = voters
-        .filter(|(id, link)| link.is_up() && link.condition().fit_to_commit && matched(id) >= raft.purged);
-    is_majority(raft.membership_config.membership(), &fit.map(|(id, _)| id).collect())
+    let could_help = |id: &ReplicaId| network.links.to(*id).is_ok_and(|link| !is_unfit(*id, &link, raft));
+    network.links.to_voters().into_iter().any(|(id, link)| {
+        let voters = link.condition().fit_voters.iter().copied().chain([id]).filter(could_help).collect();
+        link.is_up() && could_help(&id) && is_majority(raft.membership_config.membership(), &voters)
+    })
+}
+
+/// Whether this leader knows that a voter could not help a successor either. If disks are full or a voter is getting a
+/// snapshot, an election would only stop the reads and restart the transfer.
+fn is_unfit(id: ReplicaId, link: &Link, raft: &RaftMetrics<TypeConfig>) -> bool {
+    let matched = raft.replication.as_ref().and_then(|all| *all.get(&id)?);
+    let gets_snapshot = matched < raft.purged && link.carries_entries();
+    link.is_up() && !link.condition().fit_to_commit || gets_snapshot
 }
 
 fn commit_limit(network: &PeerNetwork, tuning: &Tuning) -> Duration {

@@ -34,6 +34,8 @@ impl PeerService {
         let cost = links.of_majority(Link::cost).filter(|_| self.elections.may_stand());
         let their_sync = link.as_ref().and_then(|link| link.condition().sync);
         let majority_cost = cost.filter(|_| !self.disk_health.is_worse_than(their_sync));
+        let is_fit = |link: &Link| link.carries_entries() && link.condition().fit_to_commit;
+        let fit_voters = links.to_voters().into_iter().filter(|(_, link)| is_fit(link));
         let backups = *gossip.backups.lock();
         Ok(IntroduceReply {
             cell_id: *cell_id,
@@ -43,6 +45,7 @@ impl PeerService {
             majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
             cannot_forward: link.is_some_and(|link| link.is_unusable()),
             fit_to_commit: cost.is_some() && self.disk_health.takes_entries(),
+            fit_voters: fit_voters.map(|(id, _)| id).collect(),
             makes_backups: Some(backups.is_some()),
             backups: backups.map(Into::into),
             ..IntroduceReply::default()

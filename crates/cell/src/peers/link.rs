@@ -59,7 +59,7 @@ pub struct LinkStatus {
 }
 
 /// What a member said in its answer to the latest probe. A replica of an earlier release says none of it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Condition {
     /// When it last said that it leads.
     pub(crate) led_at: Option<Instant>,
@@ -71,6 +71,8 @@ pub(crate) struct Condition {
     pub(crate) cannot_forward: bool,
     /// It could help another leader to commit.
     pub(crate) fit_to_commit: bool,
+    /// The voters that could help it to commit if it led.
+    pub(crate) fit_voters: Arc<[ReplicaId]>,
     /// Whether it makes backups when it leads.
     pub(crate) makes_backups: Option<bool>,
 }
@@ -163,8 +165,12 @@ impl Link {
 
     /// How bad the link is, for choosing a leader. `None` while it is down or drops large packets.
     pub(crate) fn cost(&self) -> Option<Duration> {
-        let carries_entries = self.is_up() && !self.drops_large_packets();
+        let carries_entries = self.carries_entries();
         self.round_trips.lock().cost().filter(|_| carries_entries)
+    }
+
+    pub(crate) fn carries_entries(&self) -> bool {
+        self.is_up() && !self.drops_large_packets()
     }
 
     pub(crate) fn drops_large_packets(&self) -> bool {
@@ -192,7 +198,7 @@ impl Link {
     }
 
     pub(crate) fn condition(&self) -> Condition {
-        *self.condition.lock()
+        self.condition.lock().clone()
     }
 
     /// The peer address at which the member was last found, or is expected.
@@ -321,6 +327,7 @@ impl Link {
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
             cannot_forward: reply.cannot_forward,
             fit_to_commit: reply.fit_to_commit,
+            fit_voters: reply.fit_voters.as_slice().into(),
             makes_backups: reply.makes_backups,
         };
         if let Some(backups) = &reply.backups {

@@ -224,6 +224,30 @@ async fn a_leader_that_commits_nothing_is_replaced() {
     keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 10).await;
 }
 
+/// Lets the leader's links to these followers fail, and writes until they lack entries that it has purged.
+async fn leave_behind(cell: &PausedCell, followers: [ReplicaId; 2], path: Path) {
+    let leader = &cell.replicas[0];
+    followers.into_iter().for_each(|follower| cell.wires.set(leader.id, follower, path));
+    for _ in 0..40 {
+        let written = leader.cell.propose(&large_write(20_000), Instant::now() + SECOND).await;
+        written.expect("three replicas are connected").expect("it is written");
+        sleep(MS * 300).await;
+    }
+}
+
+/// One follower could commit with the two that the leader has left behind. The fourth still answers heartbeats.
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_majority_has_a_hung_disk_gives_way_to_one_that_it_does_not_reach() {
+    for largest in [1_000, 0] {
+        let cell = settled(5).await;
+        let [_, _, _, one, other] = ids(&cell);
+        leave_behind(&cell, [one, other], Path { largest: Some(largest), ..Path::default() }).await;
+        cell.replicas[1].sync_ms.store(600_000, Ordering::Relaxed);
+        serve_within(&cell.replicas[2..3], SECOND * 10).await;
+        keep_serving(&cell.replicas[2..], SECOND * 3, SECOND * 10).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn one_follower_that_has_lost_the_leader_deposes_nobody() {
     let cell = settled(3).await;

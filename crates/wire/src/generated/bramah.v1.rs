@@ -2381,6 +2381,9 @@ pub struct IntroduceReply {
     /// For probes: what it knows of the backups of the cell.
     #[prost(message, optional, tag = "16")]
     pub backups: ::core::option::Option<PeerBackups>,
+    /// For probes: the other voters to which it can send entries, and which have told it that they are fit to commit.
+    #[prost(uint64, repeated, tag = "17")]
+    pub fit_voters: ::prost::alloc::vec::Vec<u64>,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {
