@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::state::Elections;
 use crate::consensus::ReplicaId;
-use crate::peers::LeaderTransfer;
+use crate::peers::{LeaderTransfer, Link};
 use crate::raft::Leadership;
 
 /// The pause between two comparisons.
@@ -49,7 +49,7 @@ pub(crate) async fn hand_over_to_better_links(
 impl Elections {
     /// The voter that would lead much better, with its cost and this replica's.
     fn better_voter(&self) -> Option<(ReplicaId, Duration, Duration)> {
-        let ours = self.network.links.of_majority(|link| link.cost())?;
+        let ours = self.network.links.of_majority(Link::commit_cost)?;
         let own_sync = self.network.log.longest_sync();
         let metrics = self.raft.metrics().borrow_watched().clone();
         let has_caught_up = |id: &ReplicaId| {

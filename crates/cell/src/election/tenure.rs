@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::{Link, PeerNetwork};
+use crate::peers::{Condition, Link, PeerNetwork};
 use crate::raft::is_majority;
 
 /// How long entries may wait without any commit, besides the time for the links and the disks.
@@ -123,8 +123,10 @@ impl Tenure {
 
     /// Those of `voters` whose clients this leader can serve. What a voter said before this term may be outdated.
     fn able_to_forward(&self, mut voters: BTreeSet<ReplicaId>, network: &PeerNetwork) -> BTreeSet<ReplicaId> {
-        let is_unable =
-            |link: &Link| link.condition().cannot_forward && self.began.elapsed() > link.answer_limit();
+        let is_unable = |link: &Link| {
+            let Condition { cannot_forward, disk_is_stalled, .. } = link.condition();
+            (cannot_forward || disk_is_stalled) && self.began.elapsed() > link.answer_limit()
+        };
         voters.retain(|id| !network.links.to(*id).is_ok_and(|link| is_unable(&link)));
         voters
     }
@@ -137,8 +139,7 @@ impl Tenure {
         network: &PeerNetwork,
         tuning: &Tuning,
     ) -> bool {
-        let sent = raft.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(&id)?);
-        let age = sent.map_or(Duration::MAX, |sent| sent.elapsed()).min(self.began.elapsed());
+        let age = answer_age(id, raft).unwrap_or(Duration::MAX).min(self.began.elapsed());
         let is_gone = |link: &Link| link.outage().is_some_and(|outage| outage.refused);
         let link = || network.links.to(id).ok().filter(|link| !is_gone(link));
         let allowance = || link().map(|link| link.allowance()).unwrap_or_default();
@@ -146,10 +147,16 @@ impl Tenure {
     }
 }
 
-/// Whether the latest answers of a majority are much older than they would be for any voter of a majority without
-/// this leader.
+/// How long ago this leader sent the latest message that a voter has acknowledged.
+fn answer_age(id: ReplicaId, raft: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    raft.heartbeat.as_ref()?.get(&id)?.map(|sent| sent.elapsed())
+}
+
+/// Whether the latest answers of a majority with working disks are much older than they would be for any voter of a
+/// majority without this leader.
 fn is_starved(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork, tuning: &Tuning) -> bool {
-    let age = raft.last_quorum_acked.map(|sent| sent.elapsed());
+    let age_of = |link: &Link| answer_age(link.member, raft).filter(|_| !link.condition().disk_is_stalled);
+    let age = network.links.of_majority(age_of);
     let Some(excess) = age.and_then(|age| age.checked_sub(tuning.election_max)) else { return false };
     let own_sync = network.log.longest_sync();
     let voters = network.links.to_voters().into_iter();
@@ -178,7 +185,9 @@ fn is_unfit(id: ReplicaId, link: &Link, raft: &RaftMetrics<TypeConfig>) -> bool 
 
 fn commit_limit(network: &PeerNetwork, tuning: &Tuning) -> Duration {
     let voters = network.links.to_voters();
-    let links = || voters.iter().map(|(_, link)| link).filter(|link| link.is_up());
+    let links = || {
+        voters.iter().map(|(_, link)| link).filter(|link| link.is_up() && !link.condition().disk_is_stalled)
+    };
     let syncs = links().map(|link| link.condition().sync.unwrap_or(LONGEST_SYNC));
     let sync = syncs.fold(network.log.longest_sync(), Duration::max).min(LONGEST_SYNC);
     let allowance = links().map(|link| link.allowance()).max().unwrap_or_default();

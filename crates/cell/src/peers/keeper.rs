@@ -152,7 +152,7 @@ async fn check_large_packets(link: &Link, target: &Target, lane_broke: &Notify) 
         }
         let drops = match Connection::open(&link.local, link.member, target).await {
             Ok((connection, _)) => connection.drops_large_packets(&link.local, link.answer_limit()).await,
-            Err(_) => false,
+            Err(_) => link.drops_large_packets(),
         };
         if link.set_drops_large_packets(drops) && drops {
             tracing::warn!(

@@ -69,6 +69,8 @@ pub(crate) struct Condition {
     pub(crate) majority_cost: Option<Duration>,
     /// Its own link to this replica [is unusable](Link::is_unusable).
     pub(crate) cannot_forward: bool,
+    /// Its disk is full or hangs, so it helps no commit and serves no client, although it answers heartbeats.
+    pub(crate) disk_is_stalled: bool,
     /// It could help another leader to commit.
     pub(crate) fit_to_commit: bool,
     /// The voters that could help it to commit if it led.
@@ -112,7 +114,7 @@ struct State {
 /// The link to one member.
 pub(crate) struct Link {
     pub(super) local: Arc<Local>,
-    pub(super) member: ReplicaId,
+    pub(crate) member: ReplicaId,
     state: watch::Sender<State>,
     round_trips: Mutex<RoundTrips>,
     condition: Mutex<Condition>,
@@ -167,6 +169,11 @@ impl Link {
     pub(crate) fn cost(&self) -> Option<Duration> {
         let carries_entries = self.carries_entries();
         self.round_trips.lock().cost().filter(|_| carries_entries)
+    }
+
+    /// The same as [`Link::cost`], but also `None` while the member's disk is stalled.
+    pub(crate) fn commit_cost(&self) -> Option<Duration> {
+        self.cost().filter(|_| !self.condition().disk_is_stalled)
     }
 
     pub(crate) fn carries_entries(&self) -> bool {
@@ -326,6 +333,7 @@ impl Link {
             sync: reply.sync_us.map(Duration::from_micros),
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
             cannot_forward: reply.cannot_forward,
+            disk_is_stalled: reply.disk_is_stalled,
             fit_to_commit: reply.fit_to_commit,
             fit_voters: reply.fit_voters.as_slice().into(),
             makes_backups: reply.makes_backups,

@@ -23,7 +23,7 @@ pub(crate) use gossip::Gossip;
 pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, unlinked, who_is_at};
 pub(crate) use leader_transfer::LeaderTransfer;
 pub use link::LinkStatus;
-pub(crate) use link::{Lane, Link};
+pub(crate) use link::{Condition, Lane, Link};
 pub(crate) use links::Links;
 pub(crate) use messages::Body;
 pub(crate) use network::{Confirmations, PeerNetwork};

@@ -303,6 +303,34 @@ async fn a_leader_that_half_of_the_voters_cannot_connect_to_is_replaced() {
     keep_serving(&cell.replicas[2..], SECOND * 15, SECOND * 10).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_hung_disk_does_not_count_as_able_to_forward() {
+    let cell = settled(5).await;
+    let [leader, _, _, one, other] = ids(&cell);
+    cell.replicas[1].sync_ms.store(600_000, Ordering::Relaxed);
+    write(&cell.replicas[0].cell).await;
+    for follower in [one, other] {
+        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
+        cell.wires.reset(follower, leader);
+    }
+    keep_serving(&cell.replicas[2..], SECOND * 15, SECOND * 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_near_follower_with_a_hung_disk_does_not_hide_slow_links() {
+    // Below and above the delay at which a leader resigns instead of handing over.
+    for (delay, limit) in [(MS * 100, SECOND * 25), (MS * 900, SECOND * 10)] {
+        let cell = settled(5).await;
+        let [leader, _, _, one, other] = ids(&cell);
+        cell.replicas[1].sync_ms.store(600_000, Ordering::Relaxed);
+        for follower in [one, other] {
+            cell.wires.set(follower, leader, delayed(delay));
+        }
+        keep_serving(&cell.replicas[2..3], SECOND * 3, limit).await;
+        serve_within(&cell.replicas[2..], MS * 50).await;
+    }
+}
+
 /// Makes large packets from these replicas to the leader vanish, and has each forward a large write.
 async fn forward_in_vain(cell: &PausedCell, followers: &[Replica]) {
     for follower in followers {

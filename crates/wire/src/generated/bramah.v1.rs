@@ -2384,6 +2384,9 @@ pub struct IntroduceReply {
     /// For probes: the other voters to which it can send entries, and which have told it that they are fit to commit.
     #[prost(uint64, repeated, tag = "17")]
     pub fit_voters: ::prost::alloc::vec::Vec<u64>,
+    /// For probes: its disk is full or hangs. It still answers heartbeats.
+    #[prost(bool, tag = "18")]
+    pub disk_is_stalled: bool,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {
