@@ -111,7 +111,7 @@ impl Tenure {
             self.without_commit > COMMIT_LIMIT && self.without_commit > commit_limit(network, tuning);
         let reason = if is_late {
             "it cannot commit entries although its heartbeats are answered: the network may be dropping \
-             large packets"
+             large packets, or a follower's disk may be full or hung"
         } else if !is_majority(membership, &self.able_to_forward(answering, network)) {
             "no majority can forward requests to it"
         } else {
@@ -168,19 +168,20 @@ fn is_starved(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork, tuning: &Tu
 /// Whether some voter could commit with a majority that does not include this leader. That voter says whom it reaches,
 /// because this leader may not reach them itself.
 fn others_could_commit(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork) -> bool {
-    let could_help = |id: &ReplicaId| network.links.to(*id).is_ok_and(|link| !is_unfit(*id, &link, raft));
-    network.links.to_voters().into_iter().any(|(id, link)| {
-        let voters = link.condition().fit_voters.iter().copied().chain([id]).filter(could_help).collect();
-        link.is_up() && could_help(&id) && is_majority(raft.membership_config.membership(), &voters)
+    let could_help = |id: &ReplicaId| network.links.to(*id).is_ok_and(|link| !is_unfit(&link, raft));
+    let voters = network.links.to_voters().into_iter();
+    voters.filter(|(id, link)| link.is_up() && could_help(id)).any(|(id, link)| {
+        let helpers = link.condition().fit_voters.iter().copied().filter(could_help).chain([id]).collect();
+        is_majority(raft.membership_config.membership(), &helpers)
     })
 }
 
 /// Whether this leader knows that a voter could not help a successor either. If disks are full or a voter is getting a
 /// snapshot, an election would only stop the reads and restart the transfer.
-fn is_unfit(id: ReplicaId, link: &Link, raft: &RaftMetrics<TypeConfig>) -> bool {
-    let matched = raft.replication.as_ref().and_then(|all| *all.get(&id)?);
+fn is_unfit(link: &Link, raft: &RaftMetrics<TypeConfig>) -> bool {
+    let matched = raft.replication.as_ref().and_then(|all| *all.get(&link.member)?);
     let gets_snapshot = matched < raft.purged && link.carries_entries();
-    link.is_up() && !link.condition().fit_to_commit || gets_snapshot
+    gets_snapshot || (link.is_up() && !link.condition().fit_to_commit)
 }
 
 fn commit_limit(network: &PeerNetwork, tuning: &Tuning) -> Duration {

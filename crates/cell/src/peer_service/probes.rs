@@ -31,8 +31,8 @@ impl PeerService {
         if let Some(link) = &link {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }
-        let cost = links.of_majority(Link::commit_cost).filter(|_| self.elections.may_stand());
-        let takes_entries = self.disk_health.takes_entries();
+        let (may_stand, takes_entries) = (self.elections.may_stand(), self.disk_health.takes_entries());
+        let cost = links.of_majority(Link::commit_cost).filter(|_| may_stand);
         let their_sync = link.as_ref().and_then(|link| link.condition().sync);
         let majority_cost = cost.filter(|_| !self.disk_health.is_worse_than(their_sync));
         let is_fit = |link: &Link| link.carries_entries() && link.condition().fit_to_commit;
@@ -46,9 +46,7 @@ impl PeerService {
             majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
             cannot_forward: link.is_some_and(|link| link.is_unusable()),
             disk_is_stalled: !takes_entries,
-            fit_to_commit: takes_entries
-                && self.elections.may_stand()
-                && links.of_majority(Link::cost).is_some(),
+            fit_to_commit: may_stand && takes_entries && links.of_majority(Link::cost).is_some(),
             fit_voters: fit_voters.map(|(id, _)| id).collect(),
             makes_backups: Some(backups.is_some()),
             backups: backups.map(Into::into),

@@ -12,6 +12,9 @@ use crate::trio::path;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// A sync time that outlasts any test.
+const HUNG_MS: u64 = 600_000;
+
 /// A cell that has settled, with its leader first.
 async fn settled(replicas: usize) -> PausedCell {
     let mut cell = PausedCell::start(&vec![MS; replicas]).await;
@@ -242,7 +245,7 @@ async fn a_leader_whose_majority_has_a_hung_disk_gives_way_to_one_that_it_does_n
         let cell = settled(5).await;
         let [_, _, _, one, other] = ids(&cell);
         leave_behind(&cell, [one, other], Path { largest: Some(largest), ..Path::default() }).await;
-        cell.replicas[1].sync_ms.store(600_000, Ordering::Relaxed);
+        cell.replicas[1].sync_ms.store(HUNG_MS, Ordering::Relaxed);
         serve_within(&cell.replicas[2..3], SECOND * 10).await;
         keep_serving(&cell.replicas[2..], SECOND * 3, SECOND * 10).await;
     }
@@ -275,45 +278,36 @@ async fn refusals_alone_cause_no_election() {
     assert_eq!(cell.term(), term);
 }
 
+/// Breaks the connections of these followers to the leader, and refuses new ones.
+fn refuse_at_leader(cell: &PausedCell, followers: &[Replica]) {
+    for follower in followers {
+        cell.wires.set(follower.id, cell.replicas[0].id, Path { refuses: true, ..Path::default() });
+        cell.wires.reset(follower.id, cell.replicas[0].id);
+    }
+}
+
 /// The followers hear the leader, but could forward nothing to it.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_its_followers_cannot_connect_to_is_replaced() {
     let cell = settled(3).await;
-    let [leader, one, other] = ids(&cell);
-    for follower in [one, other] {
-        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
-        cell.wires.reset(follower, leader);
-    }
+    let [leader] = ids(&cell);
+    refuse_at_leader(&cell, &cell.replicas[1..]);
     keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 5).await;
     until("another replica leads", || cell.replicas[1].leader().is_some_and(|id| id != leader)).await;
 }
 
-/// The leader commits with their acknowledgements, and its other follower refuses them its vote. That follower has a
-/// slow disk, which is still good enough for the new majority.
+/// The leader commits with their acknowledgements, and its other followers refuse them their votes. Of four replicas,
+/// one of these has a slow disk, which is still good enough for the new majority. Of five, one has a hung disk, and so
+/// does not count for the leader.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_half_of_the_voters_cannot_connect_to_is_replaced() {
-    let cell = settled(4).await;
-    let [leader, _, one, other] = ids(&cell);
-    cell.replicas[1].sync_ms.store(1_100, Ordering::Relaxed);
-    write(&cell.replicas[0].cell).await;
-    for follower in [one, other] {
-        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
-        cell.wires.reset(follower, leader);
+    for (replicas, sync_ms) in [(4, 1_100), (5, HUNG_MS)] {
+        let cell = settled(replicas).await;
+        cell.replicas[1].sync_ms.store(sync_ms, Ordering::Relaxed);
+        write(&cell.replicas[0].cell).await;
+        refuse_at_leader(&cell, &cell.replicas[replicas - 2..]);
+        keep_serving(&cell.replicas[2..], SECOND * 15, SECOND * 10).await;
     }
-    keep_serving(&cell.replicas[2..], SECOND * 15, SECOND * 10).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_follower_with_a_hung_disk_does_not_count_as_able_to_forward() {
-    let cell = settled(5).await;
-    let [leader, _, _, one, other] = ids(&cell);
-    cell.replicas[1].sync_ms.store(600_000, Ordering::Relaxed);
-    write(&cell.replicas[0].cell).await;
-    for follower in [one, other] {
-        cell.wires.set(follower, leader, Path { refuses: true, ..Path::default() });
-        cell.wires.reset(follower, leader);
-    }
-    keep_serving(&cell.replicas[2..], SECOND * 15, SECOND * 10).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -322,7 +316,7 @@ async fn a_near_follower_with_a_hung_disk_does_not_hide_slow_links() {
     for (delay, limit) in [(MS * 100, SECOND * 25), (MS * 900, SECOND * 10)] {
         let cell = settled(5).await;
         let [leader, _, _, one, other] = ids(&cell);
-        cell.replicas[1].sync_ms.store(600_000, Ordering::Relaxed);
+        cell.replicas[1].sync_ms.store(HUNG_MS, Ordering::Relaxed);
         for follower in [one, other] {
             cell.wires.set(follower, leader, delayed(delay));
         }
@@ -355,6 +349,10 @@ async fn a_follower_whose_large_packets_are_dropped_says_so_until_they_pass() {
     forward_in_vain(&cell, &cell.replicas[2..]).await;
     let says_why = || follower.cell.why_no_leader().is_some_and(|why| why.contains("no large packets"));
     timeout(SECOND * 10, until("it says why", says_why)).await.expect("within seconds");
+    // A check that cannot connect proves nothing.
+    let refusing = Path { largest: Some(1_000), refuses: true, ..Path::default() };
+    cell.wires.set(follower.id, cell.replicas[0].id, refusing);
+    sleep(SECOND * 5).await;
     let problems: Vec<_> = follower.cell.links().into_iter().filter_map(|link| link.problem).collect();
     assert_eq!(problems, ["large packets are dropped"]);
     keep_serving(&cell.replicas[..2], MS * 20, SECOND * 5).await;
