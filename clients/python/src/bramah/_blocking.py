@@ -1,0 +1,180 @@
+"""The blocking API. Each method takes its code, signature and docstring from `bramah.aio`."""
+
+import functools
+from collections.abc import Callable, Coroutine
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+
+from . import aio
+from ._core.runtime import block_on
+from ._instance import Instance
+from ._sequencer import Sequencer
+from ._values import Elected, EphemeralState, Event, File, Gap, LockStatus, SessionEvent, SessionState
+
+P = ParamSpec("P")
+T = TypeVar("T")
+W = TypeVar("W")
+
+
+class _Wrapper:
+    """Wraps an object of the class with the same name in `bramah.aio`."""
+
+    _wraps: type
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        if twin := getattr(aio, cls.__name__, None):
+            cls._wraps, cls.__doc__ = twin, twin.__doc__
+
+    def __init__(self, inner: object = None) -> None:
+        if not isinstance(inner, self._wraps):
+            raise TypeError(f"do not create a {type(self).__name__} directly: start with bramah.connect()")
+        self._inner: Any = inner
+
+
+class _Scope(_Wrapper):
+    def __enter__(self) -> Self:
+        block_on(self._inner.__aenter__())
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        block_on(self._inner.__aexit__(*exception))
+
+
+class _Property(Generic[T]):
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+        self.__doc__ = getattr(getattr(aio, owner.__name__), name).__doc__
+
+    def __get__(self, wrapper: _Wrapper | None, owner: type | None = None) -> T:
+        return cast(T, self if wrapper is None else getattr(wrapper._inner, self._name))
+
+
+def _adapt(
+    method: Callable[Concatenate[Any, P], T], convert: Callable[[T], W]
+) -> Callable[Concatenate[Any, P], W]:
+    @functools.wraps(method)
+    def adapted(self: _Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> W:
+        return convert(method(self._inner, *args, **kwargs))
+
+    return adapted
+
+
+def _waits(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+    return _adapt(method, block_on)
+
+
+def _opens(
+    method: Callable[Concatenate[Any, P], aio.Opening[Any]], wrap: Callable[[Any], W]
+) -> Callable[Concatenate[Any, P], W]:
+    return _adapt(method, lambda opening: wrap(block_on(opening)))
+
+
+class Stream(_Scope, Generic[T]):
+    _inner: aio.Stream[T]
+
+    def next(self, *, timeout: float | None = None) -> T:
+        return block_on(self._inner.next(timeout=timeout))
+
+    next.__doc__ = aio.Stream.next.__doc__
+    close = _waits(aio.Stream[Any].close)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return block_on(self._inner.__anext__())
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+
+class Watch(Stream[Event | Gap]):
+    revision = _Property[int]()
+
+
+class Follower(Stream[T]):
+    current: _Property[T] = _Property()
+
+
+class Lock(_Scope):
+    sequencer = _Property[Sequencer]()
+    status = _Property[LockStatus]()
+    held = _Property[bool]()
+    check = _adapt(aio.Lock.check, lambda _: None)
+    wait_untrusted = _waits(aio.Lock.wait_untrusted)
+    revalidate = _waits(aio.Lock.revalidate)
+    release = _waits(aio.Lock.release)
+
+
+class Leadership(Lock):
+    term = _Property[int]()
+    proclaim = _waits(aio.Leadership.proclaim)
+    resign = _waits(aio.Leadership.resign)
+
+
+class Election(_Wrapper):
+    campaign = _opens(aio.Election.campaign, Leadership)
+    leader = _waits(aio.Election.leader)
+    observe = _opens(aio.Election.observe, Follower[Elected | None])
+
+
+class EphemeralFile(_Scope):
+    state = _Property[EphemeralState]()
+    set = _waits(aio.EphemeralFile.set)
+    close = _waits(aio.EphemeralFile.close)
+
+
+class Registration(_Scope):
+    state = _Property[EphemeralState]()
+    update = _waits(aio.Registration.update)
+    close = _waits(aio.Registration.close)
+
+
+class Registry(_Wrapper):
+    register = _opens(aio.Registry.register, Registration)
+    services = _waits(aio.Registry.services)
+    lookup = _waits(aio.Registry.lookup)
+    follow = _opens(aio.Registry.follow, Follower[dict[str, Instance]])
+
+
+class Counter(_Wrapper):
+    increment = _waits(aio.Counter.increment)
+    get = _waits(aio.Counter.get)
+    set = _waits(aio.Counter.set)
+
+
+class Client(_Scope):
+    cell = _Property[str]()
+    session = _Property[int]()
+    state = _Property[SessionState]()
+    get = _waits(aio.Client.get)
+    set = _waits(aio.Client.set)
+    stat = _waits(aio.Client.stat)
+    exists = _waits(aio.Client.exists)
+    mkdir = _waits(aio.Client.mkdir)
+    list = _waits(aio.Client.list)
+    delete = _waits(aio.Client.delete)
+    delete_tree = _waits(aio.Client.delete_tree)
+    set_acl = _waits(aio.Client.set_acl)
+    txn = _waits(aio.Client.txn)
+    counter = _adapt(aio.Client.counter, Counter)
+    lock = _opens(aio.Client.lock, Lock)
+    check_sequencer = _waits(aio.Client.check_sequencer)
+    election = _adapt(aio.Client.election, Election)
+    watch = _opens(aio.Client.watch, Watch)
+    watch_file = _opens(aio.Client.watch_file, Follower[File | None])
+    ephemeral = _opens(aio.Client.ephemeral, EphemeralFile)
+    registry = _adapt(aio.Client.registry, Registry)
+    session_events = _opens(aio.Client.session_events, Stream[SessionEvent])
+    close = _waits(aio.Client.close)
+
+
+def _connects(function: Callable[P, aio.Opening[aio.Client]]) -> Callable[P, Client]:
+    @functools.wraps(function, assigned=("__name__", "__qualname__", "__doc__"))
+    def adapted(*args: P.args, **kwargs: P.kwargs) -> Client:
+        return Client(block_on(function(*args, **kwargs)))
+
+    return adapted
+
+
+connect = _connects(aio.connect)

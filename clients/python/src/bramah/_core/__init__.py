@@ -1,0 +1,5 @@
+"""The session protocol of `docs/protocol.md`.
+
+Everything here runs on the client's own thread (`runtime`), unless its docstring says otherwise.
+`lease`, `calls`, `watches` and `addresses` do no I/O and read no clock.
+"""

@@ -1,0 +1,96 @@
+"""Which replica to try next and when, and what went wrong at each."""
+
+import random
+from collections import deque
+from collections.abc import Sequence
+from math import inf
+
+from .._proto import bramah_pb2 as pb
+from ..errors import Error
+
+_MAX_MEMBERS = 64
+_LEADERLESS_PATIENCE = 1.0
+_MAX_BACKOFF = 0.5
+
+
+class Addresses:
+    def __init__(self, given: list[str]) -> None:
+        self._given = set(given)
+        # The random order spreads clients over the replicas.
+        self._order = deque(_jitter.sample(sorted(self._given), len(self._given)))
+        self._errors: dict[str, Error] = {}
+        self._refusals: dict[str, Error] = {}
+        self._failures = 0
+        self._not_before = -inf
+        self._leaderless_since = inf
+        self.current: str | None = None
+
+    @property
+    def failed_rounds(self) -> int:
+        return self._failures // len(self._order)
+
+    @property
+    def attempt_at(self) -> float:
+        if self.current is None:
+            return self._not_before
+        return max(self._not_before, self._leaderless_since + _LEADERLESS_PATIENCE)
+
+    @property
+    def all_refuse(self) -> bool:
+        return all(address in self._refusals for address in self._order)
+
+    @property
+    def refusal(self) -> Error | None:
+        return next(iter(self._refusals.values()), None)
+
+    def next(self) -> str:
+        self._order.rotate(-1)
+        if self._order[0] == self.current:
+            self._order.rotate(-1)
+        return self._order[0]
+
+    def connected(self, address: str, now: float) -> None:
+        self.current, self._failures, self._leaderless_since = address, 0, inf
+        # A replica that ends each stream at once must not cause a busy loop.
+        self._not_before = now + 0.1
+        self._errors.clear()
+        self._refusals.clear()
+
+    def disconnected(self, error: Error | None) -> None:
+        if self.current and error:
+            self._errors[self.current] = error
+        self.current = None
+
+    def failed(self, address: str, error: Error, now: float, *, refused: bool) -> None:
+        self._errors[address] = error
+        self._refusals.pop(address, None)
+        if refused:
+            self._refusals[address] = error
+        self._failures += 1
+        pause = _MAX_BACKOFF if self.current else 0.0
+        if self._failures % len(self._order) == 0:
+            pause = max(pause, backoff(self.failed_rounds, _MAX_BACKOFF))
+        self._not_before = now + max(pause, error.retry_after)
+
+    def learn_leader(self, leader: pb.Leader, now: float) -> None:
+        self._leaderless_since = inf if leader.replica else min(self._leaderless_since, now)
+
+    def learn_members(self, members: Sequence[pb.Member]) -> None:
+        if members:
+            known = self._given | {m.client_address for m in members[:_MAX_MEMBERS] if m.client_address}
+            self._order = deque([*(a for a in self._order if a in known), *known.difference(self._order)])
+
+    def describe(self) -> str:
+        """Says what is wrong with the cell, and what to do."""
+        if self.current:
+            state = "is slow" if self._leaderless_since == inf else "knows no leader"
+            return f"the replica at {self.current} {state}: check the cell with `bramah status`"
+        errors = "; ".join(f"{a}: {self._errors.get(a, 'no reply yet')}" for a in sorted(self._order))
+        return errors if self._refusals else f"{errors}; check the addresses, and that the cell is running"
+
+
+_jitter = random.SystemRandom()  # The application may have seeded the default generator.
+
+
+def backoff(tries: int, longest: float) -> float:
+    return min(0.01 * (1 << min(tries, 16)), longest) * _jitter.uniform(0.5, 1)

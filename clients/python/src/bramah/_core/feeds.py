@@ -1,0 +1,104 @@
+"""The sources of the streams that applications iterate over."""
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Generic, TypeVar
+
+from .._values import Event, Gap, SessionEvent
+from ..errors import Closed, Error, TransientError
+from .addresses import backoff
+from .inbox import Inbox
+from .resource import Resource
+from .runtime import log
+from .session import Session
+from .watches import Watch
+
+T = TypeVar("T")
+
+
+class Feed(Resource, Generic[T]):
+    def __init__(self, session: Session, inbox: Inbox[T]) -> None:
+        self._session = session
+        self.inbox = inbox
+
+
+class SessionFeed(Feed[SessionEvent]):
+    def __init__(self, session: Session) -> None:
+        super().__init__(session, Inbox(64))
+
+    async def start(self) -> None:
+        self._session.check_open()
+        self._session.listeners.add(self.inbox)
+
+    def stop(self) -> None:
+        self._session.listeners.discard(self.inbox)
+        self.inbox.close()
+
+
+class EventFeed(Feed[Event | Gap]):
+    def __init__(self, session: Session, watch: Watch, timeout: float | None) -> None:
+        super().__init__(session, watch.inbox)
+        self.watch = watch
+        self._timeout = timeout
+
+    async def start(self) -> None:
+        await self._session.watch(self.watch, self._timeout)
+
+    def stop(self) -> None:
+        self._session.unwatch(self.watch)
+
+
+class ValueFeed(Feed[T]):
+    """Reads a value again after each event. `read` gets the events, or None if some may be missing."""
+
+    current: T
+
+    def __init__(
+        self, session: Session, watch: Watch, read: Callable[[Sequence[Event] | None], Awaitable[T]]
+    ) -> None:
+        super().__init__(session, Inbox(1))
+        self._watch = watch
+        self._read = read
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        await self._session.watch(self._watch)
+        self._publish(await self._read(None))
+        self._task = self._session.spawn(self._follow())
+
+    def _publish(self, value: T) -> None:
+        self.current = value
+        self.inbox.put(copy.copy(value))
+
+    async def _follow(self) -> None:
+        pending = self._watch.inbox
+        try:
+            while await pending.wait():
+                events = [item for item in pending.items if isinstance(item, Event)]
+                has_gap = len(events) < len(pending.items)
+                pending.items.clear()
+                value = await self._read_patiently(None if has_gap else events)
+                if value != self.current:
+                    self._publish(value)
+        except Error as error:
+            self.inbox.end(error)
+            self._session.unwatch(self._watch)
+        finally:
+            self.inbox.end(Closed("the client is closed"))
+
+    async def _read_patiently(self, events: Sequence[Event] | None) -> T:
+        tries = 0
+        while True:
+            try:
+                return await self._read(events)
+            except TransientError as error:
+                log.warning("cannot read %s, so its last value stays in use: %s", self._watch.path, error)
+            tries += 1
+            await asyncio.sleep(backoff(tries, 5))
+
+    def stop(self) -> None:
+        if self._task:
+            self._task.cancel()
+        self._session.unwatch(self._watch)
+        self.inbox.close()

@@ -1,0 +1,113 @@
+"""A node that the session has open. A handle serves one acquisition, so its state only moves forward."""
+
+import copy
+
+from .._proto import bramah_pb2 as pb
+from .._values import LockStatus, canonical
+from ..errors import Closed, Error, NodeDeleted, UnknownHandle
+from . import clock
+from .calls import Call, Result
+from .inbox import Changes
+from .session import Session
+
+
+class Handle:
+    def __init__(self, session: Session, path: str, opened: pb.NodeOpened, changes: Changes) -> None:
+        self._session = session
+        self._lease = session.lease
+        self._verified = True
+        self.path = canonical(path, session.cell)
+        self.number, self.instance, self.created = opened.handle, opened.instance, opened.created
+        self.changes = changes
+        self.lock_generation: int | None = None
+        # How often reports may have been missed.
+        self.resyncs = 0
+        self.error: Error | None = None
+        self.close_result: Result | None = None
+        session.handles[self.number] = self
+
+    @property
+    def status(self) -> LockStatus:
+        """Any thread may ask. It reads the clock, because the client's thread may not have run for long."""
+        # The lease comes first, since a reply that reports a loss may extend it afterwards.
+        trusted = self._lease.is_valid(clock.now()) and self._verified
+        if self.error or self.lock_generation is None:
+            return LockStatus.LOST
+        return LockStatus.HELD if trusted else LockStatus.IN_JEOPARDY
+
+    def check(self) -> None:
+        if self.error:
+            raise copy.copy(self.error)
+
+    async def call(self, operation: pb.Operation, timeout: float | None = None) -> pb.Outcome:
+        self.check()
+        return await self._session.call(operation, timeout, bound=True)
+
+    def reported(self, state: pb.HandleState) -> None:
+        if state.place == pb.HandleState.HOLDING:
+            self.lock_generation = state.lock_generation
+            self.changes.notify()
+        elif state.place == pb.HandleState.LOST:
+            self.end(NodeDeleted(f"{self.path} was deleted"))
+        elif state.place == pb.HandleState.CLOSED:
+            self.end(UnknownHandle(f"the ACL of {self.path} no longer allows this client"))
+
+    def resync(self, listed: pb.HandleState | None) -> None:
+        self.resyncs += 1
+        if self.lock_generation is not None and not (listed and listed.place == pb.HandleState.HOLDING):
+            self._verified = False
+            read = pb.ReadOnHandle(handle=self.number, sequencer=pb.GetSequencer())
+            self._session.submit(Call(pb.Operation(read_on_handle=read), self._take_verdict, bound=True))
+        self.changes.notify()
+
+    def _take_verdict(self, result: Result) -> None:
+        if isinstance(result, Error):
+            self.end(result)
+        else:
+            self._verified = True
+            self.changes.notify()
+
+    @property
+    def was_kept(self) -> bool:
+        """Whether the cell has confirmed that the handle lasted until it was closed."""
+        return self._verified and isinstance(self.close_result, pb.Outcome)
+
+    def close(self) -> None:
+        self.end(Closed("it was released"))
+
+    def end(self, error: Error) -> None:
+        """Stops trusting the handle, and closes it in the background."""
+        if self.error:
+            return
+        self.error = error
+        if self._session.handles.pop(self.number, None):
+            self._session.submit(Call(_closing(self.number), self._take_close_result, bound=True))
+        else:
+            self.close_result = error
+        self.changes.notify()
+
+    def _take_close_result(self, result: Result) -> None:
+        self.close_result = result
+        self.changes.notify()
+
+
+async def open_handle(session: Session, request: pb.OpenNode, changes: Changes) -> Handle:
+    """Opens a node. If the caller gives up, a handle that the cell opens later is closed."""
+    opened: list[Handle] = []
+
+    def adopt(result: Result) -> None:
+        if isinstance(result, pb.Outcome):
+            opened.append(Handle(session, request.path, result.node_opened, changes))
+
+    def undo(result: Result) -> None:
+        if not opened:
+            adopt(result)
+        for handle in opened:
+            handle.close()
+
+    await session.call(pb.Operation(open_node=request), adopt=adopt, undo=undo)
+    return opened[0]
+
+
+def _closing(handle: int) -> pb.Operation:
+    return pb.Operation(close_handles=pb.CloseHandles(handles=[handle]))

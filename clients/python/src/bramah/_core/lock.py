@@ -1,0 +1,132 @@
+"""One acquisition of a lock, and the leadership that is built on it."""
+
+import asyncio
+from math import inf
+
+from .._options import check_seconds, check_wait
+from .._proto import bramah_pb2 as pb
+from .._sequencer import Sequencer
+from .._txn import Guard, Op, to_operation
+from .._values import LockStatus
+from ..errors import Closed, Error, LockHeld, LockLost, WrongKind
+from .handle import Handle, open_handle
+from .inbox import Changes
+from .resource import Resource
+from .runtime import log
+from .session import Session
+
+
+class Acquisition(Resource):
+    sequencer: Sequencer
+
+    def __init__(
+        self,
+        session: Session,
+        path: str,
+        timeout: float | None,
+        lock_delay: float,
+        *,
+        shared: bool = False,
+        ephemeral: bool = False,
+    ) -> None:
+        self._session = session
+        self._timeout = check_wait(timeout)
+        self._shared = shared
+        self._request = pb.OpenNode(
+            path=path,
+            mode=pb.Mode(write=True),
+            create=pb.Creation(kind=pb.KIND_FILE, parents=True, ephemeral=ephemeral),
+            lock_delay_ms=round(check_seconds("lock_delay", lock_delay, 0, 60) * 1000),
+        )
+        self._handle: Handle | None = None
+        self._last_status: LockStatus | None = None
+        self.changes = Changes()
+
+    @property
+    def status(self) -> LockStatus:
+        return self._handle.status if self._handle else LockStatus.LOST
+
+    def lost_error(self) -> LockLost:
+        cause = self._handle and self._last_status is not LockStatus.IN_JEOPARDY and self._handle.error
+        return LockLost(f"another client may hold the lock {self.sequencer}: {cause or 'the lease ran out'}")
+
+    async def start(self) -> None:
+        self._handle = handle = await self._open()
+        # Without a wait for others, the limit covers only a reconnection or a jeopardy.
+        limit = asyncio.timeout(self._session.options.timeout if self._timeout == 0 else self._timeout)
+        resyncs = await self._ask(handle, None)
+        try:
+            async with limit:
+                await self._wait(handle, resyncs)
+        except TimeoutError:
+            raise LockHeld(
+                f"the lock {handle.path} was not granted within {self._timeout} s: see `bramah lock ls`"
+            ) from None
+        assert handle.lock_generation is not None
+        self.sequencer = Sequencer(handle.path, handle.instance, handle.lock_generation, self._shared)
+
+    async def _open(self) -> Handle:
+        try:
+            return await open_handle(self._session, self._request, self.changes)
+        except WrongKind:  # Directories and counters have locks too.
+            self._request.ClearField("create")
+            return await open_handle(self._session, self._request, self.changes)
+
+    async def _ask(self, handle: Handle, timeout: float | None) -> int:
+        """Returns the value of `handle.resyncs` for which the answer is valid."""
+        resyncs = handle.resyncs
+        request = pb.Acquire(handle=handle.number, shared=self._shared, wait=self._timeout != 0)
+        try:
+            outcome = await handle.call(pb.Operation(acquire=request), timeout)
+        except Error as error:
+            error.may_have_been_done = False  # Closing the handle undoes it.
+            raise
+        # On a new stream, the answer may be a stored one that is out of date.
+        if resyncs == handle.resyncs:
+            handle.reported(outcome.lock.state)
+        return resyncs
+
+    async def _wait(self, handle: Handle, resyncs: int) -> None:
+        while handle.status is not LockStatus.HELD:
+            handle.check()
+            if handle.lock_generation is None and resyncs != handle.resyncs:
+                resyncs = await self._ask(handle, inf)
+            else:
+                await self.changes.next()
+
+    def stop(self) -> None:
+        self._last_status = self._last_status or self.status
+        if self._handle:
+            self._handle.close()
+
+    async def stopped(self) -> None:
+        handle = self._handle
+        assert handle
+        if self._last_status is LockStatus.LOST:
+            if isinstance(handle.error, Closed):
+                return
+            raise self.lost_error()
+        if not await self.changes.until(lambda: handle.close_result, self._session.options.timeout):
+            log.warning(
+                "the release of %s is not confirmed yet, and continues in the background", handle.path
+            )
+        if self._last_status is LockStatus.IN_JEOPARDY and not handle.was_kept:
+            raise self.lost_error()
+
+
+class Campaign(Acquisition):
+    def __init__(
+        self, session: Session, path: str, timeout: float | None, lock_delay: float, value: bytes
+    ) -> None:
+        super().__init__(session, path, timeout, lock_delay)
+        self._value = value
+
+    async def start(self) -> None:
+        await super().start()
+        await self.proclaim(self._value, None)
+
+    async def proclaim(self, value: bytes, timeout: float | None) -> None:
+        write = Op.set(self.sequencer.path, b"term %d\n%b" % (self.sequencer.generation, value))
+        outcome = await self._session.call(to_operation([Guard.held(self.sequencer)], [write]), timeout)
+        if not outcome.txn.held:
+            raise LockLost(f"{self.sequencer} no longer leads: campaign again")

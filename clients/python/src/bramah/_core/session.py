@@ -1,0 +1,441 @@
+"""Keeps a session alive across streams and replicas, and replaces it when it expires."""
+
+import asyncio
+import copy
+import secrets
+from collections.abc import Callable, Coroutine
+from math import inf
+from typing import Protocol
+
+from .._options import Options, check_timeout
+from .._proto import bramah_pb2 as pb
+from .._values import SessionEvent, SessionState
+from ..errors import (
+    Closed,
+    DeadlineExceeded,
+    Error,
+    InvalidArgument,
+    SessionExpired,
+    TransientError,
+    Unavailable,
+    from_failure,
+)
+from . import clock
+from .addresses import Addresses
+from .calls import Call, Calls, Result
+from .inbox import Changes, Inbox
+from .lease import Lease, Silence
+from .runtime import log
+from .stream import Stream, TlsRefused, dial
+from .watches import Watch, Watches
+
+_END_TIMEOUT = 2.0
+_REFUSAL_GRACE = 0.5
+
+
+class HandleListener(Protocol):
+    changes: Changes
+
+    def reported(self, state: pb.HandleState) -> None: ...
+    def resync(self, listed: pb.HandleState | None) -> None: ...
+    def end(self, error: Error) -> None: ...
+
+
+class Session:
+    """Whatever happens schedules a turn, which does everything that is due."""
+
+    def __init__(self, options: Options) -> None:
+        self.options = options
+        self.id = 0
+        self.cell = ""
+        self.lease = Lease()
+        self.handles: dict[int, HandleListener] = {}
+        self.listeners: set[Inbox[SessionEvent]] = set()
+        self._nonce = secrets.token_bytes(16)
+        self._calls = Calls()
+        self._watches = Watches()
+        self._addresses = Addresses(options.addresses)
+        self._silence = Silence(0)
+        self._changes = Changes()
+        self._stream: Stream | None = None
+        self._attempt: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._timer: asyncio.TimerHandle | None = None
+        self._turn_scheduled = False
+        self._reported = SessionState.EXPIRED
+        self._refused_at = inf
+        self._closed: Error | None = None
+        self._end_sent = False
+        self._stopped = False
+
+    async def open(self) -> None:
+        self._wake()
+        addresses, timeout = self._addresses, self.options.timeout
+        await self._changes.until(lambda: self.id or addresses.all_refuse or self._closed, timeout)
+        self.check_open()
+        if self.id:
+            return
+        if isinstance(addresses.refusal, InvalidArgument):
+            raise addresses.refusal
+        if addresses.refusal:
+            raise type(addresses.refusal)(f"cannot connect to {addresses.describe()}")
+        raise Unavailable(f"cannot connect within {timeout:g} s: {addresses.describe()}")
+
+    async def close(self) -> None:
+        self._shut(Closed("the client is closed: connect again"))
+        self._wake()
+        await self._changes.until(lambda: not self.id or self._addresses.failed_rounds, _END_TIMEOUT)
+        if self.id:
+            log.info("the cell did not confirm the end of session %d, so its lease must run out", self.id)
+        self._stop()
+        # Let the callers collect their errors before their tasks are cancelled.
+        await asyncio.sleep(0.001)
+
+    def check_open(self) -> None:
+        if self._closed:
+            raise copy.copy(self._closed)
+
+    def timeout(self, given: float | None) -> float:
+        return self.options.timeout if given is None else check_timeout(given)
+
+    def submit(self, call: Call) -> None:
+        self.check_open()
+        self._calls.submit(call)
+        self._wake()
+
+    async def call(
+        self,
+        operation: pb.Operation,
+        timeout: float | None = None,
+        *,
+        bound: bool = False,
+        adopt: Callable[[Result], None] | None = None,
+        undo: Callable[[Result], None] | None = None,
+    ) -> pb.Outcome:
+        """Makes a call. With an infinite `timeout` it must be `bound`, so that it ends with the session.
+
+        `adopt` gets the result before any later reply is processed, and so within the same session.
+        """
+        seconds = inf if timeout == inf and bound else self.timeout(timeout)
+        results: asyncio.Queue[Result] = asyncio.Queue()
+
+        def deliver(result: Result) -> None:
+            if adopt:
+                adopt(result)
+            results.put_nowait(result)
+
+        call = Call(operation, deliver, clock.now() + seconds, bound=bound, undo=undo)
+        self.submit(call)
+        timer = asyncio.get_running_loop().call_later(seconds, self._time_out, call, seconds)
+        try:
+            result = await results.get()
+        except asyncio.CancelledError:
+            self._calls.abandon(call, Closed("the call was cancelled"))
+            self._wake()
+            if undo:
+                undo(results.get_nowait())
+            raise
+        finally:
+            timer.cancel()
+        if isinstance(result, Error):
+            raise result
+        return result
+
+    def _time_out(self, call: Call, seconds: float) -> None:
+        self._turn()  # If this process was paused, the answer may be waiting.
+        cause = (self._stream and call.last_failure) or self._addresses.describe()
+        self._calls.abandon(call, DeadlineExceeded(f"no answer to {call} within {seconds:g} s: {cause}"))
+        self._wake()
+
+    async def watch(self, watch: Watch, timeout: float | None = None) -> None:
+        """Waits until the watch has started. Call `unwatch` whatever the outcome."""
+        self.check_open()
+        seconds, inbox = self.timeout(timeout), watch.inbox
+        self._watches.add(watch)
+        self._wake()
+        if not await inbox.changes.until(lambda: watch.started_after is not None or inbox.error, seconds):
+            cause = self._addresses.describe()
+            raise DeadlineExceeded(f"the watch on {watch.path} did not start within {seconds:g} s: {cause}")
+        await inbox.wait(0)
+
+    def unwatch(self, watch: Watch) -> None:
+        self._watches.remove(watch)
+        watch.inbox.close()
+        self._wake()
+
+    def spawn(self, work: Coroutine[None, None, None]) -> "asyncio.Task[None]":
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._task_done)
+        return task
+
+    def _task_done(self, task: "asyncio.Task[None]") -> None:
+        self._tasks.remove(task)
+        if not task.cancelled() and (error := task.exception()):
+            self._crash(error)
+        self._wake()
+
+    def _wake(self) -> None:
+        if not self._turn_scheduled and not self._stopped:
+            self._turn_scheduled = True
+            asyncio.get_running_loop().call_soon(self._turn)
+
+    def _turn(self) -> None:
+        self._turn_scheduled = False
+        if self._stopped:
+            return
+        try:
+            now = clock.now()
+            self._report_lease(now)
+            self._receive(now)
+            self._check_expiry(now)
+            self._calls.end_backoffs(now)
+            self._watches.end_backoffs(now)
+            self._check_stream(now)
+            if self._stream:
+                self._send(self._stream, now)
+            if now >= self._attempt_at():
+                self._attempt = self.spawn(self._connect(self._addresses.next()))
+            self._set_timer(now)
+        except Exception as error:
+            self._crash(error)
+        self._changes.notify()
+
+    def _set_timer(self, now: float) -> None:
+        times = [self._attempt_at(), self._expires_at(), self._calls.retry_at, self._watches.retry_at]
+        if self._reported is SessionState.HEALTHY:
+            times.append(self.lease.valid_until)
+        if self._stream:
+            times += [self._keep_alive_at(), self.lease.overdue_at, self._silence.give_up_at]
+        if self._timer:
+            self._timer.cancel()
+        # The loop's clock stops during a suspend, so look at ours at least every second.
+        self._timer = asyncio.get_running_loop().call_later(min(min(times) - now, 1), self._wake)
+
+    # Streams
+
+    def _attempt_at(self) -> float:
+        busy = self._attempt and not self._attempt.done()
+        return inf if busy or (self._closed and not self.id) else self._addresses.attempt_at
+
+    async def _connect(self, address: str) -> None:
+        # The first rounds skip a dead host quickly. Later ones allow for a slow link.
+        patience = min(1 + self._addresses.failed_rounds, 4)
+        stream = None
+        try:
+            stream = await dial(address, self.options, patience)
+            asked = clock.now()
+            await self._open_on(stream, patience + 2)
+            self._install(stream, address, asked)
+        except SessionExpired as error:
+            self._addresses.failed(address, error, clock.now(), refused=False)
+            self._expire(str(error))
+        except Error as error:
+            self._attempt_failed(address, error)
+        finally:
+            if stream and stream is not self._stream:
+                stream.close()
+
+    async def _open_on(self, stream: Stream, timeout: float) -> None:
+        changes = Changes()
+        stream.on_change = changes.notify
+        request = pb.OpenSession(
+            session=self.id,
+            nonce=self._nonce,
+            lease_ms=round(self.options.lease * 1000),
+            client=self.options.name,
+        )
+        stream.send(pb.SessionRequest(open=request))
+        await changes.until(lambda: stream.replies or stream.error, timeout)
+        if not stream.replies:
+            raise stream.error or Unavailable(f"no session within {timeout} s; the cell may have no leader")
+        first = stream.replies[0]
+        if first.HasField("ended"):
+            raise from_failure(first.ended)
+        if not first.opened.session or not first.opened.lease_ms or self.id not in (0, first.opened.session):
+            raise Unavailable("the replica did not open the session that the client asked for")
+
+    def _install(self, stream: Stream, address: str, asked: float) -> None:
+        now, first = clock.now(), stream.replies[0]
+        log.debug("session %d is connected to %s", first.opened.session, address)
+        self._report_lease(now)
+        self._drop_stream()
+        self._stream, self._silence, self._end_sent = stream, Silence(now - asked), False
+        stream.on_change = self._wake
+        self.id, self.cell = first.opened.session, first.opened.cell
+        self._addresses.connected(address, now)
+        self._addresses.learn_members(first.opened.members)
+        self.lease.sent(asked)
+        first.lease_ms = max(first.lease_ms, first.opened.lease_ms)
+        self._receive(now)
+
+    def _attempt_failed(self, address: str, error: Error) -> None:
+        log.debug("cannot connect to %s: %s", address, error)
+        # Files that have worked before may be in the middle of a renewal.
+        renewable = bool(self.cell) and isinstance(error, TlsRefused | InvalidArgument)
+        refused = not (renewable or self._stream or isinstance(error, TransientError))
+        self._addresses.failed(address, error, clock.now(), refused=refused)
+        if self._addresses.all_refuse:
+            self._fail_all(error)
+            self._expire(str(error))
+
+    def _check_stream(self, now: float) -> None:
+        if not self._stream:
+            return
+        self._observe_silence(self._stream, now)
+        if self._stream.error:
+            self._drop_stream(self._stream.error)
+        elif now >= min(self._silence.give_up_at, self.lease.overdue_at):
+            self._drop_stream(Unavailable("the replica stopped answering keep-alives"))
+
+    def _observe_silence(self, stream: Stream, now: float) -> None:
+        self._silence.observe(
+            stream.progress, now, owes_reply=self._calls.awaits_reply or self.lease.awaits_reply
+        )
+
+    def _drop_stream(self, error: Error | None = None) -> None:
+        if not self._stream:
+            return
+        if error:
+            log.info("lost the connection to %s: %s", self._addresses.current, error)
+        self._stream.close()
+        self._stream = None
+        self._addresses.disconnected(error)
+        self._calls.stream_lost()
+        self._watches.stream_lost()
+        self.lease.stream_lost()
+
+    # Messages
+
+    def _keep_alive_at(self) -> float:
+        return inf if self._closed else min(self.lease.keep_alive_at, self._silence.probe_at)
+
+    def _send(self, stream: Stream, now: float) -> None:
+        if self._closed and not self._end_sent:
+            self._end_sent = True
+            stream.send(pb.SessionRequest(end=True))
+        if now >= self._keep_alive_at():
+            self.lease.sent(now)
+            self._silence.probed(now)
+            stream.send(pb.SessionRequest(keep_alive=True, confirmed=self._calls.confirmed))
+        while stream.has_room and not self._closed and not self._calls.session_refused:
+            watches, unwatches = self._watches.next_batch()
+            calls = self._calls.next_batch(now) if self.lease.is_valid(now) else []
+            if not (calls or watches or unwatches):
+                break
+            stream.send(
+                pb.SessionRequest(
+                    calls=calls, confirmed=self._calls.confirmed, watches=watches, unwatches=unwatches
+                )
+            )
+        self._observe_silence(stream, now)
+
+    def _receive(self, now: float) -> None:
+        while self._stream and self._stream.replies:
+            self._take_reply(self._stream.replies.popleft(), now)
+        self._report_lease(now)
+
+    def _take_reply(self, reply: pb.SessionReply, now: float) -> None:
+        if reply.HasField("leader"):
+            self._addresses.learn_leader(reply.leader, now)
+            if reply.leader.replica:
+                self._calls.end_backoffs(inf)
+        self._addresses.learn_members(reply.members)
+        for answer in reply.answers:
+            self._calls.answered(answer, now)
+        self._take_handles(reply)
+        self._watches.replied(reply, now)
+        if reply.lease_ms:
+            self.lease.granted(reply.lease_ms / 1000)
+        elif reply.keep_alive_failed:
+            self.lease.failed()
+        if reply.HasField("ended"):
+            if reply.ended.code == pb.Failure.SESSION_EXPIRED:
+                self._expire(reply.ended.message)
+            else:
+                # If the refusal is permanent, the attempts to resume the session get it too.
+                self._drop_stream(from_failure(reply.ended))
+
+    def _take_handles(self, reply: pb.SessionReply) -> None:
+        for state in reply.handles:
+            if handle := self.handles.get(state.handle):
+                handle.reported(state)
+        if reply.all_handles or reply.HasField("opened"):
+            listed = {state.handle: state for state in reply.handles}
+            for number, handle in list(self.handles.items()):
+                handle.resync(listed.get(number))
+
+    # Jeopardy and expiry
+
+    def _report_lease(self, now: float) -> None:
+        if self.id:
+            self._report(SessionState.HEALTHY if self.lease.is_valid(now) else SessionState.JEOPARDY)
+
+    def _report(self, state: SessionState, reason: str = "") -> None:
+        if state is self._reported:
+            return
+        self._reported = state
+        if self._closed:
+            return
+        if state is SessionState.JEOPARDY:
+            reason = f"its lease ran out; this process was paused, or {self._addresses.describe()}"
+        for inbox in self.listeners:
+            inbox.put(SessionEvent(state, self.id, reason))
+        for handle in self.handles.values():
+            handle.changes.notify()
+        if state is SessionState.HEALTHY:
+            log.info("session %d is healthy", self.id)
+        else:
+            log.warning("session %d: %s: %s", self.id, state.value, reason)
+
+    def _expires_at(self) -> float:
+        return (
+            min(self.lease.valid_until + self.options.grace, self._refused_at + _REFUSAL_GRACE)
+            if self.id
+            else inf
+        )
+
+    def _check_expiry(self, now: float) -> None:
+        refused = self._calls.session_refused
+        if refused:
+            self._refused_at = min(self._refused_at, now)
+        if now >= self._expires_at():
+            self._expire("the cell has ended it" if refused else "no replica extended its lease in time")
+
+    def _expire(self, reason: str) -> None:
+        error = SessionExpired(f"session {self.id} has expired ({reason})")
+        self._end_handles(error)
+        self._drop_stream()
+        self._calls.session_lost(error)
+        self._report(SessionState.EXPIRED, reason)
+        self.id, self.lease, self._nonce, self._refused_at = 0, Lease(), secrets.token_bytes(16), inf
+        if self._attempt:
+            self._attempt.cancel()
+
+    def _end_handles(self, error: Error) -> None:
+        handles, self.handles = self.handles, {}
+        for handle in handles.values():
+            handle.end(error)
+
+    def _fail_all(self, error: Error) -> None:
+        self._end_handles(error)
+        self._calls.session_lost(error, fail_all=True)
+        self._watches.fail_all(error)
+
+    def _shut(self, error: Error) -> None:
+        self._closed = self._closed or error
+        self._fail_all(error)
+        for inbox in self.listeners:
+            inbox.end(error)
+
+    def _stop(self) -> None:
+        self._stopped, self.id = True, 0
+        self._drop_stream()
+        if self._attempt:
+            self._attempt.cancel()
+
+    def _crash(self, error: BaseException) -> None:
+        """After a bug the state cannot be trusted, and nobody may be left waiting."""
+        log.error("the client failed", exc_info=error)
+        self._shut(Error(f"the client failed with {error!r}: connect again, and report this as a bug"))
+        self._stop()

@@ -1,0 +1,162 @@
+"""Tracks the position of each watch, so that it resumes without a lost or repeated event."""
+
+from collections.abc import Iterable
+from itertools import islice
+from math import inf
+
+from .._proto import bramah_pb2 as pb
+from .._values import Event, EventKind, Gap, to_event
+from ..errors import TRANSIENT_CODES, Error, InvalidArgument, TooMany, from_failure
+from .inbox import Inbox
+
+DEFAULT_BUFFER = 4096
+_MAX_WATCHES = 10_000
+_MAX_PATH_BYTES = 4096
+_PER_MESSAGE = 500
+_RETRY_AFTER = 0.5
+
+
+class Watch:
+    def __init__(
+        self,
+        path: str,
+        *,
+        subtree: bool = False,
+        kinds: Iterable[EventKind] = (),
+        after: int | None = None,
+        buffer: int = DEFAULT_BUFFER,
+    ) -> None:
+        if buffer < 1:
+            raise InvalidArgument(f"buffer is {buffer}; it must hold at least one event")
+        self._request = pb.Watch(
+            path=path, subtree=subtree, kinds={kind.value for kind in kinds}, after_revision=after
+        )
+        if len(path.encode()) > _MAX_PATH_BYTES:
+            raise InvalidArgument(f"the path is too long: use at most {_MAX_PATH_BYTES} bytes")
+        self.path = path
+        self.number = 0
+        self.inbox: Inbox[Event | Gap] = Inbox(buffer)
+        self.started_after: int | None = None
+        self._complete = after
+        # The revision of the last event, how many of its events arrived, and how many this stream repeats.
+        self._newest = self._count = self._skip = 0
+
+    def request(self) -> pb.Watch:
+        self._request.number = self.number
+        if self._complete is not None:
+            self._request.after_revision = max(self._complete, self._newest - 1)
+            self._skip = self._count if self._newest > self._complete else 0
+        return self._request
+
+    def complete_to(self, revision: int) -> None:
+        self._complete = max(self._complete or 0, revision)
+
+    def take_state(self, state: pb.WatchState) -> None:
+        if state.gap or self._complete is None:
+            self.complete_to(state.revision)
+        if state.gap:
+            self._newest = self._count = self._skip = 0
+            self._deliver(Gap(state.revision))
+        if self.started_after is None:
+            self.started_after = state.revision
+            self.inbox.changes.notify()
+
+    def take_event(self, event: Event) -> None:
+        if event.revision <= (self._complete or 0) or event.revision < self._newest:
+            return
+        if event.revision > self._newest:
+            self._newest, self._count, self._skip = event.revision, 0, 0
+        if self._skip:
+            self._skip -= 1
+        else:
+            self._count += 1
+            self._deliver(event)
+
+    def _deliver(self, item: Event | Gap) -> None:
+        if len(self.inbox.items) == self.inbox.items.maxlen:
+            self.inbox.items.clear()
+            item = Gap(item.revision)
+        self.inbox.put(item)
+
+
+class Watches:
+    def __init__(self) -> None:
+        self._all: dict[int, Watch] = {}
+        self._newest = 0
+        self._to_start: set[int] = set()
+        self._to_retry: set[int] = set()
+        self._to_end: list[int] = []
+        # For each watch that runs on this stream, the value of `_reports` when it started.
+        self._running: dict[int, int] = {}
+        self._reports = 0
+        self._complete = 0
+        self.retry_at = inf
+
+    def add(self, watch: Watch) -> None:
+        if len(self._all) >= _MAX_WATCHES:
+            raise TooMany(f"this client has {_MAX_WATCHES} watches: close some, or watch a subtree")
+        watch.number = self._newest = self._newest + 1
+        self._all[watch.number] = watch
+        self._to_start.add(watch.number)
+
+    def remove(self, watch: Watch) -> None:
+        if self._all.pop(watch.number, None) and watch.number not in self._to_start:
+            self._to_end.append(watch.number)
+        self._to_start.discard(watch.number)
+        self._to_retry.discard(watch.number)
+        self._running.pop(watch.number, None)
+
+    def end_backoffs(self, now: float) -> None:
+        if now >= self.retry_at:
+            self._to_start |= self._to_retry
+            self._to_retry, self.retry_at = set(), inf
+
+    def next_batch(self) -> tuple[list[pb.Watch], list[int]]:
+        """Returns the watches to start, and the numbers of those to end."""
+        numbers = list(islice(self._to_start, _PER_MESSAGE))
+        self._to_start.difference_update(numbers)
+        ended, self._to_end = self._to_end[:_PER_MESSAGE], self._to_end[_PER_MESSAGE:]
+        return [self._all[number].request() for number in numbers], ended
+
+    def replied(self, reply: pb.SessionReply, now: float) -> None:
+        for state in reply.watches:
+            if watch := self._all.get(state.number):
+                self._take_state(watch, state, now)
+        for message in reply.events:
+            event = to_event(message)
+            for number in message.watches:
+                if event and (watch := self._all.get(number)):
+                    watch.take_event(event)
+        if reply.revision:
+            if reply.revision < self._complete:
+                self._save_positions()
+            self._complete = reply.revision
+            self._reports += 1
+
+    def _take_state(self, watch: Watch, state: pb.WatchState, now: float) -> None:
+        if not state.HasField("failure"):
+            self._running.setdefault(watch.number, self._reports)
+            watch.take_state(state)
+        elif state.failure.code in TRANSIENT_CODES or state.failure.code == pb.Failure.SESSION_EXPIRED:
+            self._running.pop(watch.number, None)
+            self._to_retry.add(watch.number)
+            self.retry_at = min(self.retry_at, now + _RETRY_AFTER)
+        else:
+            self.remove(watch)
+            watch.inbox.end(from_failure(state.failure))
+
+    def _save_positions(self) -> None:
+        """Runs only when needed, so that a reply does not cost time for every watch."""
+        for number, reports in self._running.items():
+            if reports < self._reports:
+                self._all[number].complete_to(self._complete)
+
+    def stream_lost(self) -> None:
+        self._save_positions()
+        self._running, self._complete = {}, 0
+        self._to_start, self._to_retry, self._to_end = set(self._all), set(), []
+
+    def fail_all(self, error: Error) -> None:
+        for watch in list(self._all.values()):
+            self.remove(watch)
+            watch.inbox.end(error)

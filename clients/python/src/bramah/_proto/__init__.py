@@ -1,0 +1,1 @@
+"""The protobuf messages of the session protocol, written by `tools/generate_proto.py`."""

@@ -1,0 +1,62 @@
+"""Sequencers: the fencing tokens of locks (Chubby §2.4)."""
+
+import re
+import threading
+from collections import OrderedDict
+from dataclasses import asdict, dataclass
+
+from ._proto import bramah_pb2 as pb
+from ._values import canonical
+from .errors import InvalidArgument, SequencerInvalid
+
+
+@dataclass(frozen=True, slots=True)
+class Sequencer:
+    """Identifies one acquisition of a lock. `str()` gives the text form, which all clients understand."""
+
+    path: str
+    instance: int
+    generation: int
+    shared: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.path}#{'s' if self.shared else 'x'}{self.instance}.{self.generation}"
+
+    @staticmethod
+    def parse(text: str) -> "Sequencer":
+        """Parses the text form, such as `/jobs/backup#x12.3`."""
+        found = re.fullmatch(r"(/.*)#([sx])([0-9]{1,20})\.([0-9]{1,20})", text)
+        if not found or max(int(found[3]), int(found[4])) >= 1 << 64:
+            raise InvalidArgument(f"{text[:200]!r} is not a sequencer, such as /jobs/backup#x12.3")
+        return Sequencer(found[1], int(found[3]), int(found[4]), found[2] == "s")
+
+
+def to_message(sequencer: Sequencer) -> pb.Sequencer:
+    return pb.Sequencer(**asdict(sequencer))
+
+
+class SequencerCheck:
+    """Lets a server refuse former lock holders without asking the cell.
+
+    It remembers the `limit` most recently used locks. Give `cell` if paths may start with `/ls/<cell>`.
+    """
+
+    def __init__(self, *, limit: int = 10_000, cell: str = "local") -> None:
+        if limit < 1:
+            raise InvalidArgument(f"limit is {limit}; it must be at least 1")
+        self._limit = limit
+        self._cell = cell
+        self._newest: OrderedDict[str, Sequencer] = OrderedDict()
+        self._mutex = threading.Lock()
+
+    def admit(self, sequencer: Sequencer) -> None:
+        """Raises `SequencerInvalid` if a newer sequencer of the same lock was admitted before."""
+        path = canonical(sequencer.path, self._cell)
+        with self._mutex:
+            newest = self._newest.get(path, sequencer)
+            if (sequencer.instance, sequencer.generation) < (newest.instance, newest.generation):
+                raise SequencerInvalid(f"{sequencer} is older than {newest}: refuse its request")
+            self._newest[path] = sequencer
+            self._newest.move_to_end(path)
+            if len(self._newest) > self._limit:
+                self._newest.popitem(last=False)

@@ -1,0 +1,26 @@
+"""The asyncio API. Values, options and exceptions are those of `bramah`.
+
+The coroutines here only wait for the client's thread, which lets the blocking API run them without a loop.
+"""
+
+from ._client import Client, Counter, connect
+from ._discovery import EphemeralFile, Registration, Registry
+from ._locks import Election, Leadership, Lock
+from ._resource import Opening
+from ._streams import Follower, Stream, Watch
+
+__all__ = [
+    "Client",
+    "Counter",
+    "Election",
+    "EphemeralFile",
+    "Follower",
+    "Leadership",
+    "Lock",
+    "Opening",
+    "Registration",
+    "Registry",
+    "Stream",
+    "Watch",
+    "connect",
+]

@@ -1,0 +1,78 @@
+"""Ephemeral files, and the service registry that is built on them."""
+
+from .._core import watches
+from .._core.ephemeral import Keeper
+from .._core.feeds import ValueFeed
+from .._core.reads import ServiceReader, list_names
+from .._core.runtime import Runtime
+from .._core.session import Session
+from .._instance import ROOT, Instance, encode, instance_path
+from .._values import EphemeralState, to_bytes
+from ._resource import Managed, opens
+from ._streams import Follower
+
+
+class _Kept(Managed):
+    _core: Keeper
+
+    @property
+    def state(self) -> EphemeralState:
+        """The state of the file, as far as the client knows."""
+        self._runtime.check_process()
+        return self._core.state
+
+    async def close(self) -> None:
+        """Deletes the file, unless another process has taken it over."""
+        await self._close()
+
+
+class EphemeralFile(_Kept):
+    """A context manager for a file that disappears with this client.
+
+    The client creates it again after its session expired, or once others have deleted it.
+    """
+
+    async def set(self, contents: bytes | str, *, timeout: float | None = None) -> None:
+        """Changes the contents. After `DeadlineExceeded`, the client keeps trying in the background."""
+        await self._runtime.run(lambda: self._core.set(to_bytes(contents), timeout))
+
+
+class Registration(_Kept):
+    """A context manager for the file of a service instance.
+
+    The client registers the instance again after its session expired, but not if others removed or
+    replaced it.
+    """
+
+    async def update(self, instance: Instance, *, timeout: float | None = None) -> None:
+        """Changes the description, such as the health or weight, like `EphemeralFile.set`."""
+        await self._runtime.run(lambda: self._core.set(encode(instance), timeout))
+
+
+class Registry:
+    """The service registry. Service names and instance IDs are DNS labels in lower case."""
+
+    def __init__(self, runtime: Runtime, session: Session) -> None:
+        self._runtime = runtime
+        self._session = session
+
+    @opens
+    async def register(self, service: str, instance_id: str, instance: Instance) -> Registration:
+        """Registers an instance. It replaces that of an earlier process with the same ID."""
+        core = Keeper(self._session, instance_path(service, instance_id), encode(instance), recreate=False)
+        return await Registration(self._runtime, core)._start()
+
+    async def services(self, *, timeout: float | None = None) -> list[str]:
+        """Returns the names of the services, including those that have no instance now."""
+        return await self._runtime.run(lambda: list_names(self._session, ROOT, timeout))
+
+    async def lookup(self, service: str, *, timeout: float | None = None) -> dict[str, Instance]:
+        """Returns the instances by ID, whatever their health. Invalid files are logged and left out."""
+        return await self._runtime.run(ServiceReader(self._session, service, timeout).read)
+
+    @opens
+    async def follow(self, service: str) -> Follower[dict[str, Instance]]:
+        """Follows the instances. A change costs one read, however many instances there are."""
+        reader = ServiceReader(self._session, service)
+        core = ValueFeed(self._session, watches.Watch(reader.path, subtree=True), reader.read)
+        return await Follower(self._runtime, core)._start()

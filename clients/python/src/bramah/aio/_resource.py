@@ -1,0 +1,91 @@
+"""How objects that must be closed are opened and used as context managers."""
+
+import contextlib
+import functools
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar
+
+from .._core.resource import Resource
+from .._core.runtime import Runtime
+from ..errors import Closed, Error
+
+
+class Scope(Protocol):
+    async def __aenter__(self) -> object: ...
+    async def __aexit__(self, *exception: object) -> None: ...
+
+
+P = ParamSpec("P")
+S = TypeVar("S", bound=Scope)
+
+
+class Opening(Coroutine[Any, Any, S], Generic[S]):
+    """A coroutine that also works in `async with`, which then closes its result."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, S]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, None, S]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any, /) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *exception: Any) -> Any:
+        return self._coroutine.throw(*exception)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    async def __aenter__(self) -> S:
+        self._opened = await self._coroutine
+        await self._opened.__aenter__()
+        return self._opened
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self._opened.__aexit__(*exception)
+
+
+def opens(function: Callable[P, Coroutine[Any, Any, S]]) -> Callable[P, Opening[S]]:
+    @functools.wraps(function)
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> Opening[S]:
+        return Opening(function(*args, **kwargs))
+
+    return wrapper
+
+
+class Managed:
+    def __init__(self, runtime: Runtime, core: Resource) -> None:
+        self._runtime = runtime
+        self._core = core
+        self._closed = False
+
+    async def _start(self) -> Self:
+        try:
+            await self._runtime.run(self._core.start)
+        except BaseException:
+            self._abandon()
+            raise
+        return self
+
+    def _abandon(self) -> None:
+        self._closed = True
+        self._runtime.post(self._core.stop)
+
+    async def _close(self) -> None:
+        if not self._closed:
+            self._abandon()
+            with contextlib.suppress(Closed):
+                await self._runtime.run(self._core.stopped)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        if exception[1] is None:
+            await self._close()
+        elif isinstance(exception[1], Exception):
+            with contextlib.suppress(Error):  # It would hide the application's exception.
+                await self._close()
+        else:  # A cancellation or an interrupt does not wait for the cell.
+            self._abandon()
