@@ -146,7 +146,8 @@ pub enum Error {
         message: String,
     },
     /// The token is missing, malformed, expired or for another cell, or the session belongs to another
-    /// principal.
+    /// principal. A write that may have been executed before the token expired fails with [`Error::Unavailable`]
+    /// or [`Error::SessionExpired`] instead.
     #[error("{message}")]
     Unauthenticated {
         /// What is wrong.
@@ -367,6 +368,10 @@ impl Error {
             Wire::Unavailable => Self::Unavailable { message, may_have_been_done, retry_after },
             Wire::DeadlineExceeded => Self::DeadlineExceeded { message, may_have_been_done },
             Wire::PermissionDenied => Self::PermissionDenied { message },
+            // This refusal says nothing about earlier copies, and `Unauthenticated` would deny their effect.
+            Wire::Unauthenticated if may_have_been_done => {
+                Self::Unavailable { message, may_have_been_done, retry_after }
+            }
             Wire::Unauthenticated => Self::Unauthenticated { message },
             Wire::UnknownHandle => Self::UnknownHandle { message },
             Wire::NodeDeleted => Self::NodeDeleted { message },

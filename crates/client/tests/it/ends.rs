@@ -219,6 +219,25 @@ async fn one_replica_that_refuses_is_not_the_cell() {
     assert!(matches!(error, Error::Unauthenticated { .. }), "the cell's word in the end: {error}");
 }
 
+/// Guarantee S-6: a token expires between a write and its retry. The error must not deny that the write happened.
+#[tokio::test(start_paused = true)]
+async fn a_refused_retry_may_have_been_done() {
+    for refuses_the_stream in [true, false] {
+        let cell = Cell::start(1).await;
+        let client = cell.client().connect().await.unwrap();
+        let refusal = failure(Code::Unauthenticated, "the token has expired");
+        cell.behave(1, |replica| {
+            replica.acts.extend([Act::DoAndBreak, Act::Refuse(refusal.clone())]);
+            replica.opens.extend(refuses_the_stream.then_some(Open::Refuse(refusal)));
+        });
+        let error = client.counter("/c").increment(1).await.unwrap_err();
+        assert!(
+            error.may_have_been_done() && error.to_string().contains("the token has expired"),
+            "{error:?}"
+        );
+    }
+}
+
 /// A temporary refusal is tried again, and reported if it lasts.
 #[tokio::test(start_paused = true)]
 async fn a_refusal_that_may_pass_is_tried_again() {

@@ -131,7 +131,10 @@ impl Session {
     /// The cell will never serve this client, so the client does not try again.
     pub(super) fn refused_for_good(&mut self, failure: &v1::Failure, now: Instant) {
         let session = self.identity.id();
-        self.calls.fail_all(|uncertain| Error::from_failure(failure.clone(), uncertain));
+        self.calls.fail_all(|uncertain| match uncertain {
+            true => Error::SessionExpired { message: failure.message.clone(), may_have_been_done: true },
+            false => Error::from_failure(failure.clone(), false),
+        });
         self.watches.fail_all(&Error::from_failure(failure.clone(), false));
         self.forget_session(&failure.message, now);
         self.report_expired(session, &failure.message);
