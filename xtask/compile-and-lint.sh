@@ -6,7 +6,7 @@
 # takes longer than it saves. The simulator's tests are the exception, because they search through millions of orders.
 case " $* " in
 *\ crates/sim/tests/*) ;;
-*\ --test\ * | */benches/*) set -- "$@" -C opt-level=0 ;;
+*\ --test\ * | */benches/* | */scenario_driver.rs*) set -- "$@" -C opt-level=0 ;;
 esac
 
 # Clippy's driver is rustc with more lints. A separate `cargo clippy` would check every crate and dependency again.

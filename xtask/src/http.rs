@@ -21,7 +21,7 @@ pub(crate) fn post(address: &str, path: &str, body: &Value) -> Result<Value> {
     json(&call(address, "POST", path, &body.to_string())?)
 }
 
-fn call(address: &str, method: &str, path: &str, body: &str) -> Result<String> {
+pub(crate) fn call(address: &str, method: &str, path: &str, body: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).with_context(|| format!("cannot connect to {address}"))?;
     stream.set_read_timeout(Some(ANSWER_WITHIN))?;
     stream.set_write_timeout(Some(ANSWER_WITHIN))?;

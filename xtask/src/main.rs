@@ -14,7 +14,9 @@ mod monitoring;
 mod helm;
 mod dashboard;
 mod openapi;
+mod suite;
 mod conformance;
+mod clients;
 mod tidy;
 mod storm;
 mod test_output;
@@ -33,7 +35,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
 
   test                 run the checks, and print a summary
                          --quick  only the format, tidy, the alerts, the chart, clippy and the tests in Rust
-                         --full   also all seeds that once failed, each feature of the client, and wider searches
+                         --full   also all seeds that once failed, each feature of the client, installing the clients, and wider searches
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
@@ -44,8 +46,12 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --quick         without Kubernetes and Patroni, and with fewer random calls
                          --program PATH  test an existing program, instead of building one
                          --on-etcd       test etcd instead, to see whether a failure is Bramah's
+  clients              lint and test the Go and Python clients, and run the scenarios for all three clients
+                         --only PREFIX   go, python, scenarios, or a name in the summary; may be repeated
+                         --only install  install the committed clients from a git URL, and run their examples
+                         --program PATH  use an existing `bramah`, instead of building one
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
-                         --suite NAME files (the default), locks, http, or etcd for its protocol at both
+                         --suite NAME files (the default), locks, http, go for the Go clients, or etcd for its protocol at both
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated
                          --seconds S  duration of each measurement (10; with --quick 5)
@@ -124,6 +130,7 @@ fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         Some("monitoring") => monitoring::run(arguments),
         Some("helm") => helm::run(arguments),
         Some("conformance") => conformance::run(arguments),
+        Some("clients") => clients::run(arguments),
         Some("bench") => bench::run(arguments),
         Some("soak") => bench::soak::run(arguments),
         Some("storm") => storm::run(arguments),

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -109,6 +110,12 @@ impl Process {
         kill_process_group(pid, Signal::STOP).context("cannot suspend the process")
     }
 
+    /// Lets it continue after [`Process::suspend`].
+    pub(crate) fn resume(&self) -> Result<()> {
+        let pid = Pid::from_child(&lock(&self.child));
+        kill_process_group(pid, Signal::CONT).context("cannot resume the process")
+    }
+
     /// Whether it succeeded; `None` while it is running.
     pub(crate) fn succeeded(&self) -> io::Result<Option<bool>> {
         Ok(lock(&self.child).try_wait()?.map(|status| status.success()))
@@ -147,6 +154,23 @@ pub(crate) fn output(command: Command, log: &Path, limit: Duration) -> Result<St
     Ok(text?)
 }
 
+/// Reads lines in a separate thread, so that the caller can do other things meanwhile.
+pub(crate) fn lines_of(reader: impl Read + Send + 'static) -> Receiver<String> {
+    let (sender, receiver) = sync_channel(1_000);
+    thread::spawn(move || {
+        let mut reader = BufReader::new(reader);
+        let mut line = Vec::new();
+        while reader.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
+            let text = String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']).to_owned();
+            if sender.send(text).is_err() {
+                return;
+            }
+            line.clear();
+        }
+    });
+    receiver
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         end(&self.child);
@@ -177,8 +201,8 @@ fn end_group(group: u32) {
     }
 }
 
-/// The processes must end even after a panic in another thread.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Ignores poisoning, because processes must end even after a panic in another thread.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

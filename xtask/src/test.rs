@@ -1,10 +1,10 @@
 //! `cargo xtask test`: runs the checks, and prints a summary.
 
-use std::io::{BufRead, BufReader, Read, Write, pipe, stdout};
+use std::io::{Write, pipe, stdout};
 use std::num::NonZero;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Mutex, PoisonError};
 use std::thread::{self, available_parallelism};
 use std::time::{Duration, Instant};
@@ -13,9 +13,11 @@ use anyhow::{Context, Result, bail};
 use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
+use crate::suite::stores::Store;
+use crate::suite::tally::Tally;
 use crate::test_output::TestOutput;
 use crate::test_programs::{self, Build, TestProgram, has_component};
-use crate::{conformance, dashboard, features, helm, monitoring, openapi, storm, tidy, workspace};
+use crate::{clients, conformance, dashboard, features, helm, monitoring, openapi, storm, tidy, workspace};
 
 /// How long a step may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
@@ -107,7 +109,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         let binaries = workspace::target(&root)?.join("debug");
         let (bramah, simulator) = (binaries.join("bramah"), binaries.join("bramah-storm"));
         let real_time = Mutex::new(real_time_steps(&root, &build, &bramah, extent)?.into_iter());
-        let computing = Mutex::new(computing_steps(&root, &build, &simulator, extent)?.into_iter());
+        let computing = Mutex::new(computing_steps(&root, &build, &bramah, &simulator, extent)?.into_iter());
         thread::scope(|scope| {
             let mut workers = Vec::new();
             for _ in 0..REAL_TIME_STEPS {
@@ -155,8 +157,10 @@ fn real_time_steps<'a>(
         slow_step("openapi", extent, move || {
             optional("openapi", openapi::problems(root, bramah), openapi::NOT_INSTALLED)
         }),
-        slow_step("etcd3gw", extent, move || etcd_client(root, bramah)),
+        slow_step("etcd3gw", extent, move || tallied("etcd3gw", &conformance::fixed_share(root, bramah))),
     ]);
+    let installs = clients::INSTALLS.iter().filter(|_| extent == Extent::Full);
+    steps.extend(clients::TESTS.iter().chain(installs).map(|suite| client_step(root, bramah, suite, extent)));
     Ok(steps)
 }
 
@@ -164,10 +168,13 @@ fn real_time_steps<'a>(
 fn computing_steps<'a>(
     root: &'a Path,
     build: &'a Build,
+    bramah: &'a Path,
     simulator: &'a Path,
     extent: Extent,
 ) -> Result<Vec<Pending<'a>>> {
     let mut steps = vec![slow_step("storm", extent, move || the_storm(root, simulator, extent))];
+    // These come early, because they also compile and install what the clients' tests need.
+    steps.extend(clients::LINTS.iter().map(|suite| client_step(root, bramah, suite, extent)));
     for (name, module) in COMPUTING {
         let title = format!("{name} {}", module.trim_end_matches(':'));
         steps.push(tests(title.trim_end().to_owned(), build.program(name)?, vec![module], extent));
@@ -264,10 +271,13 @@ fn the_storm(root: &Path, simulator: &Path, extent: Extent) -> Outcome {
     }
 }
 
-/// The test suite of one client of etcd; `cargo xtask conformance` runs the others.
-fn etcd_client(root: &Path, program: &Path) -> Outcome {
-    let tally = conformance::fixed_share(root, program);
-    let named = |all: &[String]| all.iter().map(|one| format!("etcd3gw: {one}")).collect();
+fn client_step<'a>(root: &'a Path, bramah: &Path, suite: &'a clients::Suite, extent: Extent) -> Pending<'a> {
+    let store = Store::Bramah(bramah.to_owned());
+    slow_step(suite.name, extent, move || tallied(suite.name, &suite.tally(root, &store)))
+}
+
+fn tallied(name: &str, tally: &Tally) -> Outcome {
+    let named = |all: &[String]| all.iter().map(|one| format!("{name}: {one}")).collect();
     Outcome {
         passed: tally.passed,
         skipped: tally.left_out.len() as u64,
@@ -318,7 +328,7 @@ fn stream(mut command: Command, mut show: impl FnMut(&str) -> bool) -> Result<bo
     command.stdin(Stdio::null()).stderr(writer.try_clone()?).stdout(writer);
     let process = Process::spawn(command)?;
 
-    let lines = lines_of(reader);
+    let lines = processes::lines_of(reader);
     let mut quiet_since = Instant::now();
     loop {
         match lines.recv_timeout(Duration::from_secs(1)) {
@@ -340,23 +350,6 @@ fn stream(mut command: Command, mut show: impl FnMut(&str) -> bool) -> Result<bo
             }
         }
     }
-}
-
-/// Reads lines in a separate thread, so that the caller can do other things meanwhile.
-fn lines_of(reader: impl Read + Send + 'static) -> Receiver<String> {
-    let (sender, receiver) = sync_channel(1_000);
-    thread::spawn(move || {
-        let mut reader = BufReader::new(reader);
-        let mut line = Vec::new();
-        while reader.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
-            let text = String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']).to_owned();
-            if sender.send(text).is_err() {
-                return;
-            }
-            line.clear();
-        }
-    });
-    receiver
 }
 
 fn summary(steps: &[Step]) -> ExitCode {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::cell::Cell;
@@ -44,6 +44,8 @@ pub(super) enum Suite {
     Http,
     /// Keys through etcd's protocol, at both systems.
     Etcd,
+    /// Each system's own Go client.
+    Go,
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
@@ -91,6 +93,9 @@ pub(super) const LOADS: &[Load] = &[
     etcd_load("etcd_txn", "update", 256),
     etcd_load("etcd_watch", "watch", 1_000),
     etcd_load(ETCD_PACED, "write", 256),
+    Load { key: "go_write", suite: Suite::Go, ..WRITE_256 },
+    Load { key: "go_read", suite: Suite::Go, ..READ_256 },
+    Load { keys: "1000", suite: Suite::Go, ..load("go_cached", "cached-read", 1, true) },
 ];
 
 /// The results of a run.
@@ -167,6 +172,11 @@ pub(super) fn run(
         .args(["--keys", load.keys, "--value-bytes", VALUE_BYTES, "--counters", "1"])
         .args(rate.map(|rate| format!("--rate={rate:.0}")))
         .args(cell.client_flags());
+    report_of(command, cell, load, times)
+}
+
+/// Runs a generator, and parses its last line.
+pub(super) fn report_of(command: Command, cell: &Cell<'_>, load: Load, times: Times) -> Result<Value> {
     let limit = Duration::from_secs(times.seconds + times.warmup) + PREPARE_WITHIN;
     let text = processes::output(command, &cell.file("generator.log"), limit)
         .with_context(|| format!("the load generator failed on {} with {}", cell.name(), load.key))?;
@@ -175,6 +185,14 @@ pub(super) fn run(
 }
 
 fn read(raw: Value) -> Result<Measured> {
+    let mut measured = read_client_side(raw)?;
+    measured.server_cpu_us = measured.per_operation("server_cpu_seconds") * 1e6;
+    ensure!(!measured.server_cpu_us.is_nan(), "the load generator reported no server_cpu_seconds");
+    Ok(measured)
+}
+
+/// Leaves the CPU time of the servers as NaN.
+pub(super) fn read_client_side(raw: Value) -> Result<Measured> {
     let number = |pointer: &str| {
         let number = raw.pointer(pointer).and_then(Value::as_f64);
         number.with_context(|| format!("the load generator reported no {pointer}: {raw}"))
@@ -184,7 +202,7 @@ fn read(raw: Value) -> Result<Measured> {
         operations_per_second: number("/operations_per_second")?,
         p50_us: number("/latency_us/p50")?,
         p99_us: number("/latency_us/p99")?,
-        server_cpu_us: number("/server_cpu_seconds")? * 1e6 / operations,
+        server_cpu_us: f64::NAN,
         client_cpu_us: number("/generator_cpu_seconds")? * 1e6 / operations,
         errors: number("/errors")?,
         raw,

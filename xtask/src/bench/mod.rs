@@ -13,6 +13,7 @@ mod etcd;
 mod proxy;
 mod dns;
 mod http;
+mod go_client;
 mod costs;
 mod cache;
 mod sessions;
@@ -176,6 +177,7 @@ impl Plan {
             for load in &self.loads {
                 thread::sleep(PAUSE);
                 let measured = match load.suite {
+                    Suite::Go => go_client::measure(&cell, *load, self.times)?,
                     Suite::Http => http::measure(generator, &cell, *load, self.times)?,
                     _ => {
                         let rate = results.best_of_peer().filter(|_| name == OURS && load.key == ETCD_PACED);
@@ -204,8 +206,9 @@ fn read_suite(name: &str) -> Result<Suite> {
         "files" => Ok(Suite::Files),
         "locks" => Ok(Suite::Locks),
         "http" => Ok(Suite::Http),
+        "go" => Ok(Suite::Go),
         "etcd" => Ok(Suite::Etcd),
-        _ => bail!("{name:?} is not a suite; use files, locks, http, etcd, cache or sessions"),
+        _ => bail!("{name:?} is not a suite; use files, locks, http, go, etcd, cache or sessions"),
     }
 }
 

@@ -114,7 +114,6 @@ impl Results {
         let rate = both(|measured| measured.operations_per_second)?;
         let p50 = both(|measured| measured.p50_us / 1_000.0)?;
         let p99 = both(|measured| measured.p99_us / 1_000.0)?;
-        let server = both(|measured| measured.server_cpu_us)?;
         let client = both(|measured| measured.client_cpu_us)?;
         let ratio = self.ratio(key)?;
         let each = |pick: fn(&Measured) -> f64, digits: usize| {
@@ -122,10 +121,11 @@ impl Results {
                 |value: f64| if value.is_nan() { "-".to_owned() } else { format!("{value:.digits$}") };
             both(pick).map(|(theirs, ours)| format!("{:>7} {:>7}", column(theirs), column(ours)))
         };
+        let server = each(|measured| measured.server_cpu_us, 1)?;
         let (busiest, wake_ups) = (each(Measured::busiest_thread_us, 1)?, each(Measured::wake_ups, 2)?);
         Some(format!(
-            "{key:<13} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {:>7.1} {:>7.1} {:>7.1} {:>7.1}   {busiest} {wake_ups}",
-            rate.0, rate.1, p50.0, p50.1, p99.0, p99.1, server.0, server.1, client.0, client.1
+            "{key:<13} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {server} {:>7.1} {:>7.1}   {busiest} {wake_ups}",
+            rate.0, rate.1, p50.0, p50.1, p99.0, p99.1, client.0, client.1
         ))
     }
 

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::control_plane::ControlPlane;
 use super::kubelet::{Kubelet, Pods, is_stopping, serves};
-use super::programs::{isolated, within};
-use super::setting::{Setting, command, on_path};
-use super::tally::{Missing, Tally};
 use crate::helm::{self, CHART, MANIFEST};
+use crate::suite::programs::{isolated, within};
+use crate::suite::setting::{Setting, command, on_path};
+use crate::suite::tally::{Missing, Tally};
 use crate::{go_programs, http, processes};
 
 /// Each controller has its own account, as in real clusters. The controllers for nodes would remove the pods.

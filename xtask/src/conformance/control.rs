@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::programs::{self, isolated, read, within};
-use super::setting::Setting;
 use crate::go_programs;
 use crate::processes::{Output, Process};
+use crate::suite::programs::{self, isolated, read, within};
+use crate::suite::setting::Setting;
 
 const LIMIT: Duration = Duration::from_secs(5 * 60);
 

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::programs::{isolated, port, within};
-use super::setting::{Setting, command, on_path};
 use crate::go_programs;
 use crate::http;
 use crate::ports::free_addresses;
 use crate::processes::{self, Output, Process};
+use crate::suite::programs::{isolated, port, within};
+use crate::suite::setting::{Setting, command, on_path};
 
 /// What simulated nodes and pods do, below `kustomize/stage` in the sources of kwok.
 const STAGES: [&str; 4] = [

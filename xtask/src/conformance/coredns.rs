@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::programs::{self, isolated, port, within};
-use super::setting::{Setting, on_path};
-use super::tally::{Missing, Tally};
 use crate::http;
 use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
+use crate::suite::programs::{self, isolated, port, within};
+use crate::suite::setting::{Setting, on_path};
+use crate::suite::tally::{Missing, Tally};
 
 /// `/skydns/test/shop/web` in base64, and two values for it: `{"host":"192.0.2.1"}` and `{"host":"192.0.2.2"}`.
 const KEY: &str = "L3NreWRucy90ZXN0L3Nob3Avd2Vi";

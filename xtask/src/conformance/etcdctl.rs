@@ -4,11 +4,11 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::control::{Control, Running, contains};
-use super::programs::{read, within};
-use super::setting::Setting;
-use super::stores::Cluster;
-use super::tally::{LeftOut, Tally};
 use crate::ports::free_addresses;
+use crate::suite::programs::{read, within};
+use crate::suite::setting::Setting;
+use crate::suite::stores::Cluster;
+use crate::suite::tally::{LeftOut, Tally};
 
 const LEFT_OUT: LeftOut = &[
     ("member promote", "needs a new member that runs, which Bramah and etcd start in different ways"),

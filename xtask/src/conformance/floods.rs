@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::programs::{self, isolated};
-use super::setting::Setting;
-use super::stores::Cluster;
-use super::tally::Tally;
 use crate::go_programs;
+use crate::suite::programs::{self, isolated};
+use crate::suite::setting::Setting;
+use crate::suite::stores::Cluster;
+use crate::suite::tally::Tally;
 
 const LIMIT: Duration = Duration::from_secs(25 * 60);
 

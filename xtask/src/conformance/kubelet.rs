@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::control_plane::{ControlPlane, is_ready};
-use super::programs::within;
-use super::setting::{Setting, command};
 use crate::http;
+use crate::suite::programs::within;
+use crate::suite::setting::{Setting, command};
 
 /// Pods by their names.
 pub(super) type Pods = BTreeMap<String, Value>;

@@ -9,12 +9,12 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::control_plane::{ControlPlane, is_ready};
-use super::programs::{read, within};
-use super::setting::Setting;
-use super::stores::Cluster;
-use super::tally::Tally;
 use crate::http;
 use crate::processes::{Output, Process};
+use crate::suite::programs::{read, within};
+use crate::suite::setting::Setting;
+use crate::suite::stores::Cluster;
+use crate::suite::tally::Tally;
 
 const NODES: usize = 50;
 

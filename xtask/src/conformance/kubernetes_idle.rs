@@ -11,10 +11,10 @@ use anyhow::{Context, Result};
 use rustix::param::clock_ticks_per_second;
 
 use super::control_plane::ControlPlane;
-use super::setting::Setting;
-use super::stores::{Cluster, Store};
-use super::tally::Tally;
 use crate::http;
+use crate::suite::setting::Setting;
+use crate::suite::stores::{Cluster, Store};
+use crate::suite::tally::Tally;
 
 /// Each renews its lease every 10 s.
 const NODES: usize = 1_000;

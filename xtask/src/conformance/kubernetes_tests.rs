@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::programs::{self, isolated, new_folder};
-use super::setting::{Setting, command};
-use super::stores::Member;
-use super::tally::Tally;
 use crate::go_programs;
+use crate::suite::programs::{self, isolated, new_folder};
+use crate::suite::setting::{Setting, command};
+use crate::suite::stores::Member;
+use crate::suite::tally::Tally;
 
 const LIMIT: Duration = Duration::from_secs(60 * 60);
 
@@ -75,7 +75,7 @@ pub(super) fn storage(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let with_store = with_store?;
     for (package, tests) in [("etcd3", vec![".*"]), ("cacher", test_names(&with_store))] {
         let mut test = isolated(build(&module, &format!("./storage/{package}"))?, &setting.folder);
-        let one = [Member { clients: "{clients}".to_owned(), peers: "{peers}".to_owned() }];
+        let one = [Member::new("{clients}", "{peers}")];
         let arguments = setting.store.arguments(&one, 0);
         test.env("STORE_PROGRAM", setting.store.program());
         test.env("STORE_ARGUMENTS", format!("{arguments} {} {{progress}}", setting.store.progress_option()));

@@ -1,9 +1,5 @@
 //! `cargo xtask conformance`: lets programs that were written for etcd, and their tests, use Bramah.
 
-mod tally;
-mod programs;
-mod stores;
-mod setting;
 mod side_by_side;
 mod control;
 mod etcdctl;
@@ -23,24 +19,19 @@ mod floods;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 
-use self::setting::Setting;
-use self::stores::Store;
-use self::tally::Missing;
-pub(crate) use self::tally::Tally;
-use crate::processes::{self, Process};
-use crate::{go_programs, workspace};
-
-const BUILD_WITHIN: Duration = Duration::from_secs(60 * 60);
+use crate::suite::stores::Store;
+use crate::suite::tally::Tally;
+use crate::{go_programs, processes, suite, workspace};
 
 struct Suite {
     name: &'static str,
-    run: fn(&Setting, &mut Tally) -> Result<()>,
+    run: suite::Checks,
     cost: Cost,
 }
 
@@ -90,8 +81,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let store = match (program, on_etcd) {
         (Some(_), true) => bail!("--on-etcd takes no --program"),
         (None, true) => Store::Etcd(go_programs::etcd(&root)?.join("etcd")),
-        (Some(program), false) => bramah(&program)?,
-        (None, false) => build(&root)?,
+        (program, false) => suite::bramah(&root, program)?,
     };
 
     let mut results = Vec::new();
@@ -108,7 +98,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         };
         results.push((suite.name, tally, began.elapsed()));
     }
-    Ok(summary(&results))
+    Ok(suite::summary(&results))
 }
 
 /// The share of `cargo xtask test`: it needs only Python, and takes less than a minute.
@@ -123,67 +113,8 @@ fn named(name: &str) -> Result<&'static str> {
         .with_context(|| format!("{name:?} is not one of the suites: {}", Vec::from_iter(names()).join(", ")))
 }
 
-fn bramah(program: &Path) -> Result<Store> {
-    Ok(Store::Bramah(
-        program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?,
-    ))
-}
-
-/// Builds it as for the tests, with assertions.
-fn build(root: &Path) -> Result<Store> {
-    let cargo = workspace::cargo(root, &["build", "--package", "bramah", "--bin", "bramah"]);
-    if !Process::spawn(cargo)?.wait(BUILD_WITHIN)? {
-        bail!("bramah does not build (see above)");
-    }
-    bramah(&workspace::target(root)?.join("debug").join("bramah"))
-}
-
 impl Suite {
     fn tally(&self, root: &Path, store: &Store, quick: bool) -> Tally {
-        let mut tally = Tally::default();
-        let ran = workspace::target(root).and_then(|target| {
-            let folder = target.join("conformance").join(self.name);
-            programs::new_folder(&folder)?;
-            let setting = Setting { root: root.to_owned(), store: store.clone(), folder, quick };
-            let ran = (self.run)(&setting, &mut tally);
-            if !tally.failures.is_empty() {
-                println!("{}: the logs are in {}", self.name, setting.folder.display());
-            }
-            ran
-        });
-        match ran {
-            Err(error) if error.is::<Missing>() => tally.left_out.push(format!("{error:#}")),
-            Err(error) => tally.failures.push(format!("{error:#}")),
-            Ok(()) if tally.passed == 0 => tally.failures.push("no test passed".to_owned()),
-            Ok(()) => {}
-        }
-        tally
+        suite::run(root, &format!("conformance/{}", self.name), store, quick, self.run)
     }
-}
-
-fn summary(results: &[(&str, Tally, Duration)]) -> ExitCode {
-    let counts = |passed, failed, left_out| format!("{passed} passed, {failed} failed, {left_out} left out");
-    let (mut passed, mut failed, mut left_out) = (0, 0, 0);
-    println!("\n==> summary");
-    for (name, tally, took) in results {
-        let line = counts(tally.passed, tally.failures.len(), tally.left_out.len());
-        println!("{name:<23} {line:<40} {:>6.1} s", took.as_secs_f64());
-        passed += tally.passed;
-        failed += tally.failures.len();
-        left_out += tally.left_out.len();
-    }
-    let list = |title: &str, pick: fn(&Tally) -> &Vec<String>| {
-        let all = results.iter().flat_map(|(name, tally, _)| pick(tally).iter().map(move |one| (name, one)));
-        for (index, (name, one)) in all.enumerate() {
-            if index == 0 {
-                println!("\n{title}:");
-            }
-            println!("  {name}: {one}");
-        }
-    };
-    list("Figures", |tally| &tally.notes);
-    list("Left out", |tally| &tally.left_out);
-    list("Failed", |tally| &tally.failures);
-    println!("\n{}", counts(passed, failed, left_out));
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -3,10 +3,10 @@
 use anyhow::{Context, Result, ensure};
 
 use super::control::{Control, contains};
-use super::programs::isolated;
-use super::setting::Setting;
-use super::stores::{Cluster, Store};
-use super::tally::Tally;
+use crate::suite::programs::isolated;
+use crate::suite::setting::Setting;
+use crate::suite::stores::{Cluster, Store};
+use crate::suite::tally::Tally;
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let etcd = setting.etcd()?;

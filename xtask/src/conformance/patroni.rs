@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use super::programs::{self, isolated, port, within};
-use super::setting::Setting;
-use super::stores::Cluster;
-use super::tally::{Missing, Tally};
 use crate::http;
 use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
+use crate::suite::programs::{self, isolated, port, within};
+use crate::suite::setting::Setting;
+use crate::suite::stores::Cluster;
+use crate::suite::tally::{Missing, Tally};
 
 /// The shortest time that Patroni accepts for the lease of a primary.
 const TTL: u64 = 20;

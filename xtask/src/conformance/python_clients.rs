@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::programs::{self, isolated, port, read};
-use super::setting::{Setting, command};
-use super::stores::Cluster;
-use super::tally::{LeftOut, Tally};
 use crate::go_programs;
+use crate::suite::programs::{self, isolated, port, read};
+use crate::suite::setting::{Setting, command};
+use crate::suite::stores::Cluster;
+use crate::suite::tally::{LeftOut, Tally};
 
 const LIMIT: Duration = Duration::from_secs(20 * 60);
 

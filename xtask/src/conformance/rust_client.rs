@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::programs::{self, new_folder};
-use super::setting::{INSTALL_WITHIN, Setting, command, on_path};
-use super::stores::{Cluster, Store};
-use super::tally::{LeftOut, Tally};
 use crate::http;
+use crate::suite::programs::{self, new_folder};
+use crate::suite::setting::{INSTALL_WITHIN, Setting, command, on_path};
+use crate::suite::stores::{Cluster, Store};
+use crate::suite::tally::{LeftOut, Tally};
 use crate::workspace;
 
 const VERSION: &str = "0.21.1";

@@ -6,12 +6,12 @@ use anyhow::{Result, bail, ensure};
 
 use super::control::Control;
 use super::etcdctl::{KEYS, Script, play};
-use super::programs::{self, isolated, within};
-use super::setting::Setting;
-use super::stores::{Member, Store};
-use super::tally::{Missing, Tally};
 use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
+use crate::suite::programs::{self, isolated, within};
+use crate::suite::setting::Setting;
+use crate::suite::stores::{Member, Store};
+use crate::suite::tally::{Missing, Tally};
 
 const ENABLE_AUTH: Script = &[
     ("user add root --no-password", "User root created"),
@@ -58,8 +58,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         ensure!(made.succeeded, "{}", made.text);
     }
     let addresses = free_addresses(2)?;
-    let server =
-        setting.store.arguments(&[Member { clients: addresses[0].clone(), peers: addresses[1].clone() }], 0);
+    let server = setting.store.arguments(&[Member::new(&addresses[0], &addresses[1])], 0);
     let server = bramah(&format!("{server} --tls-cert 127.0.0.1.pem --tls-ca ca.pem --require-identity"));
     let _replica = Process::start(server, &setting.folder.join("replica.log"), Output::Log)?;
 

@@ -6,6 +6,7 @@ mod guarantees;
 mod rust_code;
 mod modules;
 mod published;
+mod snippets;
 mod sources;
 mod words;
 
@@ -18,7 +19,8 @@ use anyhow::{Context, Result};
 use crate::{no_more, workspace};
 
 /// Folders that are not checked. In a work tree, `.git` is a file.
-const SKIPPED: &[&str] = &["node_modules", ".git", "target"];
+const SKIPPED: &[&str] =
+    &["node_modules", ".git", "target", ".venv", ".mypy_cache", ".pytest_cache", ".ruff_cache"];
 
 /// Generated Rust code, which is not checked.
 const GENERATED: &str = "/src/generated/";
@@ -56,6 +58,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     problems.extend(modules::problems(&files));
     problems.extend(formats::problems(&files));
     problems.extend(guarantees::problems(&files));
+    problems.extend(snippets::problems(&files));
     problems.extend(sources::unused_allowances(&files));
     Ok(problems)
 }

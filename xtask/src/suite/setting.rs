@@ -13,34 +13,34 @@ use super::tally::Missing;
 use crate::go_programs;
 use crate::processes::output;
 
-pub(super) const INSTALL_WITHIN: Duration = Duration::from_secs(30 * 60);
+pub(crate) const INSTALL_WITHIN: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Clone)]
-pub(super) struct Setting {
-    pub(super) root: PathBuf,
+pub(crate) struct Setting {
+    pub(crate) root: PathBuf,
     /// What is tested.
-    pub(super) store: Store,
+    pub(crate) store: Store,
     /// An empty folder for this suite, which keeps its logs.
-    pub(super) folder: PathBuf,
-    pub(super) quick: bool,
+    pub(crate) folder: PathBuf,
+    pub(crate) quick: bool,
 }
 
 impl Setting {
-    pub(super) fn cluster(&self, size: usize) -> Result<Cluster> {
+    pub(crate) fn cluster(&self, size: usize) -> Result<Cluster> {
         Cluster::start(&self.store, &self.folder.join("store"), size)
     }
 
     /// A file or folder in `tests/conformance`.
-    pub(super) fn source(&self, name: &str) -> PathBuf {
+    pub(crate) fn source(&self, name: &str) -> PathBuf {
         self.root.join("tests/conformance").join(name)
     }
 
-    pub(super) fn cache(&self) -> Result<PathBuf> {
+    pub(crate) fn cache(&self) -> Result<PathBuf> {
         go_programs::cache(&self.root)
     }
 
     /// Calls a function of `go_programs`.
-    pub(super) fn with_go(&self, install: fn(&Path) -> Result<PathBuf>) -> Result<PathBuf> {
+    pub(crate) fn with_go(&self, install: fn(&Path) -> Result<PathBuf>) -> Result<PathBuf> {
         if !go_programs::has_go() {
             bail!(Missing(go_programs::NOT_INSTALLED.to_owned()));
         }
@@ -48,27 +48,31 @@ impl Setting {
     }
 
     /// The real etcd, to compare with.
-    pub(super) fn etcd(&self) -> Result<Store> {
+    pub(crate) fn etcd(&self) -> Result<Store> {
         Ok(Store::Etcd(self.with_go(go_programs::etcd)?.join("etcd")))
     }
 
     /// Runs a command that installs something, and returns its output.
-    pub(super) fn install(&self, command: Command) -> Result<String> {
+    pub(crate) fn install(&self, command: Command) -> Result<String> {
         let log = self.folder.join("install.log");
         fs::write(&log, "")?;
         output(command, &log, INSTALL_WITHIN)
     }
 
     /// Returns the interpreter of a virtual environment with the packages of `python/NAME.txt`.
-    pub(super) fn python(&self, name: &str) -> Result<PathBuf> {
+    pub(crate) fn python(&self, name: &str) -> Result<PathBuf> {
+        self.python_with(name, &self.source(&format!("python/{name}.txt")))
+    }
+
+    /// The same with any requirements file.
+    pub(crate) fn python_with(&self, name: &str, requirements: &Path) -> Result<PathBuf> {
         let script = "import ensurepip, sys, venv; print(sys.version); sys.exit(sys.version_info < (3, 11))";
         let Ok(version) = self.install(command("python3", &["-c", script])) else {
             bail!(Missing(
                 "needs `python3` 3.11 or newer with its module venv (Debian: python3-venv)".to_owned()
             ));
         };
-        let requirements = self.source(&format!("python/{name}.txt"));
-        let wanted = version + &fs::read_to_string(&requirements)?;
+        let wanted = version + &fs::read_to_string(requirements)?;
         // All checkouts share the cache, and none may clear an environment that another one installs or uses.
         let mut hasher = DefaultHasher::new();
         hasher.write(wanted.as_bytes());
@@ -82,7 +86,7 @@ impl Setting {
             create.arg(&venv);
             self.install(create)?;
             let mut pip = command(&python, &["-m", "pip", "install", "--no-compile", "--requirement"]);
-            pip.arg(&requirements);
+            pip.arg(requirements);
             self.install(pip).context("pip failed")?;
             fs::write(installed, wanted)?;
         }
@@ -90,7 +94,7 @@ impl Setting {
     }
 
     /// Returns what `find` finds. If that is nothing, root installs a Debian package first.
-    pub(super) fn debian(&self, package: &str, find: impl Fn() -> Option<PathBuf>) -> Result<PathBuf> {
+    pub(crate) fn debian(&self, package: &str, find: impl Fn() -> Option<PathBuf>) -> Result<PathBuf> {
         if find().is_none() && rustix::process::geteuid().is_root() && on_path("apt-get").is_some() {
             eprintln!("xtask: installing {package}");
             for arguments in [&["update"][..], &["install", "--yes", "--no-install-recommends", package]] {
@@ -104,13 +108,13 @@ impl Setting {
 }
 
 /// A command with the variables of the user, which may say where packages come from.
-pub(super) fn command(program: impl AsRef<Path>, arguments: &[&str]) -> Command {
+pub(crate) fn command(program: impl AsRef<Path>, arguments: &[&str]) -> Command {
     let mut command = Command::new(program.as_ref());
     command.args(arguments);
     command
 }
 
-pub(super) fn on_path(program: &str) -> Option<PathBuf> {
+pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
     std::env::split_paths(&folders).map(|folder| folder.join(program)).find(|path| path.is_file())
 }

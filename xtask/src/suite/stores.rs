@@ -13,33 +13,41 @@ use crate::processes::{Output, Process};
 
 /// A program that serves etcd's protocol.
 #[derive(Debug, Clone)]
-pub(super) enum Store {
+pub(crate) enum Store {
     Bramah(PathBuf),
     Etcd(PathBuf),
 }
 
 #[derive(Debug)]
-pub(super) struct Member {
-    pub(super) clients: String,
-    pub(super) peers: String,
+pub(crate) struct Member {
+    pub(crate) clients: String,
+    pub(crate) peers: String,
+    /// The client address that Bramah reports.
+    pub(crate) advertised: String,
+}
+
+impl Member {
+    pub(crate) fn new(clients: &str, peers: &str) -> Self {
+        Member { clients: clients.to_owned(), peers: peers.to_owned(), advertised: clients.to_owned() }
+    }
 }
 
 impl Store {
-    pub(super) fn program(&self) -> &Path {
+    pub(crate) fn program(&self) -> &Path {
         let (Store::Bramah(program) | Store::Etcd(program)) = self;
         program
     }
 
     /// The arguments that start or restart a member. They contain no spaces.
-    pub(super) fn arguments(&self, members: &[Member], index: usize) -> String {
-        let (Member { clients, peers }, number) = (&members[index], index + 1);
+    pub(crate) fn arguments(&self, members: &[Member], index: usize) -> String {
+        let (Member { clients, peers, .. }, number) = (&members[index], index + 1);
         let all =
             |name: fn((usize, &Member)) -> String| Vec::from_iter((1..).zip(members).map(name)).join(",");
         match self {
             Store::Bramah(_) => format!(
                 "server --cell conformance --bootstrap --replica {number} --data data-{number} \
                  --clients-listen {clients} --peers-listen {peers} --members {}",
-                all(|(number, member)| format!("{number}={}/{}", member.peers, member.clients))
+                all(|(number, member)| format!("{number}={}/{}", member.peers, member.advertised))
             ),
             Store::Etcd(_) => format!(
                 "--name m{number} --data-dir data-{number} --log-level warn \
@@ -52,7 +60,7 @@ impl Store {
     }
 
     /// The option that says how often an idle watch hears of progress.
-    pub(super) fn progress_option(&self) -> &'static str {
+    pub(crate) fn progress_option(&self) -> &'static str {
         match self {
             Store::Bramah(_) => "--etcd-progress-interval",
             Store::Etcd(_) => "--watch-progress-notify-interval",
@@ -61,26 +69,25 @@ impl Store {
 }
 
 /// Running members. Dropping it ends them and removes their data; their logs stay.
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     store: Store,
     folder: PathBuf,
     options: String,
-    pub(super) members: Vec<Member>,
+    pub(crate) members: Vec<Member>,
     processes: Vec<Option<Process>>,
 }
 
 impl Cluster {
     /// Starts a new cluster with default settings, and waits until it serves.
-    pub(super) fn start(store: &Store, folder: &Path, size: usize) -> Result<Self> {
+    pub(crate) fn start(store: &Store, folder: &Path, size: usize) -> Result<Self> {
         Self::new(store, folder, size, "")?.started()
     }
 
     /// Chooses the addresses. Member N finds its data in `data-N` below `folder`.
-    pub(super) fn new(store: &Store, folder: &Path, size: usize, options: &str) -> Result<Self> {
+    pub(crate) fn new(store: &Store, folder: &Path, size: usize, options: &str) -> Result<Self> {
         fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let addresses = free_addresses(2 * size)?;
-        let members =
-            addresses.chunks(2).map(|two| Member { clients: two[0].clone(), peers: two[1].clone() });
+        let members = addresses.chunks(2).map(|two| Member::new(&two[0], &two[1]));
         Ok(Cluster {
             store: store.clone(),
             folder: folder.to_owned(),
@@ -90,13 +97,13 @@ impl Cluster {
         })
     }
 
-    pub(super) fn started(mut self) -> Result<Self> {
+    pub(crate) fn started(mut self) -> Result<Self> {
         self.revive()?;
         Ok(self)
     }
 
     /// Starts the members that do not run, and waits until all serve.
-    pub(super) fn revive(&mut self) -> Result<()> {
+    pub(crate) fn revive(&mut self) -> Result<()> {
         for (index, process) in self.processes.iter_mut().enumerate().filter(|(_, process)| process.is_none())
         {
             let mut command = isolated(self.store.program(), &self.folder);
@@ -114,7 +121,7 @@ impl Cluster {
             .with_context(|| format!("the store does not serve: see the logs in {}", self.folder.display()))?
     }
 
-    pub(super) fn all_alive(&self) -> Result<()> {
+    pub(crate) fn all_alive(&self) -> Result<()> {
         for (index, process) in self.running() {
             ensure!(
                 process.is_alive()?,
@@ -126,32 +133,32 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
+    pub(crate) fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
         self.processes.iter().enumerate().filter_map(|(index, process)| Some((index, process.as_ref()?)))
     }
 
-    pub(super) fn address(&self, index: usize) -> &str {
+    pub(crate) fn address(&self, index: usize) -> &str {
         &self.members[index].clients
     }
 
     /// The URLs for clients, separated by commas.
-    pub(super) fn urls(&self) -> String {
+    pub(crate) fn urls(&self) -> String {
         Vec::from_iter(self.members.iter().map(|member| format!("http://{}", member.clients))).join(",")
     }
 
-    pub(super) fn status(&self, index: usize) -> Result<Value> {
+    pub(crate) fn status(&self, index: usize) -> Result<Value> {
         http::post(self.address(index), "/v3/maintenance/status", &json!({}))
     }
 
     /// The newest revision, by a linearizable read.
-    pub(super) fn revision(&self, index: usize) -> Result<u64> {
+    pub(crate) fn revision(&self, index: usize) -> Result<u64> {
         let answer = http::post(self.address(index), "/v3/kv/range", &json!({ "key": "AA==" }))?;
         let revision = answer["header"]["revision"].as_str().and_then(|revision| revision.parse().ok());
         revision.with_context(|| format!("no revision in {answer}"))
     }
 
     /// HashKV, and the revision of the last compaction.
-    pub(super) fn hash(&self, index: usize, revision: u64) -> Result<(Value, Value)> {
+    pub(crate) fn hash(&self, index: usize, revision: u64) -> Result<(Value, Value)> {
         let answer =
             http::post(self.address(index), "/v3/maintenance/hashkv", &json!({ "revision": revision }))?;
         ensure!(answer["hash"].is_number(), "no hash in {answer}");
@@ -159,7 +166,7 @@ impl Cluster {
     }
 
     /// Checks that all members hold the same history. It asks again if a compaction comes between.
-    pub(super) fn same_history(&self) -> Result<()> {
+    pub(crate) fn same_history(&self) -> Result<()> {
         within(30, || {
             let revision = self.revision(0)?;
             let hashes =
@@ -170,7 +177,7 @@ impl Cluster {
         })
     }
 
-    pub(super) fn leader(&self) -> Result<usize> {
+    pub(crate) fn leader(&self) -> Result<usize> {
         let leads =
             |status: Value| status["leader"].is_string() && status["leader"] == status["header"]["member_id"];
         within(60, || {
@@ -180,7 +187,7 @@ impl Cluster {
     }
 
     /// Kills the leader with SIGKILL.
-    pub(super) fn kill_leader(&mut self) -> Result<()> {
+    pub(crate) fn kill_leader(&mut self) -> Result<()> {
         self.all_alive()?;
         let leader = self.leader()?;
         self.processes[leader] = None;

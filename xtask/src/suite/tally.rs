@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::Result;
 
 /// Tests that are not run, each with the reason.
-pub(super) type LeftOut = &'static [(&'static str, &'static str)];
+pub(crate) type LeftOut = &'static [(&'static str, &'static str)];
 
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
@@ -14,12 +14,12 @@ pub(crate) struct Tally {
     pub(crate) failures: Vec<String>,
     pub(crate) left_out: Vec<String>,
     /// Figures that are worth reading.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Tally {
     /// Counts a check on which no later one depends.
-    pub(super) fn check(&mut self, name: &str, result: Result<()>) {
+    pub(crate) fn check(&mut self, name: &str, result: Result<()>) {
         match result {
             Ok(()) => self.passed += 1,
             Err(error) => self.failures.push(format!("{name}: {error:#}")),
@@ -27,7 +27,7 @@ impl Tally {
     }
 
     /// Runs a step of a story, which cannot go on if it fails.
-    pub(super) fn step<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(crate) fn step<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
         let began = Instant::now();
         let result = step().map_err(|error| error.context(name.to_owned()))?;
         println!("{:>6.1} s  {name}", began.elapsed().as_secs_f64());
@@ -35,12 +35,12 @@ impl Tally {
         Ok(result)
     }
 
-    pub(super) fn leave_out(&mut self, tests: LeftOut) {
+    pub(crate) fn leave_out(&mut self, tests: LeftOut) {
         self.left_out.extend(tests.iter().map(|(test, reason)| format!("{test}: {reason}")));
     }
 
     /// Counts the lines that begin with PASS, FAIL, SKIP or NOTE, as the programs in `tests/conformance` print them.
-    pub(super) fn read(&mut self, prefix: &str, output: &str) {
+    pub(crate) fn read(&mut self, prefix: &str, output: &str) {
         for (word, rest) in output.lines().filter_map(|line| line.split_once(' ')) {
             match word {
                 "PASS" => self.passed += 1,
@@ -55,7 +55,7 @@ impl Tally {
 
 /// The error of a suite that this machine cannot run. It is left out, and does not fail.
 #[derive(Debug)]
-pub(super) struct Missing(pub(super) String);
+pub(crate) struct Missing(pub(crate) String);
 
 impl Display for Missing {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

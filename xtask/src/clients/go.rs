@@ -1,0 +1,154 @@
+//! Lints, tests and installs the Go client, and builds its driver.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::checks::{self, last_lines, succeed};
+use crate::suite::programs::isolated;
+use crate::suite::setting::{Setting, command, on_path};
+use crate::suite::tally::Tally;
+
+fn module(setting: &Setting) -> Result<PathBuf> {
+    setting.with_go(|root| Ok(root.join("clients/go")))
+}
+
+/// Every tool uses the race detector's build, so that the dependencies are compiled only once.
+fn tool(setting: &Setting, program: impl AsRef<Path>, arguments: &[&str]) -> Result<Command> {
+    let mut tool = command(program, arguments);
+    let flags = format!("{} -race -buildvcs=false", env::var("GOFLAGS").unwrap_or_default());
+    tool.current_dir(module(setting)?).env("GOFLAGS", flags);
+    Ok(tool)
+}
+
+pub(super) fn lint(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let goroot = setting.install(tool(setting, "go", &["env", "GOROOT"])?)?;
+    let unformatted =
+        succeed(setting, "gofmt", tool(setting, Path::new(goroot.trim()).join("bin/gofmt"), &["-l", "."])?);
+    tally.check(
+        "format",
+        unformatted.and_then(|files| {
+            ensure!(files.is_empty(), "run `gofmt -w` on:\n{files}");
+            Ok(())
+        }),
+    );
+    tally.check("lint", succeed(setting, "vet", tool(setting, "go", &["vet", "./..."])?).map(drop));
+    tally.check(
+        "lint",
+        succeed(setting, "staticcheck", tool(setting, staticcheck(setting)?, &["./..."])?).map(drop),
+    );
+    Ok(())
+}
+
+/// An installed staticcheck saves building the one that `tools/go.mod` names.
+fn staticcheck(setting: &Setting) -> Result<PathBuf> {
+    if let Some(installed) = on_path("staticcheck") {
+        return Ok(installed);
+    }
+    let mut build = command("go", &["build", "-o"]);
+    build
+        .arg(&setting.folder)
+        .arg("honnef.co/go/tools/cmd/staticcheck")
+        .current_dir(module(setting)?.join("tools"));
+    setting.install(build)?;
+    Ok(setting.folder.join("staticcheck"))
+}
+
+pub(super) fn test(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let ended = checks::run(
+        setting,
+        "test",
+        tool(setting, "go", &["test", "-json", "-vet=off", "-count=1", "./..."])?,
+    )?;
+    count(&ended.text, tally);
+    ensure!(ended.succeeded || !tally.failures.is_empty(), "go test failed:\n{}", last_lines(&ended.text));
+    Ok(())
+}
+
+/// Counts the output of `go test -json`. A subtest counts only if it did not pass.
+fn count(output: &str, tally: &mut Tally) {
+    let mut printed: BTreeMap<String, String> = BTreeMap::new();
+    for event in output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        let field = |name: &str| event[name].as_str().unwrap_or_default();
+        let test = field("Test");
+        let name = format!("{}{} {test}", field("Package"), field("ImportPath"));
+        let text = printed.entry(name.clone()).or_default();
+        text.push_str(field("Output"));
+        match field("Action") {
+            "pass" if !test.is_empty() && !test.contains('/') => tally.passed += 1,
+            "skip" if !test.is_empty() => tally.left_out.push(format!("{name}:\n{}", last_lines(text))),
+            "fail" | "build-fail" => tally.failures.push(format!("{name}:\n{}", last_lines(text))),
+            _ => {}
+        }
+    }
+}
+
+/// Builds the driver with these build tags, and returns its path.
+pub(super) fn driver(setting: &Setting, tags: &str) -> Result<PathBuf> {
+    let path = setting.folder.join(format!("go-driver{tags}"));
+    let mut build = tool(setting, "go", &["build", "-ldflags=-w", "-tags", tags, "-o"])?;
+    build.arg(&path).arg("./internal/driver");
+    succeed(setting, "go-build", build)?;
+    Ok(path)
+}
+
+pub(super) fn install(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let manifest = fs::read_to_string(module(setting)?.join("go.mod"))?;
+    let name =
+        manifest.lines().find_map(|line| line.strip_prefix("module ")).context("go.mod names no module")?;
+    tally.check(
+        "example",
+        checks::run_installed(setting, "go", |folder| build_example(setting, name, folder)),
+    );
+    Ok(())
+}
+
+/// Go fetches only from host names, so git is told that a reserved name stands for the clone.
+fn build_example(setting: &Setting, module: &str, folder: &Path) -> Result<Command> {
+    let application = folder.join("application");
+    fs::create_dir(&application)?;
+    fs::copy(folder.join("bramah/clients/go/examples/counter/main.go"), application.join("main.go"))?;
+    let mut head = command("git", &["rev-parse", "HEAD"]);
+    head.current_dir(folder.join("bramah"));
+    let replace =
+        format!("mod edit -replace {module}=git.example/bramah.git/clients/go@{}", setting.install(head)?);
+    for line in ["mod init application", &replace, "mod tidy", "build"] {
+        let mut go = command("go", &Vec::from_iter(line.split_whitespace()));
+        go.current_dir(&application).envs([
+            ("CGO_ENABLED", "0"),
+            ("GOPRIVATE", "git.example"),
+            ("GIT_ALLOW_PROTOCOL", "file:https"),
+            ("GIT_CONFIG_COUNT", "1"),
+            ("GIT_CONFIG_KEY_0", &format!("url.file://{}/.insteadOf", folder.display())),
+            ("GIT_CONFIG_VALUE_0", "https://git.example/"),
+        ]);
+        succeed(setting, "go", go)?;
+    }
+    Ok(isolated(application.join("application"), folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_are_counted_and_failures_keep_their_output() {
+        let output = r#"go: downloading something
+            {"Action":"pass","Package":"a","Test":"TestGood/case"}
+            {"Action":"output","Package":"a","Test":"TestBad","Output":"got 2\n"}
+            {"Action":"pass","Package":"a","Test":"TestGood"}
+            {"Action":"fail","Package":"a","Test":"TestBad"}
+            {"Action":"skip","Package":"a","Test":"TestSkipped"}
+            {"Action":"skip","Package":"without-tests"}
+            {"Action":"build-output","ImportPath":"b","Output":"undefined: x\n"}
+            {"Action":"build-fail","ImportPath":"b"}"#;
+        let mut tally = Tally::default();
+        count(output, &mut tally);
+        assert_eq!((tally.passed, tally.left_out.len()), (1, 1));
+        assert_eq!(tally.failures, ["a TestBad:\ngot 2", "b :\nundefined: x"]);
+    }
+}

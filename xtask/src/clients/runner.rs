@@ -1,0 +1,121 @@
+//! Runs each scenario with all clients on one cell. Correct clients must pass, and planted bugs must be caught.
+
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Result, anyhow};
+
+use super::cell::Cell;
+use super::driver::Client;
+use super::participant::{Participant, Violation};
+use super::rendezvous::Rendezvous;
+use super::scenarios::{self, Scenario};
+use super::{go, python};
+use crate::suite::setting::Setting;
+use crate::suite::tally::{Missing, Tally};
+use crate::workspace;
+
+/// An example of `bramah-client`, which must have been built.
+pub(super) const RUST_DRIVER: &str = "scenario_driver";
+
+/// A stall can make a fault miss a planted bug, which then gets further rounds. A correct client gets only one.
+const ROUNDS: usize = 8;
+
+pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let mut clients = rust_clients(setting)?;
+    for (language, found) in [("go", go_clients(setting)), ("python", python_clients(setting))] {
+        match found {
+            Ok(found) => clients.extend(found),
+            Err(error) if error.is::<Missing>() => tally.left_out.push(format!("{language}: {error}")),
+            Err(error) => tally.check(language, Err(error)),
+        }
+    }
+    let cell = Cell::start(setting)?;
+    for (name, scenario) in scenarios::ALL {
+        let began = Instant::now();
+        judge(&cell, name, scenario, &clients, tally)?;
+        println!("{:>6.1} s  {name}", began.elapsed().as_secs_f64());
+    }
+    Ok(())
+}
+
+fn rust_clients(setting: &Setting) -> Result<Vec<Client>> {
+    let command = vec![workspace::target(&setting.root)?.join("debug/examples").join(RUST_DRIVER)];
+    let rust = Client { language: "rust", has_cache: true, command, ..Client::default() };
+    Ok(vec![rust.with_bug("frozen-cache-clock", scenarios::CACHE), rust])
+}
+
+fn go_clients(setting: &Setting) -> Result<Vec<Client>> {
+    let built_with = |tags| {
+        // The race detector would otherwise sleep for a second at each exit.
+        let variables = vec![("GORACE", "atexit_sleep_ms=0".into())];
+        let command = vec![go::driver(setting, tags)?];
+        anyhow::Ok(Client { language: "go", has_cache: true, bug: None, command, variables })
+    };
+    Ok(vec![built_with("")?, built_with("planted")?.with_bug("renumber", "counters")])
+}
+
+fn python_clients(setting: &Setting) -> Result<Vec<Client>> {
+    let package = python::package(setting);
+    let command = vec![python::interpreter(setting)?, package.join("tests/driver.py")];
+    let variables = vec![("PYTHONPATH", package.join("src"))];
+    let python = Client { language: "python", has_cache: false, bug: None, command, variables };
+    Ok(vec![python.with_bug("endless-lease", "locks"), python.with_bug("watch-from-now", "watches"), python])
+}
+
+fn judge(
+    cell: &Cell<'_>,
+    name: &str,
+    scenario: Scenario,
+    clients: &[Client],
+    tally: &mut Tally,
+) -> Result<()> {
+    let takes_part = |client: &&Client| {
+        client.bug.is_none_or(|bug| bug.scenario == name) && (client.has_cache || name != scenarios::CACHE)
+    };
+    let correct = Vec::from_iter(clients.iter().filter(|client| client.bug.is_none()));
+    let mut undecided = Vec::from_iter(clients.iter().filter(takes_part));
+    for round in 1..=ROUNDS {
+        let results = play(cell, &format!("/{name}-{round}"), scenario, &undecided, &correct);
+        for (client, result) in std::mem::take(&mut undecided).into_iter().zip(results) {
+            let title = format!("{name}, {}", client.name());
+            match result {
+                result if client.bug.is_none() => tally.check(&title, result),
+                Err(error) if error.is::<Violation>() => {
+                    tally.passed += 1;
+                    tally.notes.push(format!("{title} was caught in round {round}: {error}"));
+                }
+                _ if round < ROUNDS => undecided.push(client),
+                result => tally.check(&title, result.and(Err(anyhow!("the planted bug was not caught")))),
+            }
+        }
+        cell.heal()?;
+        if undecided.is_empty() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Runs a scenario once, and returns the result of each client.
+fn play(
+    cell: &Cell<'_>,
+    directory: &str,
+    scenario: Scenario,
+    clients: &[&Client],
+    correct: &[&Client],
+) -> Vec<Result<()>> {
+    let rendezvous = Rendezvous::default();
+    // All must have joined before the first one starts.
+    let participants = Vec::from_iter(clients.iter().map(|client| {
+        let directory = format!("{directory}/{}", client.name());
+        Participant { cell, client, correct, directory, member: rendezvous.join() }
+    }));
+    thread::scope(|scope| {
+        let threads = Vec::from_iter(participants.into_iter().map(|one| scope.spawn(move || scenario(&one))));
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|_| Err(anyhow!("the scenario panicked"))))
+            .collect()
+    })
+}

@@ -1,0 +1,262 @@
+//! The scenarios that define a correct client. Each function runs once per client, all at the same time.
+
+use std::slice;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::cell::PATIENCE;
+use super::driver::Driver;
+use super::participant::{Participant, expect, expect_list};
+use crate::suite::programs::within;
+
+pub(super) type Scenario = fn(&Participant<'_>) -> Result<()>;
+
+/// The scenario that only clients with a cache take part in.
+pub(super) const CACHE: &str = "cache";
+
+pub(super) const ALL: [(&str, Scenario); 8] = [
+    ("counters", counters),
+    ("locks", locks),
+    (CACHE, cache),
+    ("watches", watches),
+    ("expiry", expiry),
+    ("elections", elections),
+    ("registry", registry),
+    ("certificates", certificates),
+];
+
+fn counters(me: &Participant<'_>) -> Result<()> {
+    const WORKERS: usize = 8;
+    const EACH: usize = 10;
+    let driver = me.connect()?;
+    let mut values = list(&driver.call(increment(me, 1, 1))?["values"])?;
+    for _ in 0..2 {
+        me.lose_replies()?;
+        driver.send(increment(me, WORKERS, EACH))?;
+        counter_passes(me, values.len());
+        me.together(|cell| cell.kill_leader())?;
+        values.extend(list(&driver.success()?["values"])?);
+        me.together(|cell| cell.restart_killed())?;
+    }
+    let total = 1 + 2 * WORKERS * EACH;
+    expect("the counter", &counter(me)?, total)?;
+    values.sort_by_key(Value::as_u64);
+    expect_list("returned values", &values, &Vec::from_iter((1..=total).map(Value::from)))?;
+    driver.close()
+}
+
+fn locks(me: &Participant<'_>) -> Result<()> {
+    let lock = json!({ "op": "lock", "path": me.path("lock") });
+    let write = json!({ "op": "fenced_set", "path": me.path("data"), "value": "written" });
+    let rival = me.connect_rival()?;
+    // A stall may end so short a lease too early.
+    let holder = within(PATIENCE, || {
+        let holder = Driver::connect(me.client, me.cell, Duration::from_secs(3))?;
+        holder.call(lock.clone())?;
+        ensure!(is_held(&holder)? == true, "a new lock is not held");
+        Ok(holder)
+    })?;
+    holder.process.suspend()?;
+    // The holder must not hear from the cell, so that only its clock can tell it of the loss.
+    me.reset_connections()?;
+    let granted = rival.call(lock)?;
+    me.lose_replies()?;
+    holder.send(json!({ "op": "held" }))?;
+    holder.process.resume()?;
+    expect("the paused holder trusts the lock", &holder.success()?["held"], false)?;
+    expect("the new holder trusts the lock", &is_held(&rival)?, true)?;
+    me.reset_connections()?;
+    let fenced = within(PATIENCE, || holder.call(write.clone()))?;
+    expect("the old holder's write is accepted", &fenced["held"], false)?;
+    expect("the new holder's write is accepted", &rival.call(write)?["held"], true)?;
+    let node = me.cell.get(&format!("nodes{}", me.path("lock")))?;
+    let sequencer = format!("{}#x{}.{}", me.path("lock"), node["instance"], node["lock_generation"]);
+    expect("the sequencer", &granted["sequencer"], sequencer)?;
+    holder.close().and(rival.close())
+}
+
+fn cache(me: &Participant<'_>) -> Result<()> {
+    let (driver, path) = (me.connect()?, me.path("file"));
+    let read = json!({ "op": "cached_get", "path": path });
+    let write = |value| me.cell.set(slice::from_ref(&path), value);
+    driver.call(json!({ "op": "cache", "path": me.directory }))?;
+    for value in ["first", "second", "third"] {
+        me.wait_for_all()?;
+        write(value)?;
+        for _ in 0..5 {
+            expect("a cached read", &driver.call(read.clone())?["value"], value)?;
+        }
+    }
+    me.lose_replies()?;
+    driver.process.suspend()?;
+    // This returns when the cache lease has run out.
+    write("last")?;
+    driver.send(read)?;
+    driver.process.resume()?;
+    // A correct client cannot answer before it has a connection again.
+    let early = driver.reply(Duration::from_millis(500));
+    me.reset_connections()?;
+    expect("a cached read after a pause", &early.or_else(|_| driver.success())?["value"], "last")?;
+    driver.close()
+}
+
+fn watches(me: &Participant<'_>) -> Result<()> {
+    let (driver, directory) = (me.connect()?, me.path("watched"));
+    let mut created = vec![directory.clone()];
+    // The files of one transaction share a revision.
+    let mut create = |count: usize| {
+        let first = created.len();
+        created.extend((first..first + count).map(|number| format!("{directory}/{number}")));
+        me.cell.set(&created[first..], "").map(|()| created[created.len() - 1].clone())
+    };
+    driver.call(json!({ "op": "watch", "path": directory }))?;
+    let mut seen = events(&driver, &create(20)?)?;
+    me.lose_replies()?;
+    create(20)?;
+    me.together(|cell| cell.kill_leader())?;
+    for _ in 0..3 {
+        create(20)?;
+        me.reset_connections()?;
+        // The answer shows that the client has reconnected.
+        driver.call(increment(me, 1, 1))?;
+    }
+    seen.extend(events(&driver, &create(1)?)?);
+    expect_list("events", &seen, &Vec::from_iter(created.into_iter().map(Value::from)))?;
+    driver.close()
+}
+
+fn expiry(me: &Participant<'_>) -> Result<()> {
+    let (driver, ephemeral, watched) = (me.connect()?, me.path("ephemeral"), me.path("watched"));
+    driver.call(increment(me, 1, 1))?;
+    driver.call(json!({ "op": "lock", "path": me.path("lock") }))?;
+    driver.call(json!({ "op": "ephemeral", "path": ephemeral, "value": "7" }))?;
+    driver.call(json!({ "op": "watch", "path": watched }))?;
+    let old_session = session(&driver)?;
+    me.lose_replies()?;
+    driver.send(increment(me, 1, 1))?;
+    counter_passes(me, 1);
+    me.cell.end_session(&old_session)?;
+    let has_happened = counter(me)? == 2;
+    me.cell.set(slice::from_ref(&watched), "")?;
+    me.reset_connections()?;
+    let reply = driver.reply(Duration::from_secs(PATIENCE))?;
+    if has_happened {
+        expect(&format!("the session expired in {reply}"), &reply["session_expired"], true)?;
+        expect(&format!("the call may have happened in {reply}"), &reply["may_have_happened"], true)?;
+    }
+    expect("the lock is trusted", &is_held(&driver)?, false)?;
+    let next = if has_happened || reply["error"].is_null() { 3 } else { 2 };
+    expect("the next increment", &driver.call(increment(me, 1, 1))?["values"], [next])?;
+    expect("the session is the old one", &json!(session(&driver)? == old_session), false)?;
+    expect("the ephemeral file", &me.cell.get(&format!("files{ephemeral}"))?, 7)?;
+    expect_list("events", &events(&driver, &watched)?, &[json!(watched)])?;
+    driver.close()
+}
+
+fn elections(me: &Participant<'_>) -> Result<()> {
+    let driver = me.connect()?;
+    for (term, leader) in (1..).zip(me.correct) {
+        let value = format!("{}\nläuft", leader.language);
+        let leads = leader.language == me.client.language;
+        let op = if leads { "campaign" } else { "observe" };
+        expect(
+            "the term",
+            &driver.call(json!({ "op": op, "path": "/election", "value": value }))?["term"],
+            term,
+        )?;
+        expect("the leader over HTTP", &me.cell.get("elections/election")?["leader"]["value"], value)?;
+        me.wait_for_all()?;
+        if leads {
+            driver.call(json!({ "op": "resign" }))?;
+        }
+    }
+    driver.close()
+}
+
+fn registry(me: &Participant<'_>) -> Result<()> {
+    let instance = |language: &str| {
+        json!({
+            "address": "::1", "port": 8080, "weight": language.len(), "zone": "west",
+            "tags": ["v2", language], "metadata": { "note": "<ü> \"quoted\"" },
+        })
+    };
+    let (driver, id) = (me.connect()?, me.client.language);
+    let instances =
+        |count: usize| driver.call(json!({ "op": "instances", "service": "web", "count": count }));
+    driver.call(json!({ "op": "register", "service": "web", "id": id, "instance": instance(id) }))?;
+    for (gone, leaving) in me.correct.iter().enumerate() {
+        let found = instances(me.correct.len() - gone)?;
+        for language in me.correct[gone..].iter().map(|client| client.language) {
+            for (field, value) in instance(language).as_object().into_iter().flatten() {
+                expect(
+                    &format!("{field} of {language}"),
+                    &found["instances"][language][field],
+                    value.clone(),
+                )?;
+            }
+        }
+        me.wait_for_all()?;
+        if leaving.language == id {
+            driver.call(json!({ "op": "deregister" }))?;
+        }
+    }
+    instances(0)?;
+    driver.close()
+}
+
+fn certificates(me: &Participant<'_>) -> Result<()> {
+    let driver = me.connect()?;
+    driver.call(json!({ "op": "lock", "path": me.path("lock") }))?;
+    let before = session(&driver)?;
+    me.together(|cell| cell.replace_certificates())?;
+    // First the replica ends the stream, and then the relay makes sure that no old connection is left.
+    expect("the increment", &driver.call(increment(me, 1, 1))?["values"], [1])?;
+    me.reset_connections()?;
+    expect("the increment", &driver.call(increment(me, 1, 1))?["values"], [2])?;
+    expect("the session", &session(&driver)?, before)?;
+    expect("the lock is trusted", &is_held(&driver)?, true)?;
+    driver.call(json!({ "op": "unlock" }))?;
+    driver.close()
+}
+
+fn increment(me: &Participant<'_>, workers: usize, each: usize) -> Value {
+    json!({ "op": "increment", "path": me.path("counter"), "workers": workers, "each": each })
+}
+
+fn counter(me: &Participant<'_>) -> Result<Value> {
+    Ok(me.cell.get(&format!("counters{}", me.path("counter")))?["value"].take())
+}
+
+/// Waits for an increment whose answer is lost. None arrives if the client was just changing its replica.
+fn counter_passes(me: &Participant<'_>, value: usize) {
+    let passed =
+        within(3, || counter(me)?.as_u64().filter(|now| *now > value as u64).context("no increment arrived"));
+    if let Err(error) = passed {
+        println!("{}: {error:#}", me.directory);
+    }
+}
+
+fn session(driver: &Driver) -> Result<Value> {
+    Ok(driver.call(json!({ "op": "session" }))?["session"].take())
+}
+
+fn is_held(driver: &Driver) -> Result<Value> {
+    Ok(driver.call(json!({ "op": "held" }))?["held"].take())
+}
+
+/// The paths of the next events.
+fn events(driver: &Driver, until: &str) -> Result<Vec<Value>> {
+    let events = list(&driver.call(json!({ "op": "events", "until": until }))?["events"])?;
+    expect(
+        "revisions are in order",
+        &json!(events.is_sorted_by_key(|event| event["revision"].as_u64())),
+        true,
+    )?;
+    Ok(events.into_iter().map(|mut event| event["path"].take()).collect())
+}
+
+fn list(value: &Value) -> Result<Vec<Value>> {
+    value.as_array().cloned().with_context(|| format!("{value} is not a list"))
+}

@@ -1,0 +1,91 @@
+//! Runs suites of checks in which other programs use real replicas, and counts their results.
+
+pub(crate) mod tally;
+pub(crate) mod programs;
+pub(crate) mod stores;
+pub(crate) mod setting;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use self::setting::Setting;
+use self::stores::Store;
+use self::tally::{Missing, Tally};
+use crate::processes::Process;
+use crate::workspace;
+
+const BUILD_WITHIN: Duration = Duration::from_secs(60 * 60);
+
+pub(crate) type Checks = fn(&Setting, &mut Tally) -> Result<()>;
+
+/// The given binary, or one that is built as for the tests, with assertions.
+pub(crate) fn bramah(root: &Path, given: Option<PathBuf>) -> Result<Store> {
+    let program = match given {
+        Some(program) => program,
+        None => {
+            build(root, &["--package", "bramah", "--bin", "bramah"])?;
+            workspace::target(root)?.join("debug/bramah")
+        }
+    };
+    Ok(Store::Bramah(
+        program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?,
+    ))
+}
+
+pub(crate) fn build(root: &Path, selection: &[&str]) -> Result<()> {
+    let cargo = workspace::cargo(root, &[&["build"], selection].concat());
+    ensure!(Process::spawn(cargo)?.wait(BUILD_WITHIN)?, "the build failed (see above)");
+    Ok(())
+}
+
+/// Runs a suite. `name` is also its folder below the target folder.
+pub(crate) fn run(root: &Path, name: &str, store: &Store, quick: bool, checks: Checks) -> Tally {
+    let mut tally = Tally::default();
+    let ran = workspace::target(root).and_then(|target| {
+        let folder = target.join(name);
+        programs::new_folder(&folder)?;
+        let setting = Setting { root: root.to_owned(), store: store.clone(), folder, quick };
+        let ran = checks(&setting, &mut tally);
+        if !tally.failures.is_empty() {
+            println!("{name}: the logs are in {}", setting.folder.display());
+        }
+        ran
+    });
+    match ran {
+        Err(error) if error.is::<Missing>() => tally.left_out.push(format!("{error:#}")),
+        Err(error) => tally.failures.push(format!("{error:#}")),
+        Ok(()) if tally.passed == 0 => tally.failures.push("no test passed".to_owned()),
+        Ok(()) => {}
+    }
+    tally
+}
+
+pub(crate) fn summary(results: &[(&str, Tally, Duration)]) -> ExitCode {
+    let counts = |passed, failed, left_out| format!("{passed} passed, {failed} failed, {left_out} left out");
+    let (mut passed, mut failed, mut left_out) = (0, 0, 0);
+    println!("\n==> summary");
+    for (name, tally, took) in results {
+        let line = counts(tally.passed, tally.failures.len(), tally.left_out.len());
+        println!("{name:<23} {line:<40} {:>6.1} s", took.as_secs_f64());
+        passed += tally.passed;
+        failed += tally.failures.len();
+        left_out += tally.left_out.len();
+    }
+    let list = |title: &str, pick: fn(&Tally) -> &Vec<String>| {
+        let all = results.iter().flat_map(|(name, tally, _)| pick(tally).iter().map(move |one| (name, one)));
+        for (index, (name, one)) in all.enumerate() {
+            if index == 0 {
+                println!("\n{title}:");
+            }
+            println!("  {name}: {one}");
+        }
+    };
+    list("Figures", |tally| &tally.notes);
+    list("Left out", |tally| &tally.left_out);
+    list("Failed", |tally| &tally.failures);
+    println!("\n{}", counts(passed, failed, left_out));
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
