@@ -15,7 +15,7 @@ from typing import Self
 from ._blocking import Client, connect
 from ._core.stream import TlsRefused
 from ._options import Tls
-from .errors import InvalidArgument, Unauthenticated, Unavailable
+from .errors import InvalidArgument, SessionExpired, Unauthenticated, Unavailable
 
 _TIMEOUT = 60
 _PORT_ATTEMPTS = 5
@@ -37,6 +37,7 @@ class Cell:
         self._name = f"test-{os.urandom(4).hex()}"
         self._flags = list(flags)
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
+        self._clients: weakref.WeakSet[Client] = weakref.WeakSet()
         self._peers: list[str] = []
         self.addresses: list[str] = []
         self.folder = Path(tempfile.mkdtemp(prefix="bramah-"))
@@ -54,7 +55,9 @@ class Cell:
 
     def connect(self) -> Client:
         """Returns a new client, with a lease and a timeout that are long enough for a busy test machine."""
-        return connect(self.addresses, tls=self.tls, timeout=_TIMEOUT, lease=_TIMEOUT)
+        client = connect(self.addresses, tls=self.tls, timeout=_TIMEOUT, lease=_TIMEOUT)
+        self._clients.add(client)
+        return client
 
     def environment(self) -> dict[str, str]:
         """Returns the environment for a subprocess in which `connect()` and `bramah` use this cell."""
@@ -79,8 +82,15 @@ class Cell:
         return done.stdout
 
     def expire(self, session: int) -> None:
-        """Ends a session, such as `client.session`, as if its lease had run out."""
-        self.run("session", "end", str(session))
+        """Ends a session, such as `client.session`, as if its lease had run out.
+
+        A client from this cell's `connect` notices at once, and any other with its next keep-alive or write.
+        """
+        self.run("session", "end", str(session), f"--timeout={_TIMEOUT}s")
+        for client in list(self._clients):
+            if client.session == session:
+                with contextlib.suppress(SessionExpired):
+                    client.txn()
 
     def kill(self, replica: int) -> None:
         """Kills a replica. They are numbered from 1."""

@@ -1,0 +1,169 @@
+"""Lost replies, jeopardy, expired sessions and killed replicas."""
+
+import contextlib
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import bramah
+from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
+from bramah.testing import Cell
+from support import PATIENCE, Relay, eventually, waiters
+
+SkipTime = Callable[[float], None]
+
+
+@pytest.mark.parametrize("reset", [True, False], ids=["broken", "silent"])
+def test_a_lost_answer_counts_once(
+    client: Client, remote: Client, relay: Relay, path: str, pool: ThreadPoolExecutor, reset: bool
+) -> None:
+    relay.lose_replies_after(path.encode())
+    call = pool.submit(remote.counter(path).increment)
+    eventually(lambda: client.exists(path))
+    relay.heal(reset=reset)
+    assert call.result(PATIENCE) == client.counter(path).get() == 1
+
+
+def test_calls_and_watches_time_out(remote: Client, relay: Relay, path: str) -> None:
+    relay.lose_replies()
+    for call in (remote.mkdir, remote.watch):
+        with pytest.raises(bramah.DeadlineExceeded, match=f"{path} .*{relay.address}"):
+            call(path, timeout=0.05)
+
+
+def test_events_survive_a_broken_connection(client: Client, remote: Client, relay: Relay, path: str) -> None:
+    watch = remote.watch(path)
+    relay.lose_replies()
+    revisions = [client.set(path, "missed").revision for _ in range(3)]
+    relay.heal()
+    revisions.append(remote.set(path, "later").revision)
+    assert [watch.next(timeout=PATIENCE).revision for _ in revisions] == revisions
+
+
+def test_missed_lock_changes_are_found(
+    client: Client, remote: Client, relay: Relay, path: str, pool: ThreadPoolExecutor
+) -> None:
+    kept, lost = remote.lock(f"{path}/kept"), remote.lock(f"{path}/gone/held")
+    blockers = [client.lock(f"{path}/{name}") for name in ("granted", "gone/awaited")]
+    granted, orphaned = (pool.submit(remote.lock, lock.sequencer.path) for lock in blockers)
+    eventually(lambda: waiters(remote, path) == 2)
+    relay.lose_replies()
+    blockers[0].release()
+    client.delete_tree(f"{path}/gone")
+    relay.heal()
+    assert granted.result(PATIENCE).held
+    assert (kept.held, lost.held, lost.revalidate()) == (True, False, False)
+    assert isinstance(orphaned.exception(PATIENCE), bramah.NodeDeleted)
+
+
+def test_a_stored_grant_is_not_trusted(
+    client: Client,
+    remote: Client,
+    relay: Relay,
+    path: str,
+    pool: ThreadPoolExecutor,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    session = remote._inner._session
+    submit = session.submit
+
+    def lose_the_grant(call: Any) -> None:
+        if call.name == "acquire":
+            relay.lose_replies_after(call.operation.SerializeToString())
+            monkeypatch.setattr(session, "submit", submit)
+        submit(call)
+
+    monkeypatch.setattr(session, "submit", lose_the_grant)
+    attempt = pool.submit(remote.lock, path)
+    eventually(lambda: client.exists(path) and client.stat(path).lock_generation)
+    client.delete(path)
+    relay.heal()
+    assert isinstance(attempt.exception(PATIENCE), bramah.NodeDeleted)
+
+
+def test_jeopardy_is_seen_at_once_and_may_pass(
+    remote: Client, relay: Relay, path: str, skip_time: SkipTime
+) -> None:
+    lock, events = remote.lock(path), remote.session_events()
+    relay.lose_replies()
+    skip_time(60)
+    assert (lock.status, remote.state) == (LockStatus.IN_JEOPARDY, SessionState.JEOPARDY)
+    with pytest.raises(bramah.LockLost, match="lease ran out"):
+        lock.check()
+    with pytest.raises(bramah.DeadlineExceeded) as held_back:
+        remote.set(path, "never", timeout=0.01)
+    assert not held_back.value.may_have_been_done
+    relay.heal()
+    assert lock.revalidate(timeout=PATIENCE)
+    assert [events.next().state for _ in range(2)] == [SessionState.JEOPARDY, SessionState.HEALTHY]
+    assert remote.get(path).text == ""
+
+
+@pytest.mark.parametrize("survives", [True, False])
+def test_a_release_in_jeopardy_asks_the_cell(
+    cell: Cell,
+    remote: Client,
+    relay: Relay,
+    path: str,
+    skip_time: SkipTime,
+    pool: ThreadPoolExecutor,
+    survives: bool,
+) -> None:
+    lock = remote.lock(path)
+    relay.lose_replies()
+    skip_time(60)
+    release = pool.submit(lock.release)
+    eventually(lambda: not remote._inner._session.handles)
+    if not survives:
+        cell.expire(remote.session)
+    relay.heal()
+    with contextlib.nullcontext() if survives else pytest.raises(bramah.LockLost):
+        release.result(PATIENCE)
+
+
+def test_the_grace_period_ends_the_session(
+    remote: Client, relay: Relay, path: str, skip_time: SkipTime
+) -> None:
+    lock, file, session = remote.lock(path), remote.ephemeral(f"{path}-file"), remote.session
+    relay.lose_replies()
+    skip_time(2000)
+    eventually(lambda: lock.status is LockStatus.LOST and file.state is EphemeralState.AWAY)
+    relay.heal()
+    file.set("adopted from the old session, which the cell still has")
+    assert remote.session not in (0, session)
+    assert not lock.held
+
+
+def test_everything_but_locks_continues_after_an_expiry(cell: Cell, client: Client, path: str) -> None:
+    lock, events, watch = client.lock(path), client.session_events(), client.watch(path)
+    client.ephemeral(f"{path}-file")
+    client.registry().register("phoenix", "a", Instance("localhost", 1))
+    cell.expire(client.session)
+    assert [events.next(timeout=PATIENCE).state for _ in range(2)] == [
+        SessionState.EXPIRED,
+        SessionState.HEALTHY,
+    ]
+    assert (lock.held, client.lock(path, timeout=0).held) == (False, True)
+    assert client.set(path, "a").revision == watch.next(timeout=PATIENCE).revision
+    eventually(lambda: client.exists(f"{path}-file") and client.registry().lookup("phoenix"))
+
+
+def test_a_bug_in_the_client_fails_calls_and_locks(
+    client: Client, path: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = client.lock(path)
+    client._inner._session._take_reply = None
+    with pytest.raises(bramah.Error, match="report this as a bug"):
+        client.get(path)
+    assert not lock.held
+    caplog.clear()
+
+
+def test_the_session_moves_to_a_replica_that_it_was_not_given() -> None:
+    with Cell(3) as cell, bramah.connect(cell.addresses[0], timeout=PATIENCE, lease=60) as client:
+        lock = client.lock("/lock")
+        cell.kill(1)
+        assert client.counter("/n").increment() == 1
+        assert lock.held
