@@ -1,0 +1,93 @@
+package bramah
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"bramah.example/bramah/internal/pb"
+	"bramah.example/bramah/internal/session"
+)
+
+// Client has one session with a cell, and opens a new one if that expires. It is safe for concurrent use, and sends
+// concurrent calls together.
+type Client struct {
+	keeper   *session.Keeper
+	cell     string
+	logger   *slog.Logger
+	lifetime context.Context // It ends, with the cause ErrClosed, when the client is closed.
+	close    func() error
+}
+
+// Connect opens a session. It keeps trying while the cell is unreachable, until the context's deadline or else for
+// the configured Timeout. It fails at once if all replicas refuse the credentials.
+func Connect(ctx context.Context, config Config) (*Client, error) {
+	resolved, err := config.resolve()
+	if err != nil {
+		return nil, wrap("connect", "", err)
+	}
+	keeper, err := session.Connect(ctx, resolved)
+	if err != nil {
+		return nil, wrap("connect", "", err)
+	}
+	lifetime, end := context.WithCancelCause(context.Background())
+	c := &Client{keeper: keeper, cell: keeper.Status().Cell, logger: resolved.Logger, lifetime: lifetime}
+	c.close = sync.OnceValue(func() error {
+		end(ErrClosed)
+		return wrap("close", "", keeper.Close())
+	})
+	return c, nil
+}
+
+// Close ends the session, which releases its locks and removes its ephemeral files at once. Pending and later calls
+// fail with [ErrClosed]. Close waits up to 5 s for the cell, and may be called more than once.
+func (c *Client) Close() error { return c.close() }
+
+func (c *Client) do(ctx context.Context, op, path string, message proto.Message) (*pb.Outcome, error) {
+	outcome, err := c.keeper.Do(ctx, message)
+	return outcome, wrap(op, path, err)
+}
+
+// SessionState is the client's view of its session.
+type SessionState string
+
+const (
+	// SessionHealthy means that the session is certainly alive.
+	SessionHealthy = SessionState(session.Healthy)
+	// SessionJeopardy means that the lease has run out without an answer from the cell. Locks cannot be trusted, and
+	// calls wait. If the same session becomes healthy again, nothing was lost.
+	SessionJeopardy = SessionState(session.Jeopardy)
+	// SessionExpired means that the session's locks are lost. The client is opening a new session, in which its
+	// watches, caches, ephemeral files and registrations continue.
+	SessionExpired = SessionState(session.Expired)
+	// SessionClosed means that the client was closed.
+	SessionClosed = SessionState(session.Closed)
+)
+
+// SessionStatus describes the session at one moment.
+type SessionStatus struct {
+	State   SessionState
+	Err     error  // Why the session is not healthy.
+	ID      uint64 // As in "bramah session ls".
+	Cell    string // The name of the cell.
+	Replica string // The address to which the client is connected, if any.
+	Leader  string // The address of the cell's last known leader, if any.
+}
+
+func statusOf(s session.Status) SessionStatus {
+	return SessionStatus{SessionState(s.State), wrap("session", "", s.Err), s.ID, s.Cell, s.Replica, s.Leader}
+}
+
+// Session returns the status of the session, without contacting the cell.
+func (c *Client) Session() SessionStatus { return statusOf(c.keeper.Status()) }
+
+// WatchSession yields the current state of the session and then each change, ending with [SessionClosed].
+// A loop that falls more than 64 changes behind misses the oldest.
+func (c *Client) WatchSession(ctx context.Context) iter.Seq[SessionStatus] {
+	return func(yield func(SessionStatus) bool) {
+		c.keeper.Statuses(ctx)(func(status session.Status) bool { return yield(statusOf(status)) })
+	}
+}

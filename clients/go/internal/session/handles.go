@@ -1,0 +1,177 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"bramah.example/bramah/internal/pb"
+)
+
+const cleanupRetry = time.Second
+
+// Handle is an open node. It acquires its lock at most once, so no report can be about an earlier acquisition.
+type Handle struct {
+	ID, Instance uint64
+	Created      bool
+
+	keeper  *Keeper
+	session *session
+	changed chan struct{}
+	gone    chan struct{} // It is closed when err is set.
+	err     error
+
+	place      pb.HandleState_Place // WAITING or HOLDING, once the cell has said so.
+	generation uint64
+	doubtful   bool // Reports may have been lost since the last question about the lock was sent.
+	verifying  bool
+	trust      *trust // It is nil while the lock cannot be trusted.
+
+	closed   chan struct{} // It is nil until closing begins.
+	closeErr error
+}
+
+// Open opens a node. If it fails, no handle stays open in the cell.
+func (k *Keeper) Open(ctx context.Context, open *pb.OpenNode) (*Handle, error) {
+	c := k.call(ctx, nil, open)
+	return c.handle, c.err
+}
+
+func (k *Keeper) newHandle(opened *pb.NodeOpened) *Handle {
+	h := &Handle{
+		ID: opened.Handle, Instance: opened.Instance, Created: opened.Created,
+		keeper: k, session: k.session, changed: make(chan struct{}), gone: make(chan struct{}),
+	}
+	k.session.handles[h.ID] = h
+	if k.session.ended != nil {
+		h.lose(k.session.ended)
+	}
+	return h
+}
+
+// Do runs an operation in the handle's session, and in no later one.
+func (h *Handle) Do(ctx context.Context, message proto.Message) (*pb.Outcome, error) {
+	c := h.keeper.call(ctx, h.session, message)
+	return c.outcome, c.err
+}
+
+// Gone is closed when the handle has become useless.
+func (h *Handle) Gone() <-chan struct{} { return h.gone }
+
+func (h *Handle) lose(reason error) {
+	if h.err == nil {
+		h.err = reason
+		h.distrust(reason)
+		delete(h.session.handles, h.ID)
+		close(h.gone)
+		broadcast(&h.changed)
+	}
+}
+
+func (k *Keeper) loseHandles(reason error) {
+	for _, h := range k.session.handles {
+		h.lose(reason)
+	}
+}
+
+// Discard closes the handle in the background, which also releases its lock or its place in the queue.
+func (h *Handle) Discard() {
+	h.keeper.mu.Lock()
+	defer h.keeper.mu.Unlock()
+	h.close()
+}
+
+// Close is like Discard, but waits for the cell. If the handle had already been lost, it returns the reason.
+func (h *Handle) Close(ctx context.Context) error {
+	h.Discard()
+	ctx, cancel := h.keeper.WithTimeout(ctx)
+	defer cancel()
+	if h.err != ErrClosed {
+		return h.err
+	}
+	select {
+	case <-h.closed:
+		return h.closeErr
+	case <-ctx.Done():
+		return Unconfirmed(ctx.Err())
+	}
+}
+
+// Unconfirmed is the error of a caller that stopped waiting for a clean-up.
+func Unconfirmed(cause error) error {
+	err := Errorf(pb.Failure_CODE_UNSPECIFIED, "%w; the client keeps trying in the background", cause)
+	err.MayHaveBeenDone = true
+	return err
+}
+
+func (h *Handle) close() {
+	k := h.keeper
+	if h.closed != nil {
+		return
+	}
+	h.lose(ErrClosed)
+	h.closed = make(chan struct{})
+	if k.closed || h.session.ended != nil {
+		close(h.closed)
+		return
+	}
+	k.tasks.Go(func() {
+		defer close(h.closed)
+		err := h.insist(&pb.CloseHandles{Handles: []uint64{h.ID}})
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if h.closeErr = err; err != nil && !k.closed && h.session.ended == nil {
+			k.log(slog.LevelError, "cannot close a handle", "reason", describe(err))
+		}
+	})
+}
+
+// insist repeats an idempotent operation until it has an outcome or the session ends. It runs without the mutex.
+func (h *Handle) insist(message proto.Message) error {
+	for {
+		_, err := h.Do(h.keeper.ctx, message)
+		if !worthRepeating(err) || !Sleep(h.keeper.ctx, cleanupRetry) {
+			return err
+		}
+	}
+}
+
+func worthRepeating(err error) bool {
+	return inconclusive(Code(err)) && Code(err) != pb.Failure_SESSION_EXPIRED
+}
+
+// onHandles applies reports. A complete list replaces reports that were dropped, so whatever it omits is in doubt.
+func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
+	listed := map[uint64]pb.HandleState_Place{}
+	for _, state := range states {
+		h := k.session.handles[state.Handle]
+		if h == nil {
+			continue
+		}
+		listed[h.ID] = state.Place
+		switch state.Place {
+		case pb.HandleState_HOLDING:
+			h.place, h.generation = state.Place, state.LockGeneration
+			broadcast(&h.changed)
+		case pb.HandleState_LOST:
+			h.revoke("the node was deleted")
+		case pb.HandleState_CLOSED:
+			h.revoke("an ACL no longer allows this client to use the node")
+		}
+	}
+	if complete {
+		for _, h := range k.session.handles {
+			if place, ok := listed[h.ID]; !ok || place != h.place {
+				h.doubt()
+			}
+		}
+	}
+}
+
+func (h *Handle) revoke(reason string) {
+	h.lose(fmt.Errorf("%w: %s", ErrLost, reason))
+	h.close()
+}

@@ -1,0 +1,287 @@
+// Package session implements the session protocol of docs/protocol.md. It does no I/O except through a [Dialer], so
+// its tests run against scripted replicas in fake time.
+//
+// One mutex guards all state. Exported methods and goroutine bodies take it; other methods expect it to be held unless
+// they say otherwise. Nothing blocks, and no application code runs, while it is held. One goroutine runs [Keeper.step]
+// after each change, which checks the timers and builds the next message. Each stream has a sender and a receiver.
+package session
+
+import (
+	"cmp"
+	"container/list"
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"bramah.example/bramah/internal/pb"
+)
+
+const closeTimeout = 5 * time.Second
+
+// Config has the validated settings of a Keeper.
+type Config struct {
+	Dialer                Dialer
+	Addresses             []string
+	FixedAddresses        bool
+	Name                  string
+	Lease, Grace, Timeout time.Duration
+	CacheBytes            int
+	Logger                *slog.Logger
+}
+
+// Keeper keeps a session alive across connections, and opens a new one when it expires.
+type Keeper struct {
+	config Config
+	ctx    context.Context // It ends when the Keeper has stopped.
+	stop   context.CancelFunc
+	tasks  sync.WaitGroup
+	wake   chan struct{}
+	logs   chan slog.Record
+
+	// These are written under mu, and read without it.
+	validUntil atomic.Pointer[time.Time]
+	epoch      atomic.Pointer[epoch]
+
+	mu      sync.Mutex
+	closed  bool
+	cell    string
+	session *session
+	stream  *stream // It is nil while the client is disconnected.
+	router  router
+	waiting list.List // Calls that have no number yet.
+	budget  retryBudget
+	watches watchSet
+	history history
+}
+
+// session is the state that ends with a session.
+type session struct {
+	id      uint64 // It is 0 until the cell has opened the session.
+	nonce   []byte
+	leader  *pb.Leader
+	window  window
+	handles map[uint64]*Handle
+	cache   cacheState
+
+	ended      error     // Why the session is over.
+	drainUntil time.Time // How long an ended session waits for its remaining answers.
+}
+
+func newSession() *session {
+	nonce := make([]byte, 16)
+	rand.Read(nonce)
+	return &session{nonce: nonce, handles: map[uint64]*Handle{}, cache: cacheState{declared: map[string]bool{}}}
+}
+
+// Connect returns a Keeper with an open session.
+func Connect(ctx context.Context, config Config) (*Keeper, error) {
+	k := &Keeper{
+		config: config, wake: make(chan struct{}, 1), logs: make(chan slog.Record, 256),
+		session: newSession(), router: newRouter(config.Addresses),
+		watches: watchSet{all: map[uint64]*Watch{}}, history: history{changed: make(chan struct{})},
+	}
+	k.ctx, k.stop = context.WithCancel(context.Background())
+	k.validUntil.Store(new(time.Time))
+	k.tasks.Go(k.run)
+	k.tasks.Go(k.writeLogs)
+
+	ctx, cancel := k.WithTimeout(ctx)
+	defer cancel()
+	var refusal error
+	err := k.await(ctx, nil, func() bool {
+		refusal = k.router.refusal
+		return k.history.count > 0 || refusal != nil
+	})
+	if err = cmp.Or(refusal, err); err != nil {
+		_ = k.Close() // A session that has opened just now holds nothing.
+		return nil, err
+	}
+	return k, nil
+}
+
+// Close ends the session, and waits for the Keeper's goroutines. Call it once.
+func (k *Keeper) Close() (err error) {
+	k.mu.Lock()
+	k.closed = true
+	k.loseHandles(ErrClosed)
+	k.endEpoch()
+	k.failEverything(ErrClosed)
+	k.publish(Closed, ErrClosed)
+	opened := k.session.id != 0
+	k.unlockAndStep()
+
+	if opened && Sleep(k.ctx, closeTimeout) {
+		err = &Error{Failure: &pb.Failure{
+			Code:    pb.Failure_UNAVAILABLE,
+			Message: "the cell did not confirm the end of the session, which may last until its lease runs out",
+
+			MayHaveBeenDone: true,
+		}}
+	}
+	k.stop()
+	k.tasks.Wait()
+	return err
+}
+
+// WithTimeout applies the default timeout to a context that has no deadline.
+func (k *Keeper) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, k.config.Timeout)
+}
+
+// await takes the mutex to check a condition, and does so again after each change of status and each extra signal.
+func (k *Keeper) await(ctx context.Context, extra func() <-chan struct{}, condition func() bool) error {
+	for {
+		cause := ctx.Err()
+		k.mu.Lock()
+		met, changed := condition(), k.history.changed
+		var other <-chan struct{}
+		if extra != nil {
+			other = extra()
+		}
+		var err error
+		if !met && cause != nil {
+			err = k.interrupted(cause)
+		}
+		k.mu.Unlock()
+		if met || err != nil {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-other:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// interrupted explains why a wait was still unfinished when its context ended.
+func (k *Keeper) interrupted(cause error) *Error {
+	switch {
+	case cause != context.DeadlineExceeded:
+		return Errorf(pb.Failure_CODE_UNSPECIFIED, "%w", cause)
+	case k.stream == nil:
+		return Errorf(pb.Failure_UNAVAILABLE, "%w: no replica serves this client; check the addresses, and that a "+
+			"majority of the replicas is running: %w", cause, k.router.problems())
+	case !k.healthy() || !k.stream.leaderlessSince.IsZero():
+		return Errorf(pb.Failure_UNAVAILABLE, "%w: %s cannot reach a leader; run \"bramah status\"", cause, k.stream.address)
+	}
+	return Errorf(pb.Failure_DEADLINE_EXCEEDED, "%w while connected to %s", cause, k.stream.address)
+}
+
+func (k *Keeper) unlockAndStep() {
+	k.mu.Unlock()
+	signal(k.wake)
+}
+
+func (k *Keeper) run() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-k.wake:
+			// Callers that one reply has woken get to queue their next calls, which then share a message.
+			runtime.Gosched()
+		case <-timer.C:
+		case <-k.ctx.Done():
+			return
+		}
+		k.mu.Lock()
+		clock := newClock()
+		k.step(clock)
+		k.mu.Unlock()
+		timer.Reset(time.Until(clock.next))
+	}
+}
+
+func (k *Keeper) step(clock *clock) {
+	k.checkLease(clock)
+	k.checkStream(clock)
+	k.route(clock)
+	k.checkEpoch(clock)
+	if s := k.stream; s != nil && !s.sending && !s.endSent && k.session.ended == nil {
+		if request := k.nextRequest(clock); request != nil {
+			s.sending = true
+			s.outbox <- request
+			k.checkStream(clock)
+		}
+	}
+}
+
+// nextRequest collects everything that waits to be sent. It returns nil if there is nothing.
+func (k *Keeper) nextRequest(clock *clock) *pb.SessionRequest {
+	if k.closed {
+		k.stream.endSent = true
+		return &pb.SessionRequest{End: true}
+	}
+	r := &pb.SessionRequest{Confirmed: k.session.window.confirmed}
+	r.KeepAlive = k.stream.keepAlives.sendIfDue(clock)
+	r.Watches, r.Unwatches = k.watches.takeChanges(clock)
+	if e := k.currentEpoch(); e != nil {
+		r.Cache = e.nextRequest(clock)
+	}
+	if k.healthy() {
+		r.Calls = k.takeCalls(clock)
+	}
+	if !r.KeepAlive && r.Cache == nil && len(r.Calls)+len(r.Watches)+len(r.Unwatches) == 0 {
+		return nil
+	}
+	return r
+}
+
+// onReply processes the fields in the order that the protocol prescribes.
+func (k *Keeper) onReply(reply *pb.SessionReply) {
+	k.stream.silentSince, k.stream.leaveAt = time.Time{}, time.Time{}
+	k.onLeader(reply.Leader)
+	k.onMembers(reply.Members)
+	for _, message := range reply.Cache {
+		k.onCacheReply(message)
+	}
+	for _, answer := range reply.Answers {
+		k.onAnswer(answer)
+	}
+	k.onHandles(reply.Handles, reply.AllHandles || reply.Opened != nil)
+	k.watches.onReply(reply)
+	if lease := max(reply.LeaseMs, reply.Opened.GetLeaseMs()); lease > 0 {
+		k.extendLease(k.stream.keepAlives.granted(millis(lease)))
+	} else if reply.KeepAliveFailed {
+		k.stream.keepAlives.failed()
+	}
+	if reply.Ended == nil {
+		return
+	}
+	if failure := reported(reply.Ended); Transient(failure) {
+		k.loseStream(failure)
+	} else {
+		k.expire(failure.Message)
+	}
+}
+
+// log drops the record if the application's handler is far behind, because a handler must not delay KeepAlives.
+func (k *Keeper) log(level slog.Level, message string, args ...any) {
+	record := slog.NewRecord(time.Now(), level, "bramah: "+message, 0)
+	record.Add(append(args, "session", k.session.id)...)
+	select {
+	case k.logs <- record:
+	default:
+	}
+}
+
+func (k *Keeper) writeLogs() {
+	ctx, handler := context.Background(), k.config.Logger.Handler()
+	for k.ctx.Err() == nil || len(k.logs) > 0 {
+		select {
+		case record := <-k.logs:
+			if handler.Enabled(ctx, record.Level) {
+				_ = handler.Handle(ctx, record) // slog.Logger ignores this error too.
+			}
+		case <-k.ctx.Done():
+		}
+	}
+}

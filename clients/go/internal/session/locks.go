@@ -1,0 +1,136 @@
+package session
+
+import (
+	"context"
+	"errors"
+
+	"bramah.example/bramah/internal/pb"
+)
+
+// Acquire asks for the lock, and returns its generation. After an error, the caller must discard the handle.
+func (h *Handle) Acquire(ctx context.Context, shared, wait bool) (generation uint64, err error) {
+	for queued := false; generation == 0; queued = wait {
+		if err := h.ask(ctx, &pb.Acquire{Handle: h.ID, Shared: shared, Wait: wait}); err != nil {
+			// A waiter keeps its place through an outage, for as long as the session lasts.
+			if queued && worthRepeating(err) && Sleep(ctx, cleanupRetry) {
+				continue
+			}
+			return 0, err
+		}
+		err := h.await(ctx, func() bool {
+			generation = h.generation
+			return generation != 0 || h.doubtful
+		})
+		if Code(err) == pb.Failure_DEADLINE_EXCEEDED {
+			return 0, Errorf(pb.Failure_LOCK_HELD, "%w while somebody else held the lock", errors.Unwrap(err))
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	return generation, nil
+}
+
+// ask takes the mutex itself. It ignores an answer that crossed a change of stream, which may be a stored, old one.
+func (h *Handle) ask(ctx context.Context, acquire *pb.Acquire) error {
+	k := h.keeper
+	k.mu.Lock()
+	h.doubtful = h.doubtful && h.verifying
+	k.mu.Unlock()
+	outcome, err := h.Do(ctx, acquire)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if state := outcome.GetLock().GetState(); state != nil && !h.doubtful && h.place != pb.HandleState_HOLDING {
+		if h.place = state.Place; h.place == pb.HandleState_HOLDING {
+			h.generation = state.LockGeneration
+		}
+	}
+	return err
+}
+
+// await is like [Keeper.await], and also fails when the handle is lost.
+func (h *Handle) await(ctx context.Context, condition func() bool) error {
+	var lost error
+	err := h.keeper.await(ctx, func() <-chan struct{} { return h.changed }, func() bool {
+		lost = h.err
+		return lost != nil || condition()
+	})
+	if lost != nil {
+		return lost
+	}
+	return err
+}
+
+// doubt makes a waiter ask again, and checks with the cell whether a holder still has the lock.
+func (h *Handle) doubt() {
+	h.doubtful = true
+	broadcast(&h.changed)
+	if h.place == pb.HandleState_HOLDING && !h.verifying {
+		h.verifying = true
+		h.keeper.tasks.Go(h.verify)
+	}
+}
+
+func (h *Handle) verify() {
+	k := h.keeper
+	read := &pb.ReadOnHandle{Handle: h.ID, Verb: &pb.ReadOnHandle_Sequencer{Sequencer: &pb.GetSequencer{}}}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for h.doubtful && h.err == nil {
+		h.doubtful = false
+		k.mu.Unlock()
+		err := h.insist(read)
+		k.mu.Lock()
+		if err != nil {
+			h.revoke(describe(err))
+		}
+	}
+	h.verifying = false
+	broadcast(&h.changed)
+}
+
+// Trust waits until the acquired lock is certainly held. It returns a context with the values of ctx, which ends when
+// that is no longer certain. explain converts the reason into the context's cause.
+func (h *Handle) Trust(ctx context.Context, explain func(error) error) (context.Context, error) {
+	k := h.keeper
+	k.CheckLease()
+	var trusted context.Context
+	err := h.await(ctx, func() bool {
+		if !k.healthy() || h.verifying {
+			return false
+		}
+		if h.trust == nil {
+			inner, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+			h.trust = &trust{inner, k, func(reason error) { cancel(explain(reason)) }}
+		}
+		trusted = h.trust
+		return true
+	})
+	return trusted, err
+}
+
+func (h *Handle) distrust(reason error) {
+	if h.trust != nil {
+		h.trust.end(reason)
+		h.trust = nil
+	}
+}
+
+// trust is the context of a held lock. It reads the clock whenever it is consulted.
+type trust struct {
+	context.Context
+	keeper *Keeper
+	end    func(reason error)
+}
+
+func (t *trust) Done() <-chan struct{} {
+	_ = t.Err()
+	return t.Context.Done()
+}
+
+func (t *trust) Err() error {
+	if t.Context.Err() == nil {
+		t.keeper.CheckLease()
+	}
+	return t.Context.Err()
+}

@@ -1,0 +1,210 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"bramah.example/bramah/internal/pb"
+)
+
+const (
+	// A session that makes this many writes within the period moves to the leader. Others stay spread over the cell.
+	busyWrites = 10
+	busyPeriod = 30 * time.Second
+
+	minStay         = 200 * time.Millisecond
+	moveInterval    = 10 * time.Second
+	leaderlessLimit = time.Second
+	leaderlessRetry = 500 * time.Millisecond
+	suspicion       = 150 * time.Millisecond
+)
+
+// router has the state for choosing a replica.
+type router struct {
+	addresses []string // The configured ones, and then those of the members.
+	members   []*pb.Member
+	cursor    int
+	errors    map[string]error // The last error of each address since the last success.
+	refusal   error            // Set once all addresses have refused the client.
+
+	dialing  bool
+	failures int // Consecutive failed attempts and short-lived streams.
+	silences int // Streams left for their silence since the last answer.
+	nextDial time.Time
+	nextMove time.Time
+	nextAsk  time.Time
+
+	writes      int
+	writesSince time.Time
+}
+
+func newRouter(addresses []string) router {
+	return router{addresses: addresses, cursor: rand.N(len(addresses)), errors: map[string]error{}}
+}
+
+func (r *router) next() string {
+	r.cursor = (r.cursor + 1) % len(r.addresses)
+	return r.addresses[r.cursor]
+}
+
+func (r *router) failedRounds() int { return r.failures / len(r.addresses) }
+
+func (r *router) failed(address string, err error) {
+	r.errors[address], r.cursor = err, slices.Index(r.addresses, address)
+	var pause time.Duration
+	if r.failures++; r.failures%len(r.addresses) == 0 {
+		pause = Backoff(r.failedRounds()-1, 10*time.Millisecond, 500*time.Millisecond)
+	}
+	if failure, ok := err.(*Error); ok {
+		pause = max(pause, min(millis(failure.RetryAfterMs), openTimeout))
+	}
+	r.nextDial = time.Now().Add(pause)
+}
+
+// problems returns one error that lists and wraps the last error of each address.
+func (r *router) problems() error {
+	var all addressErrors
+	for _, address := range r.addresses {
+		text := "no answer yet"
+		if err := r.errors[address]; err != nil {
+			text, all.errors = describe(err), append(all.errors, err)
+		}
+		all.texts = append(all.texts, address+": "+text)
+	}
+	return &all
+}
+
+type addressErrors struct {
+	texts  []string
+	errors []error
+}
+
+func (e *addressErrors) Error() string   { return strings.Join(e.texts, "; ") }
+func (e *addressErrors) Unwrap() []error { return e.errors }
+
+func (r *router) countWrite(now time.Time) {
+	if now.Sub(r.writesSince) > busyPeriod {
+		r.writes, r.writesSince = 0, now
+	}
+	r.writes++
+}
+
+func (r *router) busy(now time.Time) bool {
+	return r.writes >= busyWrites && now.Sub(r.writesSince) <= busyPeriod
+}
+
+// route connects if there is no stream, and looks for a better replica if there is one.
+func (k *Keeper) route(clock *clock) {
+	r, s, leader := &k.router, k.stream, k.session.leader
+	switch {
+	case r.dialing || k.session.ended != nil || k.closed && k.session.id == 0:
+	case s == nil:
+		if clock.reached(r.nextDial) {
+			k.dial(r.next())
+		}
+	case !s.leaderlessSince.IsZero():
+		if len(r.addresses) > 1 && clock.reached(s.leaderlessSince.Add(leaderlessLimit)) && clock.reached(r.nextDial) {
+			address := r.next()
+			if address == s.address {
+				address = r.next()
+			}
+			k.dial(address)
+		}
+	case leader.GetReplica() == s.replica:
+		// The cell batches KeepAlives, so only a late answer to a call is suspicious this early.
+		waits := len(k.session.window.calls) > 0
+		if waits && clock.reached(s.silentSince.Add(suspicion+2*s.roundTrip)) && clock.reached(r.nextAsk) {
+			r.nextAsk = clock.now.Add(moveInterval)
+			k.askForSuccessor()
+		}
+	case r.busy(clock.now) && !k.closed && slices.Contains(r.addresses, leader.GetAddress()):
+		if clock.reached(s.openedAt.Add(minStay)) && clock.reached(r.nextMove) {
+			r.nextMove = clock.now.Add(moveInterval)
+			k.dial(leader.Address)
+		}
+	}
+}
+
+// askForSuccessor moves away from a silent leader as soon as another replica knows a newer one.
+func (k *Keeper) askForSuccessor() {
+	s, term := k.stream, k.session.leader.GetTerm()
+	others := slices.DeleteFunc(slices.Clone(k.router.members), func(m *pb.Member) bool {
+		return m.Replica == s.replica || !slices.Contains(k.router.addresses, m.ClientAddress)
+	})
+	if len(others) == 0 {
+		return
+	}
+	k.tasks.Go(func() {
+		ctx, cancel := context.WithTimeout(k.ctx, maxSilence)
+		defer cancel()
+		successor, err := k.config.Dialer.AwaitLeader(ctx, others[rand.N(len(others))].ClientAddress, term)
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if err == nil && k.stream == s && !k.router.dialing && successor.Replica != s.replica &&
+			slices.Contains(k.router.addresses, successor.Address) {
+			k.dial(successor.Address)
+		}
+	})
+}
+
+func (k *Keeper) onDialFailure(address string, err error) {
+	r := &k.router
+	k.log(slog.LevelDebug, "cannot connect", "address", address, "reason", describe(err))
+	r.failed(address, err)
+	switch {
+	case Code(err) == pb.Failure_SESSION_EXPIRED:
+		k.expire(describe(err))
+	case k.stream != nil:
+		r.nextDial = time.Now().Add(leaderlessRetry)
+	case !slices.ContainsFunc(r.addresses, func(a string) bool { return !k.isRefusal(r.errors[a]) }):
+		// The attempts continue afterwards, so that the client recovers when its credentials are renewed.
+		r.refusal = Errorf(Code(err), "%w", r.problems())
+		clear(r.errors)
+		k.failEverything(r.refusal)
+		k.expire(describe(r.refusal))
+		broadcast(&k.history.changed)
+	}
+}
+
+func (k *Keeper) isRefusal(err error) bool {
+	if errors.Is(err, ErrTLS) {
+		return k.session.id == 0
+	}
+	code := Code(err)
+	return code != pb.Failure_CODE_UNSPECIFIED && code != pb.Failure_SESSION_EXPIRED && !transient(code)
+}
+
+func (k *Keeper) onLeader(leader *pb.Leader) {
+	s, known := k.stream, k.session.leader
+	switch {
+	case leader == nil:
+	case leader.Replica == 0:
+		if s.leaderlessSince.IsZero() {
+			s.leaderlessSince = time.Now()
+		}
+	case leader.Term >= known.GetTerm():
+		k.session.leader, s.leaderlessSince = leader, time.Time{}
+		k.session.window.retryNow()
+		if leader.Term > known.GetTerm() {
+			k.router.nextMove, k.router.nextAsk, k.session.cache.nextEpoch = time.Time{}, time.Time{}, time.Time{}
+		}
+	}
+}
+
+func (k *Keeper) onMembers(members []*pb.Member) {
+	if len(members) == 0 {
+		return
+	}
+	r := &k.router
+	r.members, r.addresses = members, slices.Clone(k.config.Addresses)
+	for _, member := range members {
+		if a := member.ClientAddress; a != "" && !k.config.FixedAddresses && !slices.Contains(r.addresses, a) {
+			r.addresses = append(r.addresses, a)
+		}
+	}
+}

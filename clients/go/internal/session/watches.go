@@ -1,0 +1,249 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"bramah.example/bramah/internal/pb"
+)
+
+const (
+	watchBuffer       = 16384
+	watchesPerMessage = 500
+	watchRetry        = 500 * time.Millisecond
+)
+
+// Gap is the kind of the event that stands for missing events up to its revision.
+const Gap = pb.Event_KIND_UNSPECIFIED
+
+// Watch receives events across streams and sessions.
+type Watch struct {
+	// Start is the revision after which the watch reports events.
+	Start uint64
+
+	keeper   *Keeper
+	spec     *pb.Watch
+	position position
+	sent     bool // On the current stream.
+	running  bool // On the current stream.
+	started  bool // On any stream.
+	retryAt  time.Time
+
+	ready  chan struct{}
+	events []*pb.Event
+	err    error
+}
+
+// position is where a watch resumes. A stream can break between two events of one revision.
+type position struct {
+	known    bool
+	complete uint64 // All events up to this revision were delivered.
+	newest   uint64 // The revision of the last delivered event.
+	count    int    // How many events of that revision were delivered.
+	skip     int    // How many of those the current stream will still repeat.
+}
+
+func (p *position) resume() *uint64 {
+	if !p.known {
+		return nil
+	}
+	if p.newest > p.complete {
+		p.skip = p.count
+		return new(p.newest - 1)
+	}
+	return new(p.complete)
+}
+
+// admit reports whether an event is new.
+func (p *position) admit(revision uint64) bool {
+	if revision <= p.complete || revision < p.newest {
+		return false
+	}
+	if revision > p.newest {
+		p.newest, p.count, p.skip = revision, 0, 0
+	}
+	if p.skip > 0 {
+		p.skip--
+		return false
+	}
+	p.count++
+	return true
+}
+
+// Watch starts a watch on a valid path, and returns once the cell has confirmed it. The caller must close it.
+func (k *Keeper) Watch(ctx context.Context, spec *pb.Watch) (*Watch, error) {
+	w := &Watch{keeper: k, spec: spec, ready: make(chan struct{}, 1)}
+	w.position = position{known: spec.AfterRevision != nil, complete: spec.GetAfterRevision()}
+	k.mu.Lock()
+	k.watches.add(w)
+	if k.closed {
+		k.watches.end(w, ErrClosed)
+	}
+	k.unlockAndStep()
+
+	ctx, cancel := k.WithTimeout(ctx)
+	defer cancel()
+	var refusal error
+	err := k.await(ctx, w.Ready, func() bool {
+		refusal = w.err
+		return w.started || refusal != nil
+	})
+	if err = cmp.Or(refusal, err); err != nil {
+		w.Close()
+		return nil, err
+	}
+	signal(w.ready) // The wait may have consumed the signal of the first events.
+	return w, nil
+}
+
+// Ready gets a signal when Take may have something to return.
+func (w *Watch) Ready() <-chan struct{} { return w.ready }
+
+// Take returns the buffered events without waiting. After the last event of an ended watch, it returns the reason.
+func (w *Watch) Take() ([]*pb.Event, error) {
+	w.keeper.mu.Lock()
+	defer w.keeper.mu.Unlock()
+	events := w.events
+	w.events = nil
+	if w.err != nil {
+		signal(w.ready)
+	}
+	if len(events) > 0 {
+		return events, nil
+	}
+	return nil, w.err
+}
+
+// Next is like Take, but waits for at least one event.
+func (w *Watch) Next(ctx context.Context) ([]*pb.Event, error) {
+	for {
+		select {
+		case <-w.ready:
+			if events, err := w.Take(); len(events) > 0 || err != nil {
+				return events, err
+			}
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// Close ends the watch.
+func (w *Watch) Close() {
+	w.keeper.mu.Lock()
+	defer w.keeper.unlockAndStep()
+	w.keeper.watches.end(w, ErrClosed)
+}
+
+// deliver never waits for the application. In a full buffer, the last event becomes a gap.
+func (w *Watch) deliver(event *pb.Event) {
+	if len(w.events) < watchBuffer {
+		w.events = append(w.events, event)
+	} else {
+		w.events[watchBuffer-1] = &pb.Event{Kind: Gap, Revision: event.Revision}
+	}
+	signal(w.ready)
+}
+
+// watchSet holds the watches of a client.
+type watchSet struct {
+	all        map[uint64]*Watch
+	lastNumber uint64
+	unsent     []*Watch
+	unwatches  []uint64
+}
+
+func (s *watchSet) add(w *Watch) {
+	s.lastNumber++
+	w.spec.Number = s.lastNumber
+	s.all[s.lastNumber], s.unsent = w, append(s.unsent, w)
+}
+
+func (s *watchSet) end(w *Watch, reason error) {
+	if w.err != nil {
+		return
+	}
+	w.err = reason
+	signal(w.ready)
+	delete(s.all, w.spec.Number)
+	if w.sent {
+		s.unwatches = append(s.unwatches, w.spec.Number)
+	} else {
+		s.unsent = slices.DeleteFunc(s.unsent, func(other *Watch) bool { return other == w })
+	}
+}
+
+func (s *watchSet) resumeAll() {
+	s.unsent, s.unwatches = nil, nil
+	for _, w := range s.all {
+		s.sendAgain(w, 0)
+	}
+}
+
+func (s *watchSet) sendAgain(w *Watch, pause time.Duration) {
+	w.sent, w.running, w.retryAt = false, false, time.Now().Add(pause)
+	s.unsent = append(s.unsent, w)
+}
+
+func (s *watchSet) takeChanges(clock *clock) (watches []*pb.Watch, unwatches []uint64) {
+	s.unsent = slices.DeleteFunc(s.unsent, func(w *Watch) bool {
+		if w.sent = len(watches) < watchesPerMessage && clock.reached(w.retryAt); w.sent {
+			message := proto.CloneOf(w.spec)
+			message.AfterRevision = w.position.resume()
+			watches = append(watches, message)
+		}
+		return w.sent
+	})
+	unwatches, s.unwatches = s.unwatches, nil
+	return watches, unwatches
+}
+
+func (s *watchSet) onReply(reply *pb.SessionReply) {
+	for _, state := range reply.Watches {
+		if w := s.all[state.Number]; w != nil && w.sent {
+			s.onState(w, state)
+		}
+	}
+	for _, event := range reply.Events {
+		if _, known := pb.Event_Kind_name[int32(event.Kind)]; !known || event.Kind == Gap {
+			continue
+		}
+		for _, number := range event.Watches {
+			if w := s.all[number]; w != nil && w.position.admit(event.Revision) {
+				w.deliver(event)
+			}
+		}
+	}
+	if reply.Revision > 0 {
+		for _, w := range s.all {
+			if w.running {
+				w.position.complete = max(w.position.complete, reply.Revision)
+			}
+		}
+	}
+}
+
+func (s *watchSet) onState(w *Watch, state *pb.WatchState) {
+	if state.Failure != nil {
+		if failure := reported(state.Failure); Transient(failure) {
+			s.sendAgain(w, watchRetry)
+		} else {
+			s.end(w, failure)
+		}
+		return
+	}
+	if state.Gap || !w.position.known {
+		w.position = position{known: true, complete: max(w.position.complete, state.Revision)}
+	}
+	if state.Gap {
+		w.deliver(&pb.Event{Kind: Gap, Revision: state.Revision})
+	}
+	if w.running = true; !w.started {
+		w.started, w.Start = true, w.position.complete
+		signal(w.ready)
+	}
+}
