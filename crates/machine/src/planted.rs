@@ -111,10 +111,12 @@ pub enum Bug {
     VoteWaitsForLookup,
     /// A link stays with whichever replica of the cell answers at the member's address.
     StrangerKept,
+    /// A leader never gives way to voters with better links.
+    LossyLeaderStays,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 52] = [
+pub const ALL: [(Bug, &str); 53] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -167,6 +169,7 @@ pub const ALL: [(Bug, &str); 52] = [
     (Bug::LateAnswerIgnored, "late-answer-ignored"),
     (Bug::VoteWaitsForLookup, "vote-waits-for-lookup"),
     (Bug::StrangerKept, "stranger-kept"),
+    (Bug::LossyLeaderStays, "lossy-leader-stays"),
 ];
 
 #[cfg(feature = "planted")]

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::planted::{self, Bug};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -31,7 +32,8 @@ pub(crate) async fn hand_over_to_better_links(
     let mut streak = 0_u32;
     while leadership.wait_for(|leadership| leadership.here).await.is_ok() {
         sleep(INTERVAL).await;
-        let better = elections.better_voter().filter(|_| elections.leads());
+        let better =
+            elections.better_voter().filter(|_| elections.leads() && !planted::is(Bug::LossyLeaderStays));
         streak = if better.is_some() { streak + 1 } else { streak.saturating_sub(1) };
         if let Some((successor, theirs, ours)) = better.filter(|_| streak >= COMPARISONS) {
             tracing::warn!(
@@ -51,6 +53,7 @@ impl Elections {
     fn better_voter(&self) -> Option<(ReplicaId, Duration, Duration)> {
         let ours = self.network.links.of_majority(Link::commit_cost)?;
         let own_sync = self.network.log.longest_sync();
+        let loses_packets = self.network.links.lose_packets();
         let metrics = self.raft.metrics().borrow_watched().clone();
         let has_caught_up = |id: &ReplicaId| {
             let matched = metrics.replication.as_ref().and_then(|all| *all.get(id)?);
@@ -59,7 +62,9 @@ impl Elections {
         let voters = self.network.links.to_voters().into_iter();
         let fit = voters.filter(|(id, link)| link.is_up() && has_caught_up(id)).filter_map(|(id, link)| {
             let condition = link.condition();
-            condition.majority_cost.filter(|_| condition.beats(ours, own_sync)).map(|theirs| (theirs, id))
+            // A voter that alone loses packets would resign again.
+            let is_better = condition.beats(ours, own_sync) && (loses_packets || !condition.loses_packets);
+            condition.majority_cost.filter(|_| is_better).map(|theirs| (theirs, id))
         });
         fit.min().map(|(theirs, id)| (id, theirs, ours))
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::{Condition, Link, PeerNetwork};
+use crate::peers::{Condition, Link, PeerNetwork, Stalls};
 use crate::raft::is_majority;
 
 /// How long entries may wait without any commit, besides the time for the links and the disks.
@@ -152,15 +152,22 @@ fn answer_age(id: ReplicaId, raft: &RaftMetrics<TypeConfig>) -> Option<Duration>
     raft.heartbeat.as_ref()?.get(&id)?.map(|sent| sent.elapsed())
 }
 
-/// Whether the latest answers of a majority with working disks are much older than they would be for any voter of a
-/// majority without this leader.
+/// Whether the answers of a majority with working disks are much older, or stall much more often, than they would for
+/// any voter of a majority without this leader.
 fn is_starved(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork, tuning: &Tuning) -> bool {
     let age_of = |link: &Link| answer_age(link.member, raft).filter(|_| !link.condition().disk_is_stalled);
     let age = network.links.of_majority(age_of);
-    let Some(excess) = age.and_then(|age| age.checked_sub(tuning.election_max)) else { return false };
+    let excess = age.unwrap_or_default().saturating_sub(tuning.election_max);
+    let stalls = network.links.majority_stalls(Stalls::percent).unwrap_or(0);
+    if (excess.is_zero() && stalls == 0) || planted::is(Bug::LossyLeaderStays) {
+        return false;
+    }
     let own_sync = network.log.longest_sync();
+    let is_better = |theirs: Condition| {
+        theirs.beats(excess, own_sync) || theirs.max_stall_percent.is_some_and(|most| stalls > most)
+    };
     let voters = network.links.to_voters().into_iter();
-    let better = voters.filter(|(_, link)| link.is_up() && link.condition().beats(excess, own_sync));
+    let better = voters.filter(|(_, link)| link.is_up() && is_better(link.condition()));
     is_majority(raft.membership_config.membership(), &better.map(|(id, _)| id).collect())
         && others_could_commit(raft, network)
 }
@@ -180,7 +187,7 @@ fn others_could_commit(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork) ->
 /// snapshot, an election would only stop the reads and restart the transfer.
 fn is_unfit(link: &Link, raft: &RaftMetrics<TypeConfig>) -> bool {
     let matched = raft.replication.as_ref().and_then(|all| *all.get(&link.member)?);
-    let gets_snapshot = matched < raft.purged && link.carries_entries();
+    let gets_snapshot = matched < raft.purged && link.carries_snapshots();
     gets_snapshot || (link.is_up() && !link.condition().fit_to_commit)
 }
 

@@ -6,7 +6,7 @@ use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
 use tonic::Status;
 
 use super::PeerService;
-use crate::peers::{Link, PeerNetwork};
+use crate::peers::{Link, PeerNetwork, Stalls};
 
 impl PeerService {
     /// The caller's cell has the name of this one.
@@ -44,6 +44,8 @@ impl PeerService {
             leads: self.elections.leads(),
             sync_us: Some(log.longest_sync().as_micros() as u64),
             majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
+            loses_packets: links.lose_packets(),
+            max_stall_percent: majority_cost.and_then(|_| links.majority_stalls(Stalls::upper_percent)),
             cannot_forward: link.is_some_and(|link| link.is_unusable()),
             disk_is_stalled: !takes_entries,
             fit_to_commit: may_stand && takes_entries && links.of_majority(Link::cost).is_some(),

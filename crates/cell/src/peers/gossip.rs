@@ -1,4 +1,5 @@
-//! What probes tell about the cell besides the link: the progress of its backups, and other cells of its name.
+//! What probes tell about the cell besides the link: the progress of its backups, other cells of its name, and
+//! whether its leader loses packets.
 
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ const NAMESAKE: &str = "bramah-namesake";
 /// For how long another cell is reported after its last sign. Its replicas call twice a second.
 const NAMESAKE_MEMORY: Duration = Duration::from_secs(15);
 
+/// For how long a leader's report of packet loss holds. Its next answer may take seconds.
+const LOSSY_LEADER_MEMORY: Duration = Duration::from_secs(10);
+
 /// How far the clock of a member may be ahead.
 const CLOCK_DIFFERENCE_MS: u64 = 60_000;
 
@@ -25,11 +29,20 @@ pub(crate) struct Gossip {
     /// `None` if this replica makes no backups.
     pub(crate) backups: Mutex<Option<BackupProgress>>,
     namesake: Mutex<Option<(String, Instant)>>,
+    lossy_leader: Mutex<Option<Instant>>,
 }
 
 impl Gossip {
     pub(crate) fn new(clock: WallClock) -> Self {
-        Self { clock, backups: Mutex::default(), namesake: Mutex::default() }
+        Self { clock, backups: Mutex::default(), namesake: Mutex::default(), lossy_leader: Mutex::default() }
+    }
+
+    pub(super) fn hear_of_lossy_leader(&self) {
+        *self.lossy_leader.lock() = Some(Instant::now());
+    }
+
+    pub(super) fn has_lossy_leader(&self) -> bool {
+        self.lossy_leader.lock().is_some_and(|at| at.elapsed() < LOSSY_LEADER_MEMORY)
     }
 
     pub(super) fn hear_of_backups(&self, theirs: &PeerBackups) {

@@ -19,6 +19,9 @@ use super::resolver::Resolver;
 /// The pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The same while the leader loses packets. It takes many samples to show that other links do not.
+const SHORT_PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The least time between two connections of a lane, in case each breaks at once.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -98,7 +101,8 @@ fn remember(link: &Link, target: &Target) {
 /// Measures the round trip until a probe fails.
 async fn probe(link: &Link, control: &Connection) -> Failure {
     loop {
-        let _ = timeout(PROBE_INTERVAL, link.hurry.notified()).await;
+        let pause = if link.local.gossip.has_lossy_leader() { SHORT_PROBE_INTERVAL } else { PROBE_INTERVAL };
+        let _ = timeout(pause, link.hurry.notified()).await;
         match control.probe(&link.local, link.answer_limit()).await {
             Ok(probed) => link.record_probe(&probed),
             Err(failure) => return failure,

@@ -13,6 +13,7 @@ use tonic::transport::Channel;
 
 use super::connection::{Failure, Local, Probed, Target};
 use super::round_trips::RoundTrips;
+use super::stalls::Stalls;
 use crate::consensus::ReplicaId;
 
 /// How long a call waits for a link that is down, in case it is about to come up.
@@ -23,6 +24,9 @@ const COST_FACTOR: u32 = 3;
 
 /// Differences below this are not worth an election.
 const COST_MARGIN: Duration = Duration::from_millis(30);
+
+/// A snapshot that does not advance for this long on a lossy link is not expected to arrive.
+const SNAPSHOT_STALL: Duration = Duration::from_secs(10);
 
 /// The connections of a link. They are separate so that large messages never delay urgent ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,8 @@ pub struct LinkStatus {
     pub slowest_round_trip: Duration,
     /// How often the link has come up.
     pub connects: u64,
+    /// The share of the recent round trips that stalled, as after a lost packet; 0 if it is insignificant.
+    pub stall_percent: u32,
 }
 
 /// What a member said in its answer to the latest probe. A replica of an earlier release says none of it.
@@ -67,6 +73,10 @@ pub(crate) struct Condition {
     pub(crate) sync: Option<Duration>,
     /// The cost of its links to a majority, if it is fit to lead.
     pub(crate) majority_cost: Option<Duration>,
+    /// Its links to a majority lose packets.
+    pub(crate) loses_packets: bool,
+    /// The [upper bound](Stalls::upper_percent) for the stalls on its links to a majority, if it is fit to lead.
+    pub(crate) max_stall_percent: Option<u32>,
     /// Its own link to this replica [is unusable](Link::is_unusable).
     pub(crate) cannot_forward: bool,
     /// Its disk is full or hangs, so it helps no commit and serves no client, although it answers heartbeats.
@@ -118,6 +128,8 @@ pub(crate) struct Link {
     state: watch::Sender<State>,
     round_trips: Mutex<RoundTrips>,
     condition: Mutex<Condition>,
+    /// The checksum of the latest snapshot for the member, the highest offset that was sent, and when.
+    snapshot_progress: Mutex<Option<(u32, u64, Instant)>>,
     pub(super) lookup_problem: Mutex<Option<String>>,
     /// The member's peer address, with the IP address from which the member last called.
     pub(super) caller: Mutex<Option<Target>>,
@@ -178,6 +190,25 @@ impl Link {
 
     pub(crate) fn carries_entries(&self) -> bool {
         self.is_up() && !self.drops_large_packets()
+    }
+
+    /// Whether a snapshot can be expected to arrive. One that saturates the link also causes stalls, but it advances.
+    pub(crate) fn carries_snapshots(&self) -> bool {
+        let advances = self.snapshot_progress.lock().is_some_and(|(.., at)| at.elapsed() < SNAPSHOT_STALL);
+        self.carries_entries() && (advances || self.stalls().percent() == 0)
+    }
+
+    /// Records that a snapshot is being sent from this offset. Its first chunk and repeated ones prove no progress.
+    pub(super) fn record_snapshot_offset(&self, checksum: u32, offset: u64) {
+        let mut progress = self.snapshot_progress.lock();
+        let highest = progress.filter(|(known, ..)| *known == checksum).map_or(0, |(_, highest, _)| highest);
+        if offset > highest {
+            *progress = Some((checksum, offset, Instant::now()));
+        }
+    }
+
+    pub(super) fn stalls(&self) -> Stalls {
+        self.round_trips.lock().stalls()
     }
 
     pub(crate) fn drops_large_packets(&self) -> bool {
@@ -253,6 +284,7 @@ impl Link {
             round_trip: round_trips.mean(),
             slowest_round_trip: round_trips.slowest(),
             connects: state.connects,
+            stall_percent: round_trips.stalls().percent(),
         }
     }
 }
@@ -269,6 +301,7 @@ impl Link {
             state: watch::Sender::new(state),
             round_trips: Mutex::default(),
             condition: Mutex::default(),
+            snapshot_progress: Mutex::default(),
             lookup_problem: Mutex::default(),
             caller: Mutex::default(),
             hurry: Notify::new(),
@@ -332,12 +365,17 @@ impl Link {
             led_at: reply.leads.then(Instant::now),
             sync: reply.sync_us.map(Duration::from_micros),
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
+            loses_packets: reply.loses_packets,
+            max_stall_percent: reply.max_stall_percent,
             cannot_forward: reply.cannot_forward,
             disk_is_stalled: reply.disk_is_stalled,
             fit_to_commit: reply.fit_to_commit,
             fit_voters: reply.fit_voters.as_slice().into(),
             makes_backups: reply.makes_backups,
         };
+        if reply.leads && reply.loses_packets {
+            self.local.gossip.hear_of_lossy_leader();
+        }
         if let Some(backups) = &reply.backups {
             self.local.gossip.hear_of_backups(backups);
         }

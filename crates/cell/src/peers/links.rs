@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
@@ -14,6 +13,7 @@ use super::addresses::PeerAddresses;
 use super::connection::Local;
 use super::keeper::keep_connected;
 use super::link::Link;
+use super::stalls::Stalls;
 use crate::consensus::ReplicaId;
 use crate::raft::CellRaft;
 
@@ -57,17 +57,30 @@ impl Links {
     }
 
     /// The value of the worst link that the best majority needs. `None` if too few links have a value.
-    pub(crate) fn of_majority(&self, value: impl Fn(&Link) -> Option<Duration>) -> Option<Duration> {
+    pub(crate) fn of_majority<T: Copy + Default + Ord>(
+        &self,
+        value: impl Fn(&Link) -> Option<T>,
+    ) -> Option<T> {
         let voter_sets = self.voter_sets.lock().clone();
         let of_voter = |id: &ReplicaId| match *id == self.local.replica {
-            true => Some(Duration::ZERO),
+            true => Some(T::default()),
             false => value(&*self.to(*id).ok()?),
         };
-        voter_sets.iter().try_fold(Duration::ZERO, |worst, voters| {
-            let mut values: Vec<Duration> = voters.iter().filter_map(of_voter).collect();
+        voter_sets.iter().try_fold(T::default(), |worst, voters| {
+            let mut values: Vec<T> = voters.iter().filter_map(of_voter).collect();
             values.sort();
             Some(worst.max(*values.get(voters.len() / 2)?))
         })
+    }
+
+    /// The packet loss of the best majority that could commit, by one of the measures of [`Stalls`].
+    pub(crate) fn majority_stalls(&self, measure: fn(Stalls) -> u32) -> Option<u32> {
+        self.of_majority(|link| link.commit_cost().map(|_| measure(link.stalls())))
+    }
+
+    /// Whether every majority that could commit needs a link that loses packets.
+    pub(crate) fn lose_packets(&self) -> bool {
+        self.majority_stalls(Stalls::percent) > Some(0)
     }
 
     /// Waits until a link has come up, gone down or been refused. Only one task may wait for this.

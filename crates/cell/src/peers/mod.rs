@@ -3,6 +3,7 @@
 pub(crate) mod codec;
 mod messages;
 mod addresses;
+mod stalls;
 mod round_trips;
 mod socket;
 mod gossip;
@@ -31,3 +32,4 @@ pub use reports::PeerReport;
 pub(crate) use reports::Reports;
 pub(crate) use round_trips::MAX_ALLOWANCE;
 pub(crate) use socket::SocketHandle;
+pub(crate) use stalls::Stalls;

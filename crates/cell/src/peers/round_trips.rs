@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::stalls::{Stalls, is_stall};
 use crate::config::Tuning;
 
 /// The most that a slow or lossy link adds to a timeout. It bounds the fail-over time on any network.
@@ -18,6 +19,9 @@ const MEMORY: Duration = Duration::from_secs(60);
 
 /// Periods younger than this describe the link as it is now.
 const RECENT: Duration = Duration::from_secs(9);
+
+/// Stalls are counted over a longer time, because a link that stalls yields few samples.
+const STALL_WINDOW: Duration = Duration::from_secs(15);
 
 /// TCP doubles its timeout for each retransmission. A link that has lost one packet will eventually lose three in
 /// a row, which takes about four times as long as the slowest round trip so far.
@@ -33,6 +37,7 @@ pub(super) struct RoundTrips {
 struct Period {
     began: Instant,
     count: u32,
+    stalled: u32,
     total: Duration,
     fastest: Duration,
     slowest: Duration,
@@ -41,8 +46,10 @@ struct Period {
 impl RoundTrips {
     /// Records the duration of a call that the member answers without its disk.
     pub(super) fn record(&mut self, round_trip: Duration) {
+        let has_stalled = self.fastest().is_some_and(|fastest| is_stall(round_trip, fastest));
         let period = self.current();
         period.count += 1;
+        period.stalled += u32::from(has_stalled);
         period.total += round_trip;
         period.fastest = period.fastest.min(round_trip);
         period.slowest = period.slowest.max(round_trip);
@@ -59,7 +66,14 @@ impl RoundTrips {
         if self.periods.back().is_none_or(|period| now - period.began >= PERIOD) {
             self.periods.retain(|period| now - period.began < MEMORY);
             let zero = Duration::ZERO;
-            let period = Period { began: now, count: 0, total: zero, fastest: Duration::MAX, slowest: zero };
+            let period = Period {
+                began: now,
+                count: 0,
+                stalled: 0,
+                total: zero,
+                fastest: Duration::MAX,
+                slowest: zero,
+            };
             self.periods.push_back(period);
         }
         self.periods.back_mut().expect("there is a current period")
@@ -85,8 +99,18 @@ impl RoundTrips {
     /// busy machine. The mean takes over when the link loses many packets.
     pub(super) fn cost(&self) -> Option<Duration> {
         let mean = self.mean()?;
-        let fastest = self.within(RECENT).map(|period| period.fastest).min()?;
-        Some(fastest.max(mean / 2))
+        Some(self.fastest()?.max(mean / 2))
+    }
+
+    fn fastest(&self) -> Option<Duration> {
+        self.within(RECENT).map(|period| period.fastest).min()
+    }
+
+    pub(super) fn stalls(&self) -> Stalls {
+        Stalls {
+            stalled: self.within(STALL_WINDOW).map(|period| period.stalled).sum(),
+            round_trips: self.within(STALL_WINDOW).map(|period| period.count).sum(),
+        }
     }
 
     /// How much longer than configured to wait for this member.

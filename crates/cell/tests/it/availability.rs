@@ -105,6 +105,43 @@ async fn a_leader_whose_majority_is_overdue_resigns_soon() {
     serve_within(&cell.replicas[1..], MS * 20).await;
 }
 
+/// Puts all replicas 40 ms apart, so that packet loss hardly shows in the mean round trip.
+fn lose_packets(cell: &PausedCell, is_lossy: impl Fn(ReplicaId, ReplicaId) -> bool) {
+    let ids = || cell.replicas.iter().map(|replica| replica.id);
+    for (from, to) in ids().flat_map(|from| ids().map(move |to| (from, to))) {
+        let loss_percent = if is_lossy(from, to) { 25 } else { 0 };
+        cell.wires.set(from, to, Path { loss_percent, ..delayed(MS * 20) });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_alone_loses_packets_resigns() {
+    for (all_lose, resigns) in [(false, true), (true, false)] {
+        let cell = settled(3).await;
+        let [leader] = ids(&cell);
+        lose_packets(&cell, |_, _| false);
+        sleep(SECOND * 2).await;
+        lose_packets(&cell, |_, to| all_lose || to == leader);
+        keep_serving(&cell.replicas[1..], SECOND * 3, SECOND * 20).await;
+        assert_eq!(cell.replicas[1].leader() != Some(leader), resigns);
+        assert!(cell.replicas[0].cell.links().iter().all(|link| link.stall_percent > 0));
+    }
+}
+
+/// A disk that hangs must not lengthen the time that the leader allows for a commit.
+#[tokio::test(start_paused = true)]
+async fn a_hung_disk_does_not_delay_the_resignation_of_a_stuck_leader() {
+    let cell = settled(5).await;
+    let [leader, _, _, one, other] = ids(&cell);
+    cell.replicas[1].sync_ms.store(HUNG_MS, Ordering::Relaxed);
+    keep_serving(&cell.replicas[..1], SECOND, SECOND * 6).await;
+    for follower in [one, other] {
+        cell.wires.set(leader, follower, Path { largest: Some(1_000), ..Path::default() });
+    }
+    assert!(cell.replicas[0].cell.propose(&large_write(5_000), Instant::now() + MS * 100).await.is_err());
+    serve_within(&cell.replicas[2..], SECOND * 4).await;
+}
+
 /// Slow disks keep a voter from taking over only if they are slower than the leader's.
 #[tokio::test(start_paused = true)]
 async fn a_leader_on_slow_links_hands_over_if_all_disks_are_slow() {

@@ -92,6 +92,7 @@ fn link(link: LinkStatus) -> v1::PeerLink {
         round_trip_us: link.round_trip.map(|time| time.as_micros() as u64),
         slowest_round_trip_us: link.slowest_round_trip.as_micros() as u64,
         connects: link.connects,
+        stall_percent: link.stall_percent,
     }
 }
 

@@ -63,6 +63,7 @@ impl Plan {
             }
             Bug::VoteWaitsForLookup => &["slow look-ups"],
             Bug::StrangerKept => &["swapped addresses"],
+            Bug::LossyLeaderStays => &["lossy links"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

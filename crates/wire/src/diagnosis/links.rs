@@ -10,6 +10,9 @@ use crate::v1::PeerLink;
 /// support, so that jitter does not make the notice come and go.
 const SLOW_ROUND_TRIP_US: u64 = 500_000;
 
+/// The share of stalled round trips from which a link is slow. The supported 5 % of packet loss cause half as many.
+const LOSSY_PERCENT: u32 = 20;
+
 const CHECK_NETWORK: &str = "check the peer address, and the firewalls and routes between these machines";
 
 /// What is known about whether a member runs.
@@ -160,7 +163,9 @@ impl<'a> Links<'a> {
 
     /// One sentence for each slow link to `target`. A round trip uses both directions, so a pair is named once.
     fn slow_links(&self, target: u64) -> Vec<String> {
-        let is_slow = |link: &PeerLink| link.up && link.round_trip_us() >= SLOW_ROUND_TRIP_US;
+        let is_slow = |link: &PeerLink| {
+            link.up && (link.round_trip_us() >= SLOW_ROUND_TRIP_US || link.stall_percent >= LOSSY_PERCENT)
+        };
         let mut sentences = Vec::new();
         for &(source, link) in self.to(target).iter().filter(|(_, link)| is_slow(link)) {
             if source > target && self.link(target, source).is_some_and(is_slow) {
@@ -168,9 +173,13 @@ impl<'a> Links<'a> {
             }
             let usual = link.round_trip_us() / 1_000;
             let slowest = usual.max(link.slowest_round_trip_us / 1_000);
+            let stalls = match link.stall_percent {
+                0 => String::new(),
+                percent => format!("; {percent} % of the round trips stall, which suggests packet loss"),
+            };
             sentences.push(format!(
                 "the link from replica {source} to replica {target} at {} is slow: a round trip takes {usual} ms, \
-                 and took up to {slowest} ms in the last minute",
+                 and took up to {slowest} ms in the last minute{stalls}",
                 link.address
             ));
         }

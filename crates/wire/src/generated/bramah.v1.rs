@@ -1438,6 +1438,9 @@ pub struct PeerLink {
     /// How often the link has come up since the replica started.
     #[prost(uint64, tag = "9")]
     pub connects: u64,
+    /// The share of the recent round trips that stalled, as after a lost packet; 0 if it is insignificant.
+    #[prost(uint32, tag = "10")]
+    pub stall_percent: u32,
 }
 /// The keyspace that clients of etcd use, as one replica has it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2387,6 +2390,12 @@ pub struct IntroduceReply {
     /// For probes: its disk is full or hangs. It still answers heartbeats.
     #[prost(bool, tag = "18")]
     pub disk_is_stalled: bool,
+    /// For probes: many round trips to its best majority stall, as after a lost packet.
+    #[prost(bool, tag = "19")]
+    pub loses_packets: bool,
+    /// For probes: an upper bound for the share of such round trips. Missing: it is not fit to lead.
+    #[prost(uint32, optional, tag = "20")]
+    pub max_stall_percent: ::core::option::Option<u32>,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -94,6 +94,7 @@ pub(super) fn link_json(link: &PeerLink) -> Value {
         "since_ms": link.since_ms,
         "round_trip_us": link.round_trip_us,
         "slowest_round_trip_us": link.slowest_round_trip_us,
+        "stall_percent": link.stall_percent,
         "connects": link.connects,
     })
 }

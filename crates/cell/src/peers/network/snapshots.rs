@@ -6,7 +6,7 @@ use std::time::Duration;
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::{SnapshotChunk, SnapshotOffsetRequest};
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::VoteOf;
 use tokio::time::{Instant, sleep};
@@ -98,7 +98,9 @@ impl Peer {
         });
         question.set_timeout(Duration::from_secs(10));
         let offset = client.snapshot_offset(question).await?.into_inner().offset;
-        let chunks = chunks(cell_id, disk, to, vote, meta, file, offset);
+        let link = self.network.links.to(to)?;
+        let chunks = chunks(cell_id, disk, to, vote, meta, file, offset)
+            .inspect(move |chunk| link.record_snapshot_offset(chunk.checksum, chunk.offset));
         let reply = client.snapshot(chunks).await?.into_inner();
         Body::from_body(&reply.body)
     }

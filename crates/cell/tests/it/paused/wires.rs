@@ -18,6 +18,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// The capacity of a socket buffer.
 const PIPE_BYTES: usize = 1 << 20;
 
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+
 type Arrived = (Box<dyn Stream>, SocketAddr);
 
 /// The faults of one direction of a link.
@@ -26,6 +28,8 @@ pub(crate) struct Path {
     pub(crate) delay: Duration,
     /// Larger writes do not pass, and hold up their connection. Zero blocks the path.
     pub(crate) largest: Option<usize>,
+    /// This share of the writes waits for one retransmission, evenly spread.
+    pub(crate) loss_percent: u32,
     /// New connections are refused.
     pub(crate) refuses: bool,
 }
@@ -126,8 +130,12 @@ impl Wires {
         let (sent, mut under_way) = mpsc::unbounded_channel();
         let reading = async move {
             let mut buffer = vec![0; 1 << 16];
+            let mut loss = 0;
             while let Ok(count @ 1..) = from.read(&mut buffer).await {
-                let _ = sent.send((Instant::now() + self.path(way).delay, buffer[..count].to_vec()));
+                let path = self.path(way);
+                loss = loss % 100 + path.loss_percent;
+                let delay = path.delay + RETRANSMISSION * (loss / 100);
+                let _ = sent.send((Instant::now() + delay, buffer[..count].to_vec()));
             }
         };
         let writing = async {
