@@ -123,6 +123,18 @@ def test_a_release_in_jeopardy_asks_the_cell(
         release.result(PATIENCE)
 
 
+def test_a_release_finds_a_loss_that_was_not_reported(
+    client: Client, remote: Client, relay: Relay, path: str, pool: ThreadPoolExecutor
+) -> None:
+    lock = remote.lock(path)
+    relay.lose_replies()
+    client.delete(path)
+    release = pool.submit(lock.release)
+    eventually(lambda: not remote._inner._session.handles)
+    relay.heal()
+    assert isinstance(release.exception(PATIENCE), bramah.LockLost)
+
+
 def test_the_grace_period_ends_the_session(
     remote: Client, relay: Relay, path: str, skip_time: SkipTime
 ) -> None:

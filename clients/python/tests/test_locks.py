@@ -43,6 +43,12 @@ def test_a_sequencer_is_valid_until_the_release(client: Client, path: str) -> No
         client.check_sequencer(lock.sequencer)
 
 
+def test_an_ephemeral_lock_file_goes_with_its_last_user(client: Client, path: str) -> None:
+    with client.lock(path, ephemeral=True):
+        assert client.exists(path)
+    eventually(lambda: not client.exists(path))
+
+
 def test_a_lock_cannot_be_entered_twice(client: Client, path: str) -> None:
     with client.lock(path) as lock, pytest.raises(RuntimeError, match="one acquisition"), lock:
         pass

@@ -35,6 +35,7 @@ _COMMANDS = {
     "reset_counter": "counter",
     "open_node": "node_opened",
     "acquire": "lock",
+    "release": "done",
     "close_handles": "done",
     "txn": "txn",
     "set_acl": "acl_set",

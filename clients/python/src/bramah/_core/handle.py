@@ -1,5 +1,7 @@
 """A node that the session has open. A handle serves one acquisition, so its state only moves forward."""
 
+import asyncio
+import contextlib
 import copy
 
 from .._proto import bramah_pb2 as pb
@@ -67,11 +69,6 @@ class Handle:
             self._verified = True
             self.changes.notify()
 
-    @property
-    def was_kept(self) -> bool:
-        """Whether the cell has confirmed that the handle lasted until it was closed."""
-        return self._verified and isinstance(self.close_result, pb.Outcome)
-
     def close(self) -> None:
         self.end(Closed("it was released"))
 
@@ -80,14 +77,28 @@ class Handle:
         if self.error:
             return
         self.error = error
-        if self._session.handles.pop(self.number, None):
-            self._session.submit(Call(_closing(self.number), self._take_close_result, bound=True))
-        else:
+        if not self._session.handles.pop(self.number, None):
             self.close_result = error
+        elif self.lock_generation is None:
+            self._send_close()
+        else:  # Unlike closing the handle, this fails if the lock was lost.
+            release = pb.Operation(release=pb.Release(handle=self.number))
+            self._session.submit(Call(release, self._take_release_result, bound=True))
         self.changes.notify()
 
+    def _take_release_result(self, result: Result) -> None:
+        self._take_close_result(result)
+        # Not at once, because this result may be part of the session's end.
+        asyncio.get_running_loop().call_soon(self._send_close)
+
+    def _send_close(self) -> None:
+        if self._session.lease is self._lease:  # In another session, the number means another handle.
+            close = pb.Operation(close_handles=pb.CloseHandles(handles=[self.number]))
+            with contextlib.suppress(Error):  # The client is closed.
+                self._session.submit(Call(close, self._take_close_result, bound=True))
+
     def _take_close_result(self, result: Result) -> None:
-        self.close_result = result
+        self.close_result = self.close_result or result
         self.changes.notify()
 
 
@@ -107,7 +118,3 @@ async def open_handle(session: Session, request: pb.OpenNode, changes: Changes) 
 
     await session.call(pb.Operation(open_node=request), adopt=adopt, undo=undo)
     return opened[0]
-
-
-def _closing(handle: int) -> pb.Operation:
-    return pb.Operation(close_handles=pb.CloseHandles(handles=[handle]))

@@ -110,7 +110,10 @@ class Acquisition(Resource):
             log.warning(
                 "the release of %s is not confirmed yet, and continues in the background", handle.path
             )
-        if self._last_status is LockStatus.IN_JEOPARDY and not handle.was_kept:
+        result = handle.close_result
+        if isinstance(result, Error) and not isinstance(result, Closed) and not result.may_have_been_done:
+            raise LockLost(f"the lock {self.sequencer} was lost before its release: {result}")
+        if self._last_status is LockStatus.IN_JEOPARDY and not isinstance(result, pb.Outcome):
             raise self.lost_error()
 
 

@@ -51,6 +51,7 @@ class Stream(asyncio.Protocol):
         self._incoming = bytearray()
         self._outgoing = bytearray()
         self._speaks_http2 = False
+        self._transport: asyncio.Transport | None = None
         self._pid = os.getpid()
 
     @property
@@ -63,7 +64,7 @@ class Stream(asyncio.Protocol):
         self._flush()
 
     def close(self, error: Error | None = None) -> None:
-        if self.error or self._pid != os.getpid():
+        if self.error or not self._transport or self._pid != os.getpid():
             return
         self.error = error or Unavailable("the client closed the connection")
         # A forked child may have a copy of the socket, which would keep the connection open.
@@ -125,7 +126,7 @@ class Stream(asyncio.Protocol):
             del self._incoming[:end]
 
     def _flush(self) -> None:
-        if self.error or self._transport.is_closing():
+        if self.error or not self._transport or self._transport.is_closing():
             return
         while self._outgoing and (window := self._http.local_flow_control_window(_STREAM_ID)) > 0:
             size = min(window, self._http.max_outbound_frame_size)
@@ -158,13 +159,23 @@ async def dial(address: str, options: Options, timeout: float) -> Stream:
     for ip in ips:
         try:
             async with asyncio.timeout(timeout):
-                _, stream = await asyncio.get_running_loop().create_connection(
-                    lambda: Stream(headers), ip, port, ssl=context, server_hostname=name
-                )
-            return stream
+                return await _connect(Stream(headers), ip, port, context, name)
         except (OSError, ValueError) as error:
             errors.append(_explain(error))
     raise max(errors, key=lambda error: isinstance(error, Unauthenticated))
+
+
+async def _connect(
+    stream: Stream, ip: str, port: int, context: ssl.SSLContext | None, name: str | None
+) -> Stream:
+    try:
+        await asyncio.get_running_loop().create_connection(
+            lambda: stream, ip, port, ssl=context, server_hostname=name
+        )
+    except asyncio.CancelledError:
+        stream.close()  # asyncio would begin a graceful TLS shutdown, which may outlast the loop.
+        raise
+    return stream
 
 
 def _resolve(host: str) -> list[str]:
