@@ -97,6 +97,8 @@ func (c *Client) openForLocking(ctx context.Context, path string, delay time.Dur
 // the cell, that happens before anybody else can get the lock. [context.Cause] then matches [ErrJeopardy],
 // [ErrSessionExpired], [ErrLost], or [ErrClosed] after Unlock.
 //
+// If somebody deletes the node or runs "bramah session end", the cell does not wait for this context to end.
+//
 // Its Err and Done methods check the lease against the clock, so they are right even just after the process was
 // paused. Contexts derived from it follow a moment later. It has the values of the context that acquired the lock,
 // but not its deadline or cancellation.
@@ -116,8 +118,8 @@ func (l *Lock) Revalidate(ctx context.Context) error {
 // Sequencer returns the fencing token of this acquisition.
 func (l *Lock) Sequencer() Sequencer { return l.sequencer }
 
-// Unlock cancels the lock's context and releases the lock. If the lock had already been lost, it returns the reason.
-// Calling it again is harmless.
+// Unlock cancels the lock's context and releases the lock. If the client knows that the lock was lost, it returns the
+// reason. Calling it again is harmless.
 //
 // The context limits only the wait for the cell's confirmation. The release continues in the background, so
 // "defer lock.Unlock(ctx)" works even if ctx has been cancelled.

@@ -18,6 +18,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +28,8 @@ import (
 
 // patience bounds each wait. It is generous, because tests often run on overloaded machines.
 const patience = time.Minute
+
+const pollInterval = 20 * time.Millisecond
 
 // Cell is a running cell. Parallel tests may share it, as long as only one of them kills and restarts replicas.
 type Cell struct {
@@ -143,11 +147,23 @@ func (c *Cell) leaderKnownAt(ctx context.Context, replica *replica) (string, err
 	if err != nil {
 		return "", err
 	}
-	status := client.Session()
-	if err := client.Close(); status.Cell != c.name {
-		return "", errors.Join(err, fmt.Errorf("%w: another cell has its address %s", errExited, replica.address))
+	defer client.Close()
+	if client.Session().Cell != c.name {
+		return "", fmt.Errorf("%w: another cell has its address %s", errExited, replica.address)
 	}
-	return status.Leader, nil
+	return client.Session().Leader, c.awaitFeatures(ctx, client)
+}
+
+// awaitFeatures waits until a new cell has raised its version, which it does shortly after its first election.
+// Until then it refuses caches.
+func (c *Cell) awaitFeatures(ctx context.Context, client *bramah.Client) (err error) {
+	held := slices.ContainsFunc(c.flags, func(flag string) bool { return strings.HasPrefix(flag, "--hold-version") })
+	for deadline := time.Now().Add(patience); !held && time.Now().Before(deadline); time.Sleep(pollInterval) {
+		if _, err = client.Cache(ctx, "/"+c.name); !errors.Is(err, bramah.ErrInvalidArgument) {
+			return nil
+		}
+	}
+	return err
 }
 
 // Addresses returns the client addresses of the replicas. Kill, Restart and Leader use indexes into this list.
@@ -186,7 +202,7 @@ func (c *Cell) Client(t testing.TB) *bramah.Client {
 // Leader waits until a running replica leads the cell, and returns its index.
 func (c *Cell) Leader(t testing.TB) int {
 	t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(pollInterval) {
 		for index, replica := range c.replicas {
 			if !replica.running() {
 				continue

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"reflect"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 )
@@ -67,9 +66,17 @@ func Equal[T any](t testing.TB, got, want T) {
 
 // Async starts a call, and returns a function that waits for its result.
 func Async[T any](call func() (T, error)) func() (T, error) {
-	result := sync.OnceValues(call)
-	go result()
-	return result
+	var value T
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		value, err = call()
+	}()
+	return func() (T, error) {
+		<-done
+		return value, err
+	}
 }
 
 // Until consumes a sequence up to the first value that satisfies the condition, and returns that value.

@@ -90,7 +90,7 @@ func (k *Keeper) register(ctx context.Context, root, path string) *entry {
 	k.mu.Lock()
 	k.checkEpoch(newClock())
 	e := k.currentEpoch()
-	if e == nil || !k.session.cache.declared[root] {
+	if e == nil || k.closed || !k.session.cache.declared[root] {
 		k.unlockAndStep()
 		return nil
 	}
@@ -135,7 +135,11 @@ func (k *Keeper) checkEpoch(clock *clock) {
 		k.failEpoch()
 	}
 	wanted := len(state.declared) > 0 || state.mayBeDeclared
-	if wanted && k.stream != nil && k.session.leader != nil && k.healthy() && clock.reached(state.nextEpoch) {
+	if !wanted || k.stream == nil || k.session.leader == nil {
+		return
+	}
+	// A closing client begins an empty epoch. Otherwise the end of its session would wait for its own cache lease.
+	if k.closed || k.healthy() && clock.reached(state.nextEpoch) {
 		k.endEpoch()
 		state.epochs++
 		k.epoch.Store(newEpoch(state.epochs, k.stream, k.session.leader, k.config.CacheBytes))

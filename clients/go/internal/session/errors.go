@@ -31,7 +31,7 @@ func Errorf(code pb.Failure_Code, format string, args ...any) *Error {
 func (e *Error) Error() string {
 	switch {
 	case e.MayHaveBeenDone:
-		return e.Message + " (the call may have taken effect: check before you repeat it)"
+		return e.Message + " (the call may have taken effect)"
 	case inconclusive(e.Code) && e.Code != pb.Failure_SESSION_EXPIRED, e.Code == pb.Failure_CODE_UNSPECIFIED:
 		return e.Message + " (the call had no effect)"
 	}

@@ -103,7 +103,7 @@ func Connect(ctx context.Context, config Config) (*Keeper, error) {
 	return k, nil
 }
 
-// Close ends the session, and waits for the Keeper's goroutines. Call it once.
+// Close ends the session, and waits for the Keeper's goroutines.
 func (k *Keeper) Close() (err error) {
 	k.mu.Lock()
 	k.closed = true
@@ -115,12 +115,8 @@ func (k *Keeper) Close() (err error) {
 	k.unlockAndStep()
 
 	if opened && Sleep(k.ctx, closeTimeout) {
-		err = &Error{Failure: &pb.Failure{
-			Code:    pb.Failure_UNAVAILABLE,
-			Message: "the cell did not confirm the end of the session, which may last until its lease runs out",
-
-			MayHaveBeenDone: true,
-		}}
+		failure := Errorf(pb.Failure_UNAVAILABLE, "the cell did not answer, so the session may last until its lease runs out")
+		failure.MayHaveBeenDone, err = true, failure
 	}
 	k.stop()
 	k.tasks.Wait()
@@ -207,7 +203,7 @@ func (k *Keeper) step(clock *clock) {
 	k.checkEpoch(clock)
 	if s := k.stream; s != nil && !s.sending && !s.endSent && k.session.ended == nil {
 		if request := k.nextRequest(clock); request != nil {
-			s.sending = true
+			s.sending, s.watchSent = true, s.watchSent || len(request.Watches) > 0
 			s.outbox <- request
 			k.checkStream(clock)
 		}
@@ -216,16 +212,16 @@ func (k *Keeper) step(clock *clock) {
 
 // nextRequest collects everything that waits to be sent. It returns nil if there is nothing.
 func (k *Keeper) nextRequest(clock *clock) *pb.SessionRequest {
-	if k.closed {
-		k.stream.endSent = true
-		return &pb.SessionRequest{End: true}
-	}
 	r := &pb.SessionRequest{Confirmed: k.session.window.confirmed}
-	r.KeepAlive = k.stream.keepAlives.sendIfDue(clock)
-	r.Watches, r.Unwatches = k.watches.takeChanges(clock)
 	if e := k.currentEpoch(); e != nil {
 		r.Cache = e.nextRequest(clock)
 	}
+	if k.closed {
+		r.End, k.stream.endSent = true, true
+		return r
+	}
+	r.KeepAlive = k.stream.keepAlives.sendIfDue(clock)
+	r.Watches, r.Unwatches = k.watches.takeChanges(clock)
 	if k.healthy() {
 		r.Calls = k.takeCalls(clock)
 	}
@@ -237,7 +233,7 @@ func (k *Keeper) nextRequest(clock *clock) *pb.SessionRequest {
 
 // onReply processes the fields in the order that the protocol prescribes.
 func (k *Keeper) onReply(reply *pb.SessionReply) {
-	k.stream.silentSince, k.stream.leaveAt = time.Time{}, time.Time{}
+	k.stream.silentSince, k.stream.leaveAt, k.stream.watchSent = time.Time{}, time.Time{}, false
 	k.onLeader(reply.Leader)
 	k.onMembers(reply.Members)
 	for _, message := range reply.Cache {

@@ -173,7 +173,7 @@ func (k *Keeper) onDialFailure(address string, err error) {
 
 func (k *Keeper) isRefusal(err error) bool {
 	if errors.Is(err, ErrTLS) {
-		return k.session.id == 0
+		return k.history.count == 0 // Once the settings have worked, the files are probably being renewed.
 	}
 	code := Code(err)
 	return code != pb.Failure_CODE_UNSPECIFIED && code != pb.Failure_SESSION_EXPIRED && !transient(code)

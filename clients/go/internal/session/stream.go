@@ -44,6 +44,7 @@ type stream struct {
 
 	outbox     chan *pb.SessionRequest
 	sending    bool // While a message is being sent, the next one fills up.
+	watchSent  bool // A watch was sent after the last reply.
 	endSent    bool
 	keepAlives keepAlives
 
@@ -210,5 +211,5 @@ func (k *Keeper) checkStream(clock *clock) {
 
 func (k *Keeper) replyIsDue() bool {
 	s := k.stream
-	return s.sending || s.endSent || len(s.keepAlives.unanswered) > 0 || len(k.session.window.calls) > 0
+	return s.sending || s.endSent || s.watchSent || len(s.keepAlives.unanswered) > 0 || len(k.session.window.calls) > 0
 }

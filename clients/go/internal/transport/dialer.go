@@ -2,6 +2,7 @@
 package transport
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -23,6 +24,7 @@ import (
 
 const (
 	maxReplyBytes = 16 << 20
+	greetingBytes = 128
 	// A fixed window spares the pings with which gRPC would estimate the bandwidth.
 	windowBytes = 4 << 20
 )
@@ -109,6 +111,7 @@ func (d *Dialer) connect(ctx context.Context, address string) (*socket, error) {
 // socket remembers a TLS error. In TLS 1.3, the refusal of a client certificate arrives only after the handshake.
 type socket struct {
 	net.Conn
+	greeting []byte // The first bytes from the replica.
 	taken    atomic.Bool
 	tlsError atomic.Pointer[error]
 }
@@ -116,13 +119,20 @@ type socket struct {
 // handOver gives the connection to gRPC once, because the session decides where to reconnect.
 func (s *socket) handOver(context.Context, string) (net.Conn, error) {
 	if s.taken.Swap(true) {
-		return nil, net.ErrClosed
+		return nil, errors.New("the replica closed the connection")
 	}
 	return s, nil
 }
 
 func (s *socket) Read(buffer []byte) (int, error) {
 	n, err := s.Conn.Read(buffer)
+	// A TLS port answers plain text with a GOAWAY frame, whose text gRPC does not pass on.
+	if room := greetingBytes - len(s.greeting); room > 0 {
+		s.greeting = append(s.greeting, buffer[:min(n, room)]...)
+		if bytes.Contains(s.greeting, []byte("speaks TLS only")) {
+			s.tlsError.Store(new(fmt.Errorf("%w: this port speaks TLS only; use https://, and set CAFile", session.ErrTLS)))
+		}
+	}
 	if err != nil {
 		if explained := explainTLS(err); explained != nil {
 			s.tlsError.Store(&explained)

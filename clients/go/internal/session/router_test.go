@@ -1,0 +1,102 @@
+package session
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	. "bramah.example/bramah/internal/check"
+	"bramah.example/bramah/internal/pb"
+)
+
+func TestASilentReplicaIsLeftButASlowCallIsNot(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.start(&pb.Increment{})
+		pass(3 * time.Second)
+		OK(t, s.alive.Err())
+		s.fallSilent()
+		pass(time.Second)
+		Is(t, s.alive.Err(), context.Canceled)
+		s.accept(1, "")
+		Equal(t, s.address, "b")
+
+		// The link may just be slow, so the second attempt gets more time.
+		s.fallSilent()
+		pass(1500 * time.Millisecond)
+		OK(t, s.alive.Err())
+	})
+}
+
+func TestTheClientFollowsTheSuccessorOfASilentLeader(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.fallSilent()
+		s.start(&pb.Increment{})
+		start := time.Now()
+		go func() { s.successor <- &pb.Leader{Replica: 2, Term: 2, Address: "b"} }()
+		s.accept(1, "")
+		Equal(t, time.Since(start), suspicion)
+		s.expectNumbers(1)
+	})
+}
+
+func TestOnlyAWriterMovesToTheLeader(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.reply(`leader {replica: 2 term: 2 address: "b"}`)
+		select {
+		case <-s.dials:
+			t.Fatal("a quiet session moved")
+		case <-time.After(time.Minute):
+		}
+		for range busyWrites {
+			s.start(&pb.Increment{})
+			s.answer("counter {}")
+		}
+		old := s.pipe
+		s.accept(1, "")
+		Equal(t, s.Status().Replica, "b")
+		Is(t, old.alive.Err(), context.Canceled)
+	})
+}
+
+func TestAReplicaWithoutALeaderIsKeptUntilAnotherAccepts(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		old := s.pipe
+		s.reply("leader {}")
+		s.nextStream()
+		s.reply("ended {code: UNAVAILABLE}")
+		OK(t, old.alive.Err())
+		s.accept(1, "")
+		Equal(t, s.Status().Replica, "b")
+	})
+}
+
+func TestStreamsThatDieAtOnceCauseABackoff(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		start := time.Now()
+		for range 20 {
+			s.reconnect("")
+		}
+		Equal(t, time.Since(start) > time.Second, true)
+	})
+}
+
+func TestOnlyARefusalByAllReplicasEndsTheSession(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.cut()
+		synctest.Wait()
+		result := s.start(&pb.Increment{})
+		for range 2 {
+			Equal(t, s.Status().State, Healthy)
+			s.nextStream()
+			s.reply("ended {code: UNAUTHENTICATED}")
+		}
+		failedWith(t, Err(result()), pb.Failure_UNAUTHENTICATED, false)
+
+		// Attempts to open the next session share a nonce, so that a lost reply leaves no session behind.
+		lost := s.nextStream()
+		s.cut()
+		Equal(t, s.accept(2, "").Nonce, lost.Nonce)
+		Equal(t, s.Status().ID, 2)
+	})
+}
