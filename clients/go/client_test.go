@@ -72,11 +72,11 @@ func TestCredentials(t *testing.T) {
 		command(t, "cert", "authority", "--folder", folder)
 		command(t, "cert", "member", "--folder", folder, "--cell", "west", "localhost")
 		command(t, "cert", "user", "--folder", folder, "alice")
+		command(t, "token", "key", folder+"/key")
+		OK(t, os.WriteFile(folder+"/token", []byte(command(t, "token", "create", "bob", "--key-file", folder+"/key")), 0o600))
 	}
 	issue(ours)
 	issue(theirs)
-	command(t, "token", "key", ours+"/key")
-	OK(t, os.WriteFile(ours+"/token", []byte(command(t, "token", "create", "bob", "--key-file", ours+"/key")), 0o600))
 	ca := ours + "/ca.pem"
 	secure := bramahtest.Start(t, bramahtest.WithConfig(bramah.Config{CAFile: ca, CertFile: ours + "/alice.pem"}),
 		bramahtest.WithFlags("--tls-cert", ours+"/localhost.pem", "--tls-ca", ca, "--tls-member-name", "member.west.bramah",
@@ -103,15 +103,17 @@ func TestCredentials(t *testing.T) {
 			OK(t, ctx.Err())
 		})
 	}
-	Must(bramah.Connect(ctx, bramah.Config{Addresses: at, CAFile: ca, TokenFile: ours + "/token"})).Close()
+	bearer := Must(bramah.Connect(ctx, bramah.Config{Addresses: at, CAFile: ca, TokenFile: ours + "/token"}))
+	defer bearer.Close()
 
-	// The session and its lock survive the replacement of the authority and all certificates.
+	// The session and its lock survive the replacement of the authority, all certificates and the token.
 	client := secure.Client(t)
 	lock := Must(client.Lock(ctx, "/lock"))
-	for _, name := range []string{"/ca.pem", "/localhost.pem", "/alice.pem"} {
+	secure.Kill(0)
+	for _, name := range []string{"/key", "/token", "/ca.pem", "/localhost.pem", "/alice.pem"} {
 		OK(t, os.Rename(theirs+name, ours+name))
 	}
 	secure.Restart(t, 0)
-	OK(t, client.CheckSequencer(ctx, lock.Sequencer()))
+	OK(t, bearer.CheckSequencer(ctx, lock.Sequencer()))
 	OK(t, lock.Unlock(ctx))
 }
