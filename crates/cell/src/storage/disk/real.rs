@@ -195,6 +195,14 @@ impl DiskFile for RealFile {
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
+
+    #[cfg(target_os = "linux")]
+    fn evict_before(&self, end: u64) {
+        // Without a length, the advice would cover the whole file.
+        if let length @ Some(_) = std::num::NonZero::new(end) {
+            let _ = rustix::fs::fadvise(&self.0, 0, length, rustix::fs::Advice::DontNeed);
+        }
+    }
 }
 
 struct RealLock(File);

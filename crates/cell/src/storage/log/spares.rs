@@ -142,6 +142,8 @@ impl ZeroFill {
         let to = self.size.min(self.filled + bytes);
         self.file.fill_with_zeros(self.filled, to)?;
         self.file.sync_data()?;
+        // Cached zeros would be in large folios, and each small append would then dirty a whole one.
+        self.file.evict_before(to);
         self.filled = to;
         Ok(self.filled == self.size)
     }

@@ -32,6 +32,8 @@ const GROUP_BYTES: usize = 8 << 20;
 /// Room for entries that were proposed while there was space but are not in the queue yet. If they filled the
 /// segment, a vote would have to wait behind them until the disk has space (guarantee G-8).
 const UNDER_WAY_BYTES: u64 = 8 << 20;
+/// Written records leave the page cache in steps of this size. The newest entries are in the log's own cache.
+const EVICTION_BYTES: u64 = 1 << 20;
 /// Every segment keeps room for its seal.
 const SEAL_BYTES: usize = HEADER_BYTES;
 
@@ -310,13 +312,18 @@ impl Writer {
         if let (Some(began), Some(first), Some(last)) = (began, placed.first(), placed.last()) {
             self.shared.entry_syncs.end(first.index..=last.index, began);
         }
-        self.durable = end;
+        let begin = std::mem::replace(&mut self.durable, end);
         self.marked = false;
         self.shared.syncs.fetch_add(1, Ordering::Relaxed);
         self.shared.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
         self.settle();
         self.note_room();
-        self.complete_callbacks()
+        self.complete_callbacks()?;
+        let evicted = end - end % EVICTION_BYTES;
+        if begin < evicted {
+            self.segment.file.evict_before(evicted);
+        }
+        Ok(())
     }
 
     /// The group is on disk, so its entries may leave the cache.
