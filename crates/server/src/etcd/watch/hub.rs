@@ -1,4 +1,7 @@
 //! All watches of a replica, and the handle by which a call uses its own.
+//!
+//! Each stream has a lock of its own, which is all that it needs to send live events. Locks are taken in this order: the
+//! table, streams, the state of the cell. Only the holder of the table locks several streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use bramah_etcd::Status;
 use bramah_machine::State;
 use bramah_machine::keyspace::{Error, KeyEvent, KeyRange};
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::index::{Index, WatchId};
@@ -29,7 +32,7 @@ pub(in crate::etcd) struct Hub {
     /// The state of the cell is read under this lock, so never take it inside [`Cell::read`].
     table: Mutex<Table>,
     /// Whether the permissions of a watch have to be checked before it sends events. Once true, it stays so. It is set
-    /// under the lock of the table, together with the events that it concerns.
+    /// before the events that it concerns are queued.
     is_restricted: AtomicBool,
     has_paced_streams: Notify,
 }
@@ -38,7 +41,7 @@ pub(in crate::etcd) struct Hub {
 struct Table {
     /// Live watches have got all events up to here. The state of the replica may be further.
     revision: i64,
-    streams: BTreeMap<u64, Stream>,
+    streams: BTreeMap<u64, Arc<Mutex<Stream>>>,
     streams_opened: u64,
     index: Index,
     watches: usize,
@@ -74,26 +77,21 @@ impl Hub {
         KeyspaceNews { events, has_gap, revision, is_restricted, .. }: KeyspaceNews,
     ) {
         let table = &mut *self.table.lock();
+        if is_restricted {
+            self.is_restricted.store(true, Relaxed);
+        }
         if has_gap {
-            table.streams.values_mut().for_each(|stream| stream.fall_behind(table.revision + 1));
+            table.streams.values().for_each(|stream| stream.lock().fall_behind(table.revision + 1));
         } else if table.watches > 0 {
-            let mut watches = Vec::new();
-            for change in events {
-                watches.clear();
-                watches.extend(table.index.watches_of(&change.version.key));
-                table.offer(change, &watches);
-            }
+            table.offer(events);
             if !table.paced.is_empty() {
                 self.has_paced_streams.notify_one();
             }
         }
         table.revision = revision;
-        if is_restricted {
-            self.is_restricted.store(true, Relaxed);
-        }
         for stream in std::mem::take(&mut table.awaiting) {
-            if let Some(stream) = table.streams.get_mut(&stream) {
-                stream.wake();
+            if let Some(stream) = table.streams.get(&stream) {
+                stream.lock().wake();
             }
         }
     }
@@ -103,7 +101,7 @@ impl Hub {
         let wake = || {
             let Table { streams, paced, .. } = &mut *self.table.lock();
             let messages = std::mem::take(paced).into_iter().filter_map(|stream| {
-                let stream = streams.get_mut(&stream)?;
+                let mut stream = streams.get(&stream)?.lock();
                 stream.wake();
                 Some(stream.ready_watches())
             });
@@ -116,35 +114,49 @@ impl Hub {
     pub(in crate::etcd) fn watcher(self: &Arc<Self>, caller: &Caller) -> Watcher {
         let mut table = self.table.lock();
         table.streams_opened += 1;
-        let stream = table.streams_opened;
-        table.streams.insert(stream, Stream::new(&caller.memory));
-        Watcher { hub: Arc::clone(self), stream, caller: caller.clone(), continuing: caller.continuing() }
+        let (number, stream) = (table.streams_opened, Arc::new(Mutex::new(Stream::new(&caller.memory))));
+        table.streams.insert(number, Arc::clone(&stream));
+        Watcher {
+            hub: Arc::clone(self),
+            number,
+            stream,
+            caller: caller.clone(),
+            continuing: caller.continuing(),
+        }
     }
 }
 
 impl Table {
-    fn offer(&mut self, change: KeyEvent, watches: &[WatchId]) {
-        if watches.is_empty() {
-            return;
+    fn offer(&mut self, changes: Vec<KeyEvent>) {
+        // A stream stays locked until it has all events, so that it never sends a part of a revision. The flag says
+        // whether to wake it at once.
+        let mut receivers: BTreeMap<u64, (MutexGuard<'_, Stream>, bool)> = BTreeMap::new();
+        let mut watches: Vec<WatchId> = Vec::new();
+        for change in changes {
+            watches.clear();
+            watches.extend(self.index.watches_of(&change.version.key));
+            if watches.is_empty() {
+                continue;
+            }
+            let event = Event::of(change);
+            for of_stream in watches.chunk_by(|one, other| one.0 == other.0) {
+                let number = of_stream[0].0;
+                let (stream, is_urgent) =
+                    receivers.entry(number).or_insert_with(|| (self.streams[&number].lock(), false));
+                of_stream.iter().for_each(|(_, id)| stream.offer(*id, &event));
+                *is_urgent |= watches.len() < CROWD;
+            }
         }
-        let event = Event::of(change);
-        for of_stream in watches.chunk_by(|one, other| one.0 == other.0) {
-            let Some(stream) = self.streams.get_mut(&of_stream[0].0) else { continue };
-            of_stream.iter().for_each(|(_, id)| stream.offer(*id, &event));
-            if watches.len() < CROWD {
+        for (number, (mut stream, is_urgent)) in receivers {
+            if is_urgent {
                 stream.wake();
             } else {
-                self.paced.insert(of_stream[0].0);
+                self.paced.insert(number);
             }
         }
     }
 
-    fn stream(&mut self, stream: u64) -> &mut Stream {
-        self.streams.get_mut(&stream).expect("a stream exists as long as its watcher")
-    }
-
-    fn has_room(&self, stream: u64, range: &KeyRange) -> bool {
-        let stream = &self.streams[&stream];
+    fn has_room(&self, stream: &Stream, range: &KeyRange) -> bool {
         self.watches < MAX_WATCHES
             && stream.watches.len() < MAX_OF_STREAM
             && self.index.admits(range, stream.other_ranges)
@@ -157,7 +169,7 @@ impl Table {
 
     /// Returns whether the watch existed.
     fn remove(&mut self, stream: u64, id: i64) -> bool {
-        let watch = self.stream(stream).remove(id);
+        let watch = self.streams[&stream].lock().remove(id);
         watch.map(|watch| self.forget(stream, id, &watch.options.range)).is_some()
     }
 }
@@ -171,7 +183,8 @@ fn reason(error: Error) -> String {
 /// One stream of watches, which end when this is dropped. Only the task that polls it may use it.
 pub(in crate::etcd) struct Watcher {
     hub: Arc<Hub>,
-    stream: u64,
+    number: u64,
+    stream: Arc<Mutex<Stream>>,
     caller: Caller,
     continuing: Caller,
 }
@@ -190,9 +203,8 @@ impl Watcher {
             let store = state.keyspace().store();
             (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
         });
-        let is_full = !table.has_room(self.stream, &options.range);
-        let reached = table.revision;
-        let stream = table.stream(self.stream);
+        let stream = &mut *self.stream.lock();
+        let (is_full, reached) = (!table.has_room(stream, &options.range), table.revision);
         let refusal = match permitted {
             _ if options.start < 0 => Some(Status::from(Error::Compacted).to_string()),
             Err(error) => Some(reason(error)),
@@ -215,29 +227,28 @@ impl Watcher {
             (options.range.clone(), if options.start == 0 { revision + 1 } else { options.start });
         stream.add(id, options, next, next > reached && next >= compacted);
         stream.notices.push_back(Message { watch: id, revision, content: Content::Created });
-        table.index.insert(&range, (self.stream, id));
+        table.index.insert(&range, (self.number, id));
         table.watches += 1;
     }
 
     pub(in crate::etcd) fn cancel(&self, id: i64) {
         let (revision, mut table) = (self.revision_of_state(), self.hub.table.lock());
-        if table.remove(self.stream, id) {
+        if table.remove(self.number, id) {
             let notice = Message { watch: id, revision, content: Content::Cancelled(String::new()) };
-            table.stream(self.stream).notices.push_back(notice);
+            self.stream.lock().notices.push_back(notice);
         }
     }
 
     /// Tells of progress once all watches have sent the events that the state has now.
     pub(in crate::etcd) fn request_progress(&self) {
         let revision = self.revision_of_state();
-        self.hub.table.lock().stream(self.stream).progress_wanted = Some(revision);
+        self.stream.lock().progress_wanted = Some(revision);
     }
 
     /// Tells the idle watches that asked for it of progress.
     pub(in crate::etcd) fn note_progress(&self) {
-        let mut table = self.hub.table.lock();
-        let revision = table.revision;
-        table.stream(self.stream).note_progress(revision);
+        let table = self.hub.table.lock();
+        self.stream.lock().note_progress(table.revision);
     }
 
     fn revision_of_state(&self) -> i64 {
@@ -249,35 +260,40 @@ impl Watcher {
     }
 
     pub(in crate::etcd) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Message> {
-        let table = &mut *self.hub.table.lock();
-        let (reached, is_restricted) = (table.revision, self.hub.is_restricted());
-        let stream = table.stream(self.stream);
+        let mut stream = self.stream.lock();
+        let mut table =
+            stream.needs_revision().then(|| MutexGuard::unlocked(&mut stream, || self.hub.table.lock()));
+        let (reached, is_restricted) =
+            (table.as_ref().map_or(0, |table| table.revision), self.hub.is_restricted());
         let message = match stream.next_due(reached) {
             Some(Due::Notice(notice)) => return Poll::Ready(notice),
             Some(Due::Queued(id)) if !is_restricted => stream.take_queued(id),
-            Some(Due::Queued(id)) => {
-                self.hub.cell.read(|state| self.refusal(stream, id, state)).or_else(|| stream.take_queued(id))
-            }
+            Some(Due::Queued(id)) => self
+                .hub
+                .cell
+                .read(|state| self.refusal(&stream, id, state))
+                .or_else(|| stream.take_queued(id)),
             Some(Due::History(id)) => {
                 let state = self.hub.cell.view();
-                self.refusal(stream, id, &state)
+                self.refusal(&stream, id, &state)
                     .or_else(|| stream.take_history(id, state.keyspace().store(), reached))
             }
             None => {
                 stream.waker = Some(context.waker().clone());
-                if stream.progress_wanted.is_some() {
-                    table.awaiting.insert(self.stream);
+                if let Some(table) = table.as_mut().filter(|_| stream.progress_wanted.is_some()) {
+                    table.awaiting.insert(self.number);
                 }
                 return Poll::Pending;
             }
         };
+        drop((stream, table));
         let Some(message) = message else {
             // Other calls get their turn before this one searches on.
             context.waker().wake_by_ref();
             return Poll::Pending;
         };
         if !matches!(message.content, Content::Events { .. }) {
-            table.remove(self.stream, message.watch);
+            self.hub.table.lock().remove(self.number, message.watch);
         }
         Poll::Ready(message)
     }
@@ -296,9 +312,10 @@ fn permit(caller: &Caller, state: &State, range: &KeyRange) -> Result<(), Error>
 impl Drop for Watcher {
     fn drop(&mut self) {
         let mut table = self.hub.table.lock();
-        table.awaiting.remove(&self.stream);
-        for (id, watch) in table.streams.remove(&self.stream).into_iter().flat_map(|stream| stream.watches) {
-            table.forget(self.stream, id, &watch.options.range);
+        table.awaiting.remove(&self.number);
+        table.streams.remove(&self.number);
+        for (id, watch) in &self.stream.lock().watches {
+            table.forget(self.number, *id, &watch.options.range);
         }
     }
 }

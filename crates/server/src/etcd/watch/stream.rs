@@ -201,6 +201,11 @@ impl Stream {
         }
     }
 
+    /// Whether the next steps depend on the revision that the hub has reached.
+    pub(super) fn needs_revision(&self) -> bool {
+        !self.behind.is_empty() || self.progress_wanted.is_some()
+    }
+
     /// What to do next, when the hub has reached a revision.
     pub(super) fn next_due(&mut self, revision: i64) -> Option<Due> {
         let progress = || Message { watch: NO_WATCH, revision, content: Content::Progress };
