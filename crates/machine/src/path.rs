@@ -329,6 +329,10 @@ impl Hash for Path {
 
 impl Ord for Path {
     fn cmp(&self, other: &Path) -> Ordering {
+        // With parents of one length, which siblings have, a single comparison gives the same order.
+        if self.name_at == other.name_at {
+            return self.text.cmp(&other.text);
+        }
         self.parent_bytes().cmp(other.parent_bytes()).then_with(|| self.name_bytes().cmp(other.name_bytes()))
     }
 }
