@@ -181,6 +181,8 @@ fn write_links(text: &mut MetricsText, links: &[LinkStatus]) {
     per_peer("peer_round_trip_max_seconds", Kind::Gauge, help, |link| {
         link.problem.is_none().then_some(link.slowest_round_trip.as_secs_f64())
     });
+    let help = "Share of the recent round trips to this member that stalled, as after a lost packet";
+    per_peer("peer_stall_ratio", Kind::Gauge, help, |link| Some(f64::from(link.stall_percent) / 100.0));
 }
 
 fn write_disk(text: &mut MetricsText, status: &Status, counts: &Counts) {
