@@ -113,10 +113,12 @@ pub enum Bug {
     StrangerKept,
     /// A leader never gives way to voters with better links.
     LossyLeaderStays,
+    /// The vote of one follower confirms its read, although the two are no majority.
+    MinorityConfirmsRead,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 53] = [
+pub const ALL: [(Bug, &str); 54] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -170,6 +172,7 @@ pub const ALL: [(Bug, &str); 53] = [
     (Bug::VoteWaitsForLookup, "vote-waits-for-lookup"),
     (Bug::StrangerKept, "stranger-kept"),
     (Bug::LossyLeaderStays, "lossy-leader-stays"),
+    (Bug::MinorityConfirmsRead, "minority-confirms-read"),
 ];
 
 #[cfg(feature = "planted")]

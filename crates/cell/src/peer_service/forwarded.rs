@@ -2,6 +2,7 @@
 //! Submits what arrives, and answers in messages of limited size, each request as soon as it is done.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -14,8 +15,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
+use crate::election::Elections;
 use crate::error::ProposeError;
 use crate::peers::codec::{MAX_MESSAGE_BYTES, encode};
+use crate::peers::{Body, Confirmations};
+use crate::raft::CellRaft;
 use crate::requests::{BarrierRequest, Intake, Outcomes, Submission, Traced};
 
 /// How long the leader tries to execute requests from a follower. The follower knows the deadline of the
@@ -52,16 +56,36 @@ impl Answer {
     }
 }
 
+/// The parts of this replica that answer a follower.
+pub(super) struct Leader {
+    pub(super) cell_id: u64,
+    pub(super) intake: Intake,
+    pub(super) raft: CellRaft,
+    pub(super) elections: Arc<Elections>,
+    pub(super) confirmations: Arc<Confirmations>,
+}
+
+impl Leader {
+    /// The read index, if the follower's vote is enough to confirm it.
+    async fn confirm_by_vote(&self, barrier: &v1::Barrier) -> Option<u64> {
+        // Leases are renewed by the task behind the intake.
+        if barrier.vote.is_empty() || !barrier.sessions_alive.is_empty() || !self.elections.leads() {
+            return None;
+        }
+        let vote = Body::from_body(&barrier.vote).ok()?;
+        self.confirmations.read_index_with(&self.raft, barrier.follower, vote).await
+    }
+}
+
 /// Submits what arrives, and answers in lists.
 pub(super) fn answer_forwarded(
-    cell_id: u64,
-    intake: Intake,
+    leader: Leader,
     requests: Streaming<ForwardRequest>,
 ) -> impl Stream<Item = Result<ForwardReply, Status>> + Send {
     // The intake of the follower limits how much can wait here, because it counts each request until that is
     // answered.
     let (answers, mut answered) = mpsc::unbounded_channel();
-    tokio::spawn(submit_all(cell_id, intake, requests, answers));
+    tokio::spawn(submit_all(leader, requests, answers));
     let (mut gathered, mut waiting) = (Vec::new(), VecDeque::new());
     futures_util::stream::poll_fn(move |cx| {
         if waiting.is_empty() {
@@ -89,8 +113,7 @@ fn next_reply(waiting: &mut VecDeque<Answer>) -> ForwardReply {
 }
 
 async fn submit_all(
-    cell_id: u64,
-    intake: Intake,
+    leader: Leader,
     mut requests: Streaming<ForwardRequest>,
     answers: mpsc::UnboundedSender<Answer>,
 ) {
@@ -103,7 +126,7 @@ async fn submit_all(
                 return;
             }
         };
-        if message.cell_id != cell_id {
+        if message.cell_id != leader.cell_id {
             tracing::warn!(
                 theirs = message.cell_id,
                 "refused requests that a replica of another cell forwarded to this one"
@@ -111,10 +134,15 @@ async fn submit_all(
             return;
         }
         for batch in message.batches {
-            submit_batch(&intake, batch, answers.clone());
+            submit_batch(&leader.intake, batch, answers.clone());
         }
         for barrier in message.barriers {
-            tokio::spawn(answer_barrier(intake.clone(), barrier, answers.clone()));
+            if let Some(index) = leader.confirm_by_vote(&barrier).await {
+                let answer = v1::BarrierAnswer { id: barrier.id, index, ..v1::BarrierAnswer::default() };
+                let _ = answers.send(Answer::Barrier(answer));
+            } else {
+                tokio::spawn(answer_barrier(leader.intake.clone(), barrier, answers.clone()));
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ mod fuzz;
 mod listener;
 mod probes;
 mod votes;
+mod heartbeats;
 
 use std::io;
 use std::pin::Pin;
@@ -18,6 +19,7 @@ use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::transport::{self, Listener};
 use bramah_wire::v1::introduce_reply::Standing as WireStanding;
 use bramah_wire::v1::peer_caches_server::{PeerCaches, PeerCachesServer};
+use bramah_wire::v1::peer_heartbeats_server::PeerHeartbeatsServer;
 use bramah_wire::v1::peer_reports_server::{PeerReports, PeerReportsServer};
 use bramah_wire::v1::peer_server::{Peer as PeerApi, PeerServer};
 use bramah_wire::v1::readmit_request::Phase;
@@ -35,9 +37,10 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::append::{check_space, end_when_disk_is_full, without_repeats};
-use self::forwarded::answer_forwarded;
+use self::forwarded::{Leader, answer_forwarded};
+use self::heartbeats::HeartbeatStreams;
 use self::listener::{MAX_SILENT, PeerListener};
-use self::votes::{follow, is_ready_to_vote};
+use self::votes::is_ready_to_vote;
 use crate::caches::{CacheLinks, answer_relayed};
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
@@ -87,6 +90,7 @@ pub(crate) async fn serve(
     let service = Arc::new(service);
     let reports = PeerReportsServer::from_arc(Arc::clone(&service));
     let caches = PeerCachesServer::from_arc(Arc::clone(&service));
+    let heartbeats = HeartbeatStreams { service: Arc::clone(&service), stop: stop.clone() };
     let service = PeerServer::from_arc(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -100,6 +104,7 @@ pub(crate) async fn serve(
         .add_service(service)
         .add_service(reports)
         .add_service(caches)
+        .add_service(PeerHeartbeatsServer::new(heartbeats))
         .serve_with_incoming_shutdown(incoming, async move {
             let _ = stop.wait_for(|stop| *stop).await;
         })
@@ -247,12 +252,7 @@ impl PeerApi for PeerService {
     }
 
     async fn heartbeat(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
-        let message = request.into_inner();
-        self.check_receiver(message.cell_id, message.to)?;
-        let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
-        self.participation.check_leader(&rpc.vote)?;
-        self.elections.hear(&rpc.vote, message.resigned);
-        self.reply(&follow(&self.raft, &self.network.log, rpc).await?)
+        self.answer_heartbeat(request.into_inner()).await.map(Response::new)
     }
 
     async fn vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
@@ -323,7 +323,14 @@ impl PeerApi for PeerService {
         &self,
         request: Request<Streaming<ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
-        let replies = answer_forwarded(self.network.cell_id, self.intake.clone(), request.into_inner());
+        let leader = Leader {
+            cell_id: self.network.cell_id,
+            intake: self.intake.clone(),
+            raft: self.raft.clone(),
+            elections: Arc::clone(&self.elections),
+            confirmations: Arc::clone(&self.network.confirmations),
+        };
+        let replies = answer_forwarded(leader, request.into_inner());
         Ok(Response::new(replies.boxed()))
     }
 

@@ -50,6 +50,7 @@ impl PeerService {
             disk_is_stalled: !takes_entries,
             fit_to_commit: may_stand && takes_entries && links.of_majority(Link::cost).is_some(),
             fit_voters: fit_voters.map(|(id, _)| id).collect(),
+            streams_heartbeats: true,
             makes_backups: Some(backups.is_some()),
             backups: backups.map(Into::into),
             ..IntroduceReply::default()

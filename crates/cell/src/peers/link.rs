@@ -85,6 +85,8 @@ pub(crate) struct Condition {
     pub(crate) fit_to_commit: bool,
     /// The voters that could help it to commit if it led.
     pub(crate) fit_voters: Arc<[ReplicaId]>,
+    /// It accepts heartbeats on a stream.
+    pub(crate) streams_heartbeats: bool,
     /// Whether it makes backups when it leads.
     pub(crate) makes_backups: Option<bool>,
 }
@@ -371,6 +373,7 @@ impl Link {
             disk_is_stalled: reply.disk_is_stalled,
             fit_to_commit: reply.fit_to_commit,
             fit_voters: reply.fit_voters.as_slice().into(),
+            streams_heartbeats: reply.streams_heartbeats,
             makes_backups: reply.makes_backups,
         };
         if reply.leads && reply.loses_packets {

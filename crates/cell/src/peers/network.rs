@@ -2,6 +2,7 @@
 
 mod commit_piggyback;
 mod confirmations;
+mod heartbeats;
 mod purged;
 mod snapshots;
 mod votes;
@@ -27,12 +28,13 @@ use openraft::raft::{
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, network::Backoff};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
 use self::commit_piggyback::piggyback_commits;
 pub(crate) use self::confirmations::Confirmations;
+use self::heartbeats::Heartbeats;
 use self::purged::end_at_purged;
 use self::snapshots::DamageCheck;
 use super::addresses::PeerAddresses;
@@ -120,6 +122,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
             target,
             acknowledged: None,
             only_heartbeats: false,
+            heartbeats: Heartbeats::default(),
             damage_check: DamageCheck::default(),
         }
     }
@@ -137,6 +140,7 @@ pub(crate) struct Peer {
     acknowledged: Option<u64>,
     /// This is for heartbeats, whose call a member answers whatever its disk does.
     only_heartbeats: bool,
+    heartbeats: Heartbeats,
     damage_check: DamageCheck,
 }
 
@@ -149,30 +153,28 @@ enum PeerCall {
 
 impl Peer {
     /// Makes a call on the control lane. openraft limits its time.
-    async fn call<R: Body>(&self, what: PeerCall, request: &impl Body) -> Result<R, RPCError<TypeConfig>> {
+    async fn call<R: Body>(
+        &mut self,
+        what: PeerCall,
+        request: &impl Body,
+    ) -> Result<R, RPCError<TypeConfig>> {
         let answer = self.exchange(what, request.to_body()).await.map_err(|status| unreachable(&status))?;
         R::from_body(&answer.body).map_err(|e| network(&e))
     }
 
-    async fn exchange(&self, what: PeerCall, body: Bytes) -> Result<PeerMessage, Status> {
+    async fn exchange(&mut self, what: PeerCall, body: Bytes) -> Result<PeerMessage, Status> {
         let link = self.network.links.to(self.target)?;
-        let mut client = client(link.channel(Lane::Control).await?);
+        let control = || self.network.client(self.target, Lane::Control);
         let message = self.network.message(self.target, body);
-        let answer = match what {
+        match what {
             PeerCall::Heartbeat if planted::is(Bug::LateAnswerIgnored) => {
-                let answer = timeout(link.local.tuning.heartbeat, client.heartbeat(message)).await;
-                answer.map_err(|_| Status::deadline_exceeded("late"))??
+                let answer = timeout(link.local.tuning.heartbeat, self.heartbeats.send(&link, message)).await;
+                answer.map_err(|_| Status::deadline_exceeded("late"))?
             }
-            PeerCall::Heartbeat => {
-                let began = Instant::now();
-                let answer = client.heartbeat(message).await?;
-                link.record_round_trip(began.elapsed());
-                answer
-            }
-            PeerCall::Vote => client.vote(message).await?,
-            PeerCall::TransferLeader => client.transfer_leader(message).await?,
-        };
-        Ok(answer.into_inner())
+            PeerCall::Heartbeat => self.heartbeats.send(&link, message).await,
+            PeerCall::Vote => Ok(control().await?.vote(message).await?.into_inner()),
+            PeerCall::TransferLeader => Ok(control().await?.transfer_leader(message).await?.into_inner()),
+        }
     }
 }
 
@@ -241,7 +243,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let sender = self.network.clone();
         let answered = watch::Sender::new(0);
         let input = end_at_purged(input, self.network.log.clone());
-        let messages = piggyback_commits(input, self.network.reached.clone(), answered.subscribe());
+        let awaited = self.network.confirmations.awaited_by_followers();
+        let messages = piggyback_commits(input, self.network.reached.clone(), awaited, answered.subscribe());
         let outbound = messages.map(move |rpc| sender.message(target, rpc.to_body()));
         Box::pin(async move {
             let opening = async { self.network.client(target, Lane::Data).await?.append(outbound).await };

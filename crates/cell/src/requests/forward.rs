@@ -19,7 +19,7 @@ use super::submission::Submission;
 use crate::consensus::ReplicaId;
 use crate::error::ProposeError;
 use crate::peers::codec::decode;
-use crate::peers::{Lane, PeerAddresses, PeerNetwork};
+use crate::peers::{Body, Lane, PeerAddresses, PeerNetwork};
 use crate::spans::{OpenSpan, SpanRecorder};
 
 /// How often a stream that the leader has not accepted yet checks whether the requests should go elsewhere.
@@ -33,7 +33,7 @@ const MESSAGE_BYTES: usize = 1 << 20;
 
 enum Forwarded {
     Submissions(Vec<Submission>),
-    Barrier(Vec<SessionId>, oneshot::Sender<Result<Barrier, ProposeError>>),
+    Barrier(v1::Barrier, oneshot::Sender<Result<Barrier, ProposeError>>),
 }
 
 /// The streams to the leader. New ones are made when the leader changes and when a stream breaks.
@@ -68,6 +68,23 @@ impl Forwarders {
         tokio::spawn(self.clone().run(leader, lane, inbox));
         streams.push((leader, lane, forwarder.clone()));
         forwarder
+    }
+
+    /// Asks the leader for a read index and for leases.
+    pub(crate) async fn barrier(
+        &self,
+        leader: ReplicaId,
+        sessions: Vec<SessionId>,
+    ) -> Result<Barrier, ProposeError> {
+        let barrier = v1::Barrier {
+            id: 0,
+            sessions_alive: sessions.into_iter().map(|id| id.0).collect(),
+            follower: self.network.replica,
+            vote: self.network.log.vote().map(|vote| vote.to_body()).unwrap_or_default(),
+        };
+        let (done, answered) = oneshot::channel();
+        let _ = self.to(leader, Lane::Sessions).outbox.send(Forwarded::Barrier(barrier, done));
+        answered.await.unwrap_or(Err(ProposeError::NotLeader))
     }
 
     /// Ends the streams to every replica but this one. The requests on them come back.
@@ -169,13 +186,6 @@ impl Forwarder {
             Forwarded::Barrier(..) => Vec::new(),
         })
     }
-
-    /// Asks the leader for a read index and for leases.
-    pub(crate) async fn barrier(&self, sessions: Vec<SessionId>) -> Result<Barrier, ProposeError> {
-        let (done, answered) = oneshot::channel();
-        let _ = self.outbox.send(Forwarded::Barrier(sessions, done));
-        answered.await.unwrap_or(Err(ProposeError::NotLeader))
-    }
 }
 
 /// A submission that the leader has, and the outcomes that have arrived for it.
@@ -217,8 +227,8 @@ impl Unanswered {
                         messages.last_mut().expect("there is always one").batches.push(batch);
                     }
                 }
-                Forwarded::Barrier(sessions, done) => {
-                    let barrier = self.send_barrier(sessions, done);
+                Forwarded::Barrier(barrier, done) => {
+                    let barrier = self.send_barrier(barrier, done);
                     messages.last_mut().expect("there is always one").barriers.push(barrier);
                 }
             }
@@ -243,12 +253,12 @@ impl Unanswered {
 
     fn send_barrier(
         &mut self,
-        sessions: Vec<SessionId>,
+        barrier: v1::Barrier,
         done: oneshot::Sender<Result<Barrier, ProposeError>>,
     ) -> v1::Barrier {
         self.next_id += 1;
         self.barriers.insert(self.next_id, done);
-        v1::Barrier { id: self.next_id, sessions_alive: sessions.into_iter().map(|id| id.0).collect() }
+        v1::Barrier { id: self.next_id, ..barrier }
     }
 
     fn settle_barrier(&mut self, answer: v1::BarrierAnswer) -> Result<(), Status> {

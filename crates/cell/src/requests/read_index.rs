@@ -15,7 +15,7 @@ use super::forward::Forwarders;
 use super::intake::BarrierRequest;
 use super::leases::{Extended, Leases};
 use crate::error::ProposeError;
-use crate::peers::{Confirmations, Lane, PeerAddresses};
+use crate::peers::{Confirmations, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 
 /// How many read indexes may be under way at once. Requests that come meanwhile share the next one.
@@ -92,7 +92,7 @@ impl ReadIndexes {
                 let oldest = keep_alives.map(|request| request.asked).min();
                 self.confirm_here(leadership.term, sessions, oldest).await
             } else if let Some((id, _)) = leadership.leader {
-                let barrier = self.forwarders.to(id, Lane::Sessions).barrier(sessions).await?;
+                let barrier = self.forwarders.barrier(id, sessions).await?;
                 self.wait_applied(barrier.index).await;
                 Ok(barrier)
             } else {

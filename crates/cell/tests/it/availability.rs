@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HUNG_MS: u64 = 600_000;
 
 /// A cell that has settled, with its leader first.
-async fn settled(replicas: usize) -> PausedCell {
+pub(crate) async fn settled(replicas: usize) -> PausedCell {
     let mut cell = PausedCell::start(&vec![MS; replicas]).await;
     write(&cell.replicas[0].cell).await;
     sleep(SECOND * 2).await;
@@ -25,11 +25,11 @@ async fn settled(replicas: usize) -> PausedCell {
     cell
 }
 
-fn ids<const N: usize>(cell: &PausedCell) -> [ReplicaId; N] {
+pub(crate) fn ids<const N: usize>(cell: &PausedCell) -> [ReplicaId; N] {
     std::array::from_fn(|position| cell.replicas[position].id)
 }
 
-fn delayed(delay: Duration) -> Path {
+pub(crate) fn delayed(delay: Duration) -> Path {
     Path { delay, ..Path::default() }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The message with the next entry can also tell that the one before is committed. If many requests share an
 //! entry, the next entry follows soon. The news of the commit then waits for it, a moment at most. This saves
-//! a message to each member, and its answer. A member whose clients read meanwhile is not delayed: the
-//! heartbeat behind a read index tells it the same.
+//! a message to each member, and its answer. A member whose clients read meanwhile is not delayed: its read
+//! index ends the wait.
 //!
 //! A member answers a message when all of it is on its disk. Its openraft accepts 64 messages that wait for
 //! this, and no more. A slow disk soon causes that many. Further messages would then queue on the way, each
@@ -49,20 +49,27 @@ pub(super) type Answered = watch::Receiver<u64>;
 
 /// Passes the messages of `input` on at the right times. `input` makes each message only when it is asked for
 /// one, and then includes everything that there is to send. The stream ends when nobody reads the answers any
-/// more, because a message taken from `input` after that would be missing in the next stream.
+/// more, because a message taken from `input` after that would be missing in the next stream. `awaited` is
+/// the highest index that a read at a follower waits for.
 pub(super) fn piggyback_commits<S>(
     input: S,
     reached: watch::Receiver<LogProgress>,
+    awaited: watch::Receiver<u64>,
     answered: Answered,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     let unanswered = Unanswered { messages: VecDeque::new(), answered };
-    let begin = (input, reached, unanswered, None);
-    futures_util::stream::unfold(begin, |(mut input, mut reached, mut unanswered, shared)| async move {
+    let begin = (input, reached, awaited, unanswered, None::<LogProgress>);
+    futures_util::stream::unfold(begin, |state| async move {
+        let (mut input, mut reached, mut awaited, mut unanswered, shared) = state;
         if let Some(told) = shared {
-            wait_for_next_entry(&mut reached, told).await;
+            tokio::select! {
+                biased;
+                Ok(_) = awaited.wait_for(|index| *index > told.committed) => {}
+                () = wait_for_next_entry(&mut reached, told) => {}
+            }
         }
         unanswered.become_few().await;
         if !unanswered.are_heard() {
@@ -71,7 +78,7 @@ where
         let message = input.next().await?;
         unanswered.add(&message);
         let shared = shared_entry(&message);
-        Some((message, (input, reached, unanswered, shared)))
+        Some((message, (input, reached, awaited, unanswered, shared)))
     })
 }
 
@@ -165,6 +172,7 @@ mod tests {
         reached: watch::Sender<LogProgress>,
         input: mpsc::UnboundedSender<AppendEntriesRequest<TypeConfig>>,
         answered: watch::Sender<u64>,
+        awaited: watch::Sender<u64>,
     }
 
     /// Messages, of which the first has entry 5 with this many requests and was taken, and the second is
@@ -173,12 +181,14 @@ mod tests {
         let reached = watch::Sender::new(LogProgress { last: 5, committed: 4 });
         let (input, messages) = mpsc::unbounded_channel();
         let messages = tokio_stream::wrappers::UnboundedReceiverStream::new(messages);
-        let answered = watch::Sender::new(0);
-        let mut output = Box::pin(piggyback_commits(messages, reached.subscribe(), answered.subscribe()));
+        let (answered, awaited) = (watch::Sender::new(0), watch::Sender::new(4));
+        let output =
+            piggyback_commits(messages, reached.subscribe(), awaited.subscribe(), answered.subscribe());
+        let mut output = Box::pin(output);
         input.send(message(5, requests)).expect("it is received");
         assert_eq!(output.next().await.map(|message| message.entries.len()), Some(1));
         input.send(word_of_a_commit()).expect("it is received");
-        (Made { reached, input, answered }, output)
+        (Made { reached, input, answered, awaited }, output)
     }
 
     /// Guarantee G-3: the news of a commit waits for the next entry, and that entry waits for nothing.
@@ -194,6 +204,15 @@ mod tests {
         assert!(output.next().await.is_some());
         assert!(began.elapsed().is_zero());
         drop(made.input);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_that_a_read_waits_for_is_told_at_once() {
+        let (made, mut output) = after_an_entry(MANY_REQUESTS).await;
+        made.reached.send_modify(|reached| reached.committed = 5);
+        assert!(output.next().now_or_never().is_none());
+        made.awaited.send_replace(5);
+        assert!(output.next().now_or_never().is_some());
     }
 
     /// Guarantee G-3: the news of an earlier commit does not wait until the newest entry is committed.

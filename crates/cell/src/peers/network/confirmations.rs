@@ -3,15 +3,19 @@
 //! openraft also counts the answers on a stream of entries, and credits each to the newest message that ends at
 //! the same entry. An answer that was delayed thus confirms a message that the member has never received, although the
 //! member may have elected another leader since. So a read also needs answers to heartbeats, each of which
-//! belongs to one call.
+//! belongs to one message.
+//!
+//! A follower that asks for a read index sends its vote along. In a cell of three, that and the leader's own vote are
+//! a majority, so its reads need no heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bramah_machine::planted::{self, Bug};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
-use openraft::type_config::alias::CommittedLeaderIdOf;
+use openraft::type_config::alias::{CommittedLeaderIdOf, VoteOf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -33,6 +37,8 @@ pub(super) struct Heartbeat {
 pub(crate) struct Confirmations {
     reads: AtomicU64,
     confirmed: watch::Sender<BTreeMap<ReplicaId, Heartbeat>>,
+    /// The highest read index that a follower got without a heartbeat.
+    awaited: watch::Sender<u64>,
 }
 
 impl Confirmations {
@@ -54,6 +60,30 @@ impl Confirmations {
                 return Some(log_id.index());
             }
         }
+    }
+
+    /// The same without heartbeats, for the reads of a follower that held `vote` after they began. `None` unless that
+    /// follower and this leader are a majority.
+    pub(crate) async fn read_index_with(
+        &self,
+        raft: &CellRaft,
+        follower: ReplicaId,
+        vote: VoteOf<TypeConfig>,
+    ) -> Option<u64> {
+        // This only reads the leader's state. The proof is below, and does not rely on the lease.
+        let (log_id, _) = raft.get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
+        let leader = *log_id.committed_leader_id();
+        let members = raft.server_metrics().borrow_watched().membership_config.clone();
+        let is_proven =
+            vote.leader_id == leader && is_majority(members.membership(), &[leader.node_id, follower].into());
+        let index = (is_proven || planted::is(Bug::MinorityConfirmsRead)).then(|| log_id.index())?;
+        self.awaited.send_if_modified(|awaited| std::mem::replace(awaited, index.max(*awaited)) < index);
+        Some(index)
+    }
+
+    /// Followers wait to hear that the log is committed up to this index.
+    pub(super) fn awaited_by_followers(&self) -> watch::Receiver<u64> {
+        self.awaited.subscribe()
     }
 
     /// Call this before a heartbeat is sent.

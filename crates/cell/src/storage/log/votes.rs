@@ -25,6 +25,11 @@ use super::writer::{WriteError, Writer};
 use super::{Handle, Log};
 
 impl Log {
+    /// The latest vote that this replica has given. It changes before anybody else learns of it.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.handle.shared.tail.lock().vote
+    }
+
     /// Returns once `vote` is durable: a replica that starts from this disk would behave as if it had cast
     /// this vote or a later one.
     pub async fn prepare_vote(&self, vote: &Vote) -> io::Result<()> {
