@@ -11,17 +11,24 @@ use serde_json::Value;
 use super::checks::{self, last_lines, succeed};
 use crate::suite::programs::isolated;
 use crate::suite::setting::{Setting, command, on_path};
-use crate::suite::tally::Tally;
+use crate::suite::tally::{Missing, Tally};
+
+/// The race detector would otherwise sleep for a second at each exit.
+pub(super) const GORACE: &str = "atexit_sleep_ms=0";
 
 fn module(setting: &Setting) -> Result<PathBuf> {
     setting.with_go(|root| Ok(root.join("clients/go")))
 }
 
-/// Every tool uses the race detector's build, so that the dependencies are compiled only once.
+/// Every tool uses the race detector's build, so that the dependencies are compiled only once. Leaving out debug
+/// information and collecting garbage less often make that cheaper.
 fn tool(setting: &Setting, program: impl AsRef<Path>, arguments: &[&str]) -> Result<Command> {
     let mut tool = command(program, arguments);
-    let flags = format!("{} -race -buildvcs=false", env::var("GOFLAGS").unwrap_or_default());
-    tool.current_dir(module(setting)?).env("GOFLAGS", flags);
+    let flags = format!(
+        "{} -race -buildvcs=false -gcflags=all=-dwarf=false",
+        env::var("GOFLAGS").unwrap_or_default()
+    );
+    tool.current_dir(module(setting)?).env("GOFLAGS", flags).env("GORACE", GORACE).env("GOGC", "300");
     Ok(tool)
 }
 
@@ -37,25 +44,11 @@ pub(super) fn lint(setting: &Setting, tally: &mut Tally) -> Result<()> {
         }),
     );
     tally.check("lint", succeed(setting, "vet", tool(setting, "go", &["vet", "./..."])?).map(drop));
-    tally.check(
-        "lint",
-        succeed(setting, "staticcheck", tool(setting, staticcheck(setting)?, &["./..."])?).map(drop),
-    );
+    let advice =
+        "staticcheck is not on the PATH; `go install honnef.co/go/tools/cmd/staticcheck@latest` installs it";
+    let staticcheck = on_path("staticcheck").ok_or_else(|| Missing(advice.to_owned()))?;
+    tally.check("lint", succeed(setting, "staticcheck", tool(setting, staticcheck, &["./..."])?).map(drop));
     Ok(())
-}
-
-/// An installed staticcheck saves building the one that `tools/go.mod` names.
-fn staticcheck(setting: &Setting) -> Result<PathBuf> {
-    if let Some(installed) = on_path("staticcheck") {
-        return Ok(installed);
-    }
-    let mut build = command("go", &["build", "-o"]);
-    build
-        .arg(&setting.folder)
-        .arg("honnef.co/go/tools/cmd/staticcheck")
-        .current_dir(module(setting)?.join("tools"));
-    setting.install(build)?;
-    Ok(setting.folder.join("staticcheck"))
 }
 
 pub(super) fn test(setting: &Setting, tally: &mut Tally) -> Result<()> {

@@ -47,8 +47,7 @@ fn rust_clients(setting: &Setting) -> Result<Vec<Client>> {
 
 fn go_clients(setting: &Setting) -> Result<Vec<Client>> {
     let built_with = |tags| {
-        // The race detector would otherwise sleep for a second at each exit.
-        let variables = vec![("GORACE", "atexit_sleep_ms=0".into())];
+        let variables = vec![("GORACE", go::GORACE.into())];
         let command = vec![go::driver(setting, tags)?];
         anyhow::Ok(Client { language: "go", has_cache: true, bug: None, command, variables })
     };
@@ -85,7 +84,10 @@ fn judge(
                     tally.passed += 1;
                     tally.notes.push(format!("{title} was caught in round {round}: {error}"));
                 }
-                _ if round < ROUNDS => undecided.push(client),
+                result if round < ROUNDS => {
+                    println!("{title} was not caught in round {round}: {result:?}");
+                    undecided.push(client);
+                }
                 result => tally.check(&title, result.and(Err(anyhow!("the planted bug was not caught")))),
             }
         }

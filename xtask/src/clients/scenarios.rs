@@ -1,7 +1,7 @@
 //! The scenarios that define a correct client. Each function runs once per client, all at the same time.
 
-use std::slice;
 use std::time::Duration;
+use std::{slice, thread};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -86,6 +86,8 @@ fn cache(me: &Participant<'_>) -> Result<()> {
         me.wait_for_all()?;
         write(value)?;
         for _ in 0..5 {
+            // The leader grants cache leases every 100 ms, and no read is a hit before that.
+            thread::sleep(Duration::from_millis(30));
             expect("a cached read", &driver.call(read.clone())?["value"], value)?;
         }
     }
