@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,7 +25,8 @@ func TestBadSettingsAreExplained(t *testing.T) {
 		"cannot read CAFile":   {Addresses: good, CAFile: "missing"},
 		"no PEM certificate":   {Addresses: good, CAFile: "go.mod"},
 		"cannot load CertFile": {Addresses: good, CertFile: "go.mod"},
-		"printable ASCII":      {Addresses: good, TokenFile: "go.mod"},
+		"go.mod must contain":  {Addresses: good, TokenFile: "go.mod"},
+		"larger than 4 MiB":    {Addresses: good, TokenFile: "/dev/zero"},
 	} {
 		err := Err(bramah.Connect(t.Context(), config))
 		Is(t, err, bramah.ErrInvalidArgument)
@@ -103,6 +105,14 @@ func TestCredentials(t *testing.T) {
 			OK(t, ctx.Err())
 		})
 	}
+	fromWindows := func(name string) string {
+		text := "\ufeff" + strings.ReplaceAll(string(Must(os.ReadFile(ours+name))), "\n", "\r\n")
+		OK(t, os.WriteFile(ours+name+".txt", []byte(text), 0o600))
+		return ours + name + ".txt"
+	}
+	Must(bramah.Connect(ctx, bramah.Config{
+		Addresses: at, CAFile: fromWindows("/ca.pem"), CertFile: fromWindows("/alice.pem"), TokenFile: fromWindows("/token"),
+	})).Close()
 	bearer := Must(bramah.Connect(ctx, bramah.Config{Addresses: at, CAFile: ca, TokenFile: ours + "/token"}))
 	defer bearer.Close()
 

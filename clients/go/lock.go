@@ -124,9 +124,16 @@ func (l *Lock) Sequencer() Sequencer { return l.sequencer }
 // The context limits only the wait for the cell's confirmation. The release continues in the background, so
 // "defer lock.Unlock(ctx)" works even if ctx has been cancelled.
 func (l *Lock) Unlock(ctx context.Context) error {
-	if ctx == l.Context() {
-		// Releasing cancels this very context, which must not cut the wait short.
-		ctx = context.WithoutCancel(ctx)
+	live := ctx.Err() == nil
+	l.handle.Discard()
+	if live && ctx.Err() == context.Canceled {
+		// The context derives from the lock's own, so the release has cancelled it. That must not cut the wait short.
+		deadline, limited := ctx.Deadline()
+		if ctx = context.WithoutCancel(ctx); limited {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadline(ctx, deadline)
+			defer cancel()
+		}
 	}
 	return wrap("unlock", l.sequencer.Path, l.handle.Close(ctx))
 }

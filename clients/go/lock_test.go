@@ -42,6 +42,15 @@ func TestLocksAreFairAmongGoroutinesAndSkipCancelledWaiters(t *testing.T) {
 	OK(t, Must(third()).Context().Err())
 }
 
+func TestUnlockAcceptsAContextDerivedFromTheLock(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	lock := Must(client.Lock(ctx, dir))
+	working, cancel := context.WithTimeout(lock.Context(), time.Minute)
+	defer cancel()
+	OK(t, lock.Unlock(working))
+	Is(t, client.CheckSequencer(ctx, lock.Sequencer()), bramah.ErrStaleSequencer)
+}
+
 func TestSharedLocksOnADirectoryOutliveTheirAcquiringContext(t *testing.T) {
 	ctx, client, dir := setUp(t)
 	acquiring, cancel := context.WithCancel(ctx)

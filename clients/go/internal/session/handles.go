@@ -120,7 +120,7 @@ func (h *Handle) close() {
 	}
 	k.tasks.Go(func() {
 		defer close(h.closed)
-		err := h.insist(&pb.CloseHandles{Handles: []uint64{h.ID}})
+		_, err := k.insist(h.session, &pb.CloseHandles{Handles: []uint64{h.ID}})
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if h.closeErr = err; err != nil && !k.closed && h.session.ended == nil {
@@ -130,11 +130,11 @@ func (h *Handle) close() {
 }
 
 // insist repeats an idempotent operation until it has an outcome or the session ends. It runs without the mutex.
-func (h *Handle) insist(message proto.Message) error {
+func (k *Keeper) insist(only *session, message proto.Message) (*pb.Outcome, error) {
 	for {
-		_, err := h.Do(h.keeper.ctx, message)
-		if !worthRepeating(err) || !Sleep(h.keeper.ctx, cleanupRetry) {
-			return err
+		c := k.call(k.ctx, only, message)
+		if !worthRepeating(c.err) || !Sleep(k.ctx, cleanupRetry) {
+			return c.outcome, c.err
 		}
 	}
 }

@@ -79,7 +79,7 @@ func (h *Handle) verify() {
 	for h.doubtful && h.err == nil {
 		h.doubtful = false
 		k.mu.Unlock()
-		err := h.insist(read)
+		_, err := k.insist(h.session, read)
 		k.mu.Lock()
 		if err != nil {
 			h.revoke(describe(err))

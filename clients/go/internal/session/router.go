@@ -165,7 +165,10 @@ func (k *Keeper) onDialFailure(address string, err error) {
 		// The attempts continue afterwards, so that the client recovers when its credentials are renewed.
 		r.refusal = Errorf(Code(err), "%w", r.problems())
 		clear(r.errors)
-		k.failEverything(r.refusal)
+		// A refusal to resume may concern only this session, whose number a wiped cell has reused.
+		if k.session.id == 0 {
+			k.failEverything(r.refusal)
+		}
 		k.expire(describe(r.refusal))
 		broadcast(&k.history.changed)
 	}

@@ -86,8 +86,13 @@ func TestOnlyARefusalByAllReplicasEndsTheSession(t *testing.T) {
 		s.cut()
 		synctest.Wait()
 		result := s.start(&pb.Increment{})
-		for range 2 {
-			Equal(t, s.Status().State, Healthy)
+		// The call waits until a new session is refused too.
+		for _, state := range []State{Healthy, Healthy, Expired, Expired} {
+			Equal(t, s.Status().State, state)
+			s.mu.Lock()
+			waiting := s.waiting.Len()
+			s.mu.Unlock()
+			Equal(t, waiting, 1)
 			s.nextStream()
 			s.reply("ended {code: UNAUTHENTICATED}")
 		}

@@ -113,6 +113,9 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 
 func (k *Keeper) adopt(s *stream, first *pb.SessionReply) {
 	k.closeStream()
+	if session, seen := k.session, k.watches.newestRevision; session.id == 0 && seen > 0 {
+		k.tasks.Go(func() { k.checkHistory(session, seen) })
+	}
 	k.stream, k.session.id, k.cell = s, first.Opened.Session, first.Opened.Cell
 	k.log(slog.LevelDebug, "connected", "address", s.address)
 	clear(k.router.errors)

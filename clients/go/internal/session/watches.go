@@ -3,6 +3,8 @@ package session
 import (
 	"cmp"
 	"context"
+	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -155,6 +157,8 @@ type watchSet struct {
 	lastNumber uint64
 	unsent     []*Watch
 	unwatches  []uint64
+
+	newestRevision uint64 // The highest that the cell has reported.
 }
 
 func (s *watchSet) add(w *Watch) {
@@ -184,6 +188,33 @@ func (s *watchSet) resumeAll() {
 	}
 }
 
+// checkHistory runs in each new session, and takes the mutex itself. A cell that was founded anew counts from 1, and
+// would leave the resumed watches silent. Only a linearizable read tells it from a replica that is behind.
+func (k *Keeper) checkHistory(current *session, seen uint64) {
+	outcome, err := k.insist(current, &pb.ReadDirectory{Path: "/", Limit: 1})
+	k.mu.Lock()
+	defer k.unlockAndStep()
+	if revision := outcome.GetDirectory().GetRevision(); err == nil && revision < seen && current.ended == nil {
+		k.log(slog.LevelWarn, "the cell has lost its data", "revision", revision, "previous", seen)
+		k.watches.rewind(revision)
+	}
+}
+
+// rewind starts all watches again after a gap. Their new numbers exclude replies that are under way.
+func (s *watchSet) rewind(revision uint64) {
+	watches := slices.Collect(maps.Values(s.all))
+	clear(s.all)
+	s.unsent, s.newestRevision = nil, revision
+	for _, w := range watches {
+		if w.sent {
+			s.unwatches = append(s.unwatches, w.spec.Number)
+		}
+		w.sent, w.running, w.position = false, false, position{known: true, complete: revision}
+		w.deliver(&pb.Event{Kind: Gap, Revision: revision})
+		s.add(w)
+	}
+}
+
 func (s *watchSet) sendAgain(w *Watch, pause time.Duration) {
 	w.sent, w.running, w.retryAt = false, false, time.Now().Add(pause)
 	s.unsent = append(s.unsent, w)
@@ -209,6 +240,7 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 		}
 	}
 	for _, event := range reply.Events {
+		s.newestRevision = max(s.newestRevision, event.Revision)
 		if _, known := pb.Event_Kind_name[int32(event.Kind)]; !known || event.Kind == Gap {
 			continue
 		}
@@ -219,6 +251,7 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 		}
 	}
 	if reply.Revision > 0 {
+		s.newestRevision = max(s.newestRevision, reply.Revision)
 		for _, w := range s.all {
 			if w.running {
 				w.position.complete = max(w.position.complete, reply.Revision)
@@ -237,6 +270,7 @@ func (s *watchSet) onState(w *Watch, state *pb.WatchState) {
 		return
 	}
 	if state.Gap || !w.position.known {
+		s.newestRevision = max(s.newestRevision, state.Revision)
 		w.position = position{known: true, complete: max(w.position.complete, state.Revision)}
 	}
 	if state.Gap {

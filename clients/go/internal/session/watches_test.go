@@ -98,3 +98,21 @@ func TestAWatchDoesNotWaitForASilentReplica(t *testing.T) {
 		Is(t, s.alive.Err(), context.Canceled)
 	})
 }
+
+func TestAWatchStartsAgainOnlyIfTheCellWasWiped(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		w := s.watch()
+		for i, revision := range []int{10, 3} {
+			Equal(t, taken(w), nil)
+			s.reply("ended {code: SESSION_EXPIRED}")
+			s.accept(2+i, "")
+			s.answer(fmt.Sprintf("directory {revision: %d}", revision))
+		}
+		restart := s.sent()
+		Equal(t, restart.Unwatches, []uint64{1})
+		Equal(t, restart.Watches[0].GetAfterRevision(), 3)
+		s.emit(11, "for the old watch")
+		s.reply(`watches {number: 2 revision: 3} events {revision: 4 path: "a" kind: CREATED watches: 2}`)
+		Equal(t, taken(w), []string{"3", "4a"})
+	})
+}

@@ -1,11 +1,13 @@
 package transport
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"strings"
@@ -25,7 +27,7 @@ func (d *Dialer) Check() error {
 func (d *Dialer) token() (string, error) {
 	token := d.Token
 	if d.TokenFile != "" {
-		contents, err := os.ReadFile(d.TokenFile)
+		contents, err := readText(d.TokenFile)
 		if err != nil {
 			return "", fmt.Errorf("cannot read TokenFile: %w", err)
 		}
@@ -35,7 +37,8 @@ func (d *Dialer) token() (string, error) {
 	}
 	token = strings.TrimSpace(token)
 	if token == "" || len(token) > 1024 || strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }) {
-		return "", errors.New(`a token has 1 to 1,024 printable ASCII characters; create one with "bramah token create"`)
+		return "", fmt.Errorf(`%s must contain 1 to 1,024 printable ASCII characters; use what "bramah token create" prints`,
+			cmp.Or(d.TokenFile, "Token"))
 	}
 	return token, nil
 }
@@ -45,7 +48,7 @@ func (d *Dialer) tlsConfig(host string) (*tls.Config, error) {
 	config := d.TLS.Clone()
 	config.NextProtos, config.ServerName = []string{"h2"}, cmp.Or(d.ServerName, config.ServerName, host)
 	if d.CAFile != "" {
-		authorities, err := os.ReadFile(d.CAFile)
+		authorities, err := readText(d.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read CAFile: %w", err)
 		}
@@ -55,7 +58,7 @@ func (d *Dialer) tlsConfig(host string) (*tls.Config, error) {
 	}
 	if d.CertFile != "" {
 		keyFile := cmp.Or(d.KeyFile, d.CertFile)
-		certificate, err := tls.LoadX509KeyPair(d.CertFile, keyFile)
+		certificate, err := loadKeyPair(d.CertFile, keyFile)
 		if err != nil {
 			return nil, fmt.Errorf("cannot load CertFile %s with the key in %s: %w", d.CertFile, keyFile, err)
 		}
@@ -63,6 +66,30 @@ func (d *Dialer) tlsConfig(host string) (*tls.Config, error) {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil }
 	}
 	return config, nil
+}
+
+func loadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	chain, chainErr := readText(certFile)
+	key, keyErr := readText(keyFile)
+	if err := cmp.Or(chainErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(chain, key)
+}
+
+// readText drops the byte order marks of Windows editors. Go would silently skip the PEM block after one.
+func readText(path string) ([]byte, error) {
+	const maxBytes = 4 << 20
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
+	if len(text) > maxBytes {
+		return nil, fmt.Errorf("%s is larger than 4 MiB", path)
+	}
+	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
 }
 
 // explainTLS adds advice to a TLS error. It returns nil for any other error.
