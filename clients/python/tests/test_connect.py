@@ -65,6 +65,7 @@ def test_tls_to_a_plain_cell(cell: Cell, secure: Cell) -> None:
         ({"timeout": float("nan")}, "timeout"),
         ({"name": "x" * 257}, "name"),
         ({"token": "two\nlines"}, "malformed"),
+        ({"token_file": os.devnull}, f"{os.devnull} is malformed"),
         ({"token_file": "missing"}, "token in missing"),
         ({"tls": Tls(ca_file=__file__)}, "PEM"),
     ],
@@ -123,3 +124,17 @@ def test_the_session_waits_for_a_renewed_file(
         shutil.copy(secure.folder / "ca.pem", ca)
         client.check_sequencer(lock.sequencer)
         assert lock.held
+
+
+def test_a_refused_token_ends_watches_and_calls_until_it_is_renewed(secure: Cell, tmp_path: Path) -> None:
+    token = Path(shutil.copy(secure.folder / "alice.token", tmp_path))
+    with bramah.connect(secure.addresses, tls=secure.tls, token_file=token, timeout=PATIENCE) as client:
+        watch = client.watch("/quiet")
+        token.write_text("wrong")
+        client._inner._runtime.post(client._inner._session._drop_stream)
+        with pytest.raises(bramah.Unauthenticated):
+            watch.next(timeout=PATIENCE)
+        with pytest.raises(bramah.Unauthenticated, match="no effect"):
+            client.mkdir("/quiet")
+        shutil.copy(secure.folder / "alice.token", token)
+        eventually(lambda: client.state is bramah.SessionState.HEALTHY)

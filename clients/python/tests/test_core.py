@@ -125,6 +125,7 @@ def test_the_queue_is_bounded_and_an_abandoned_call_leaves_it(monkeypatch: pytes
         submit(calls)
     calls.abandon(call, bramah.DeadlineExceeded("late"))
     assert not error_in(results).may_have_been_done
+    assert str(results[0]) == "late; the call had no effect"
     assert send(calls) == []
 
 
@@ -232,3 +233,16 @@ def test_a_watch_is_retried_after_a_transient_failure() -> None:
     assert watches.next_batch() == ([], [])
     watches.end_backoffs(1)
     assert watches.next_batch()[0][0].after_revision == 8
+
+
+def test_a_reply_is_due_until_a_watch_has_started() -> None:
+    start(watches := Watches(), Watch("/"), 8)
+    assert not watches.awaits_reply
+    resume(watches)
+    assert watches.awaits_reply
+
+
+def test_a_start_in_the_future_is_no_revision_of_the_cell() -> None:
+    start(watches := Watches(), Watch("/"), 8)
+    start(watches, Watch("/", after=99), 99)
+    assert watches.newest_revision == 8

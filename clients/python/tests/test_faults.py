@@ -1,6 +1,7 @@
 """Lost replies, jeopardy, expired sessions and killed replicas."""
 
 import contextlib
+import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -9,6 +10,7 @@ import pytest
 
 import bramah
 from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
+from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
 from support import PATIENCE, Relay, eventually, waiters
 
@@ -179,3 +181,53 @@ def test_the_session_moves_to_a_replica_that_it_was_not_given() -> None:
         cell.kill(1)
         assert client.counter("/n").increment() == 1
         assert lock.held
+
+
+def test_a_refused_call_ends_the_locks_at_once(
+    client: Client, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bramah._core.session._REFUSAL_GRACE", 1000)
+    lock = client.lock(path)
+    client._inner._session._calls.session_refused = True
+    assert lock.wait_untrusted(timeout=PATIENCE)
+
+
+def test_an_invalid_message_ends_the_session(client: Client, path: str) -> None:
+    lock, inner = client.lock(path), client._inner
+    refusal = pb.SessionReply(ended=pb.Failure(code=pb.Failure.INVALID_ARGUMENT))
+    inner._runtime.post(lambda: inner._session._take_reply(refusal, 0))
+    assert client.exists(path)
+    assert not lock.held
+
+
+def test_a_reconnection_does_not_make_a_free_lock_seem_held(client: Client, path: str) -> None:
+    session = client._inner._session
+
+    def reconnect_first(call: Any) -> None:
+        if call.name == "acquire":
+            del session.submit
+            session._drop_stream()
+        type(session).submit(session, call)
+
+    session.submit = reconnect_first
+    assert client.lock(path, timeout=1e-6).held
+
+
+def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
+    with Cell() as cell, cell.connect() as client:
+        watch = client.watch("/file")
+        for _ in range(5):
+            assert client.set("/file", "old").revision == watch.next(timeout=PATIENCE).revision
+        cell.kill(1)
+        shutil.rmtree(cell.folder / "data")
+        cell.restart(1)
+        assert isinstance(watch.next(timeout=PATIENCE), bramah.Gap)
+        assert client.set("/file", "new").revision == watch.next(timeout=PATIENCE).revision
+
+
+def test_watches_outlive_a_session_that_cannot_be_resumed(client: Client, path: str) -> None:
+    lock, watch, inner = client.lock(f"{path}-lock"), client.watch(path), client._inner
+    inner._session._nonce = bytes(16)
+    inner._runtime.post(inner._session._drop_stream)
+    assert client.set(path, "a").revision == watch.next(timeout=PATIENCE).revision
+    assert not lock.held

@@ -63,7 +63,10 @@ class Options:
         if token is None:
             return None
         if not re.fullmatch(r"[!-~]{1,1024}", token.strip()):
-            raise InvalidArgument("the token is malformed: use the line that `bramah token create` prints")
+            source = f" in {self.token_file}" if self.token_file else ""
+            raise InvalidArgument(
+                f"the token{source} is malformed: use the line that `bramah token create` prints"
+            )
         return token.strip()
 
     def load_tls(self) -> ssl.SSLContext | None:

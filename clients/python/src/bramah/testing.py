@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import secrets
 import shutil
 import socket
 import subprocess
@@ -176,9 +177,14 @@ def _plain_environment() -> dict[str, str]:
 
 
 def _free_addresses(count: int) -> list[str]:
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
+    """Picks ports below the ephemeral range, so that no outgoing connection takes a killed replica's port."""
+    addresses = []
+    for port in secrets.SystemRandom().sample(range(10_000, 32_000), 1000):
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            addresses.append(f"127.0.0.1:{port}")
+        if len(addresses) == count:
+            return addresses
+    raise RuntimeError("found no free ports on 127.0.0.1 from 10000 to 31999")
 
 
 def _kill(process: "subprocess.Popen[bytes]") -> None:

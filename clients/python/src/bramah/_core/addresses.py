@@ -54,6 +54,9 @@ class Addresses:
         # A replica that ends each stream at once must not cause a busy loop.
         self._not_before = now + 0.1
         self._errors.clear()
+        self.forget_refusals()
+
+    def forget_refusals(self) -> None:
         self._refusals.clear()
 
     def disconnected(self, error: Error | None) -> None:

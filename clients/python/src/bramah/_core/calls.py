@@ -225,6 +225,8 @@ class Calls:
     def _fail(self, call: Call, error: Error) -> None:
         error = copy.copy(error)
         error.may_have_been_done = call.may_have_been_done
+        if call.name in _COMMANDS and not (call.may_have_been_done or call.bound):
+            error.args = (f"{error}; the call had no effect",)
         self._finish(call, error)
 
     def _finish(self, call: Call, result: Result) -> None:

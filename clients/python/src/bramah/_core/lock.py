@@ -15,6 +15,8 @@ from .resource import Resource
 from .runtime import log
 from .session import Session
 
+_FIRST_ASKS = 4
+
 
 class Acquisition(Resource):
     sequencer: Sequencer
@@ -54,7 +56,11 @@ class Acquisition(Resource):
         self._handle = handle = await self._open()
         # Without a wait for others, the limit covers only a reconnection or a jeopardy.
         limit = asyncio.timeout(self._session.options.timeout if self._timeout == 0 else self._timeout)
-        resyncs = await self._ask(handle, None)
+        # A reconnection must not use up a short limit, or a free lock would seem to be held.
+        for _ in range(_FIRST_ASKS):
+            resyncs = await self._ask(handle, None)
+            if resyncs == handle.resyncs:
+                break
         try:
             async with limit:
                 await self._wait(handle, resyncs)

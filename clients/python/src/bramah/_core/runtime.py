@@ -13,11 +13,13 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Generic, TypeVar, cast
 
 from ..errors import Closed, Forked
+from .mailbox import Mailbox
 
 T = TypeVar("T")
 log = logging.getLogger("bramah")
 _STOP_TIMEOUT = 5.0
 _blocking = contextvars.ContextVar("bramah_blocking", default=False)
+_this_thread = threading.local()
 
 
 def block_on(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -76,6 +78,7 @@ class Runtime:
         self._stopped = False
         # A forked child would share an epoll instance with its parent. Poll has no state in the kernel.
         self._loop = asyncio.SelectorEventLoop(getattr(selectors, "PollSelector", selectors.SelectSelector)())
+        self._mailbox = Mailbox(self._loop)
         self._thread = threading.Thread(target=self._main, name="bramah", daemon=True)
         _running.add(self)
         self._thread.start()
@@ -91,11 +94,15 @@ class Runtime:
     def post(self, callback: Callable[[], object]) -> None:
         """Calls `callback` on the client's thread, unless that is gone."""
         if not self.is_forked:
-            _post(self._loop, callback)
+            self._mailbox.post(callback)
 
     async def run(self, work: Callable[[], Awaitable[T]]) -> T:
         """Awaits `work()` on the client's thread. Cancels it if the caller is cancelled or interrupted."""
         self.check_process()
+        if threading.current_thread() is self._thread:
+            raise RuntimeError(
+                "this call would deadlock: do not use the client in a log handler or in __del__"
+            )
         wake, wait = _thread_signal() if _blocking.get() else _task_signal()
         job = _Job(work, wake)
         try:
@@ -172,12 +179,10 @@ def _thread_signal() -> _Signal:
 
 def _task_signal() -> _Signal:
     loop, woken = asyncio.get_running_loop(), asyncio.Event()
-    return lambda: _post(loop, woken.set), woken.wait
-
-
-def _post(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> None:
-    with contextlib.suppress(RuntimeError):  # The loop is closed.
-        loop.call_soon_threadsafe(callback)
+    if not hasattr(_this_thread, "mailbox") or _this_thread.mailbox.loop is not loop:
+        _this_thread.mailbox = Mailbox(loop)
+    mailbox: Mailbox = _this_thread.mailbox
+    return lambda: mailbox.post(woken.set), woken.wait
 
 
 async def in_thread(function: Callable[[], T]) -> T:

@@ -142,7 +142,8 @@ class Session:
         return result
 
     def _time_out(self, call: Call, seconds: float) -> None:
-        self._turn()  # If this process was paused, the answer may be waiting.
+        if self._stream and self._stream.replies:
+            self._turn()  # If this process was paused, the answer may be among them.
         cause = (self._stream and call.last_failure) or self._addresses.describe()
         self._calls.abandon(call, DeadlineExceeded(f"no answer to {call} within {seconds:g} s: {cause}"))
         self._wake()
@@ -262,12 +263,28 @@ class Session:
         self._drop_stream()
         self._stream, self._silence, self._end_sent = stream, Silence(now - asked), False
         stream.on_change = self._wake
+        if not self.id:
+            self._check_history()
         self.id, self.cell = first.opened.session, first.opened.cell
         self._addresses.connected(address, now)
         self._addresses.learn_members(first.opened.members)
         self.lease.sent(asked)
         first.lease_ms = max(first.lease_ms, first.opened.lease_ms)
         self._receive(now)
+
+    def _check_history(self) -> None:
+        """A cell that was founded anew counts from 1, and would leave the resumed watches silent."""
+        seen = self._watches.newest_revision
+
+        def compare(result: Result) -> None:
+            # A replica may be behind, but this read is linearizable.
+            if isinstance(result, pb.Outcome) and (revision := result.directory.revision) < seen:
+                log.warning("the cell has lost its data: its revision went from %d to %d", seen, revision)
+                self._watches.rewind(revision)
+
+        if seen and not self._closed:
+            read = pb.Operation(read_directory=pb.ReadDirectory(path="/", limit=1))
+            self.submit(Call(read, compare, bound=True))
 
     def _attempt_failed(self, address: str, error: Error) -> None:
         log.debug("cannot connect to %s: %s", address, error)
@@ -276,7 +293,10 @@ class Session:
         refused = not (renewable or self._stream or isinstance(error, TransientError))
         self._addresses.failed(address, error, clock.now(), refused=refused)
         if self._addresses.all_refuse:
-            self._fail_all(error)
+            if self.id:  # The refusal may concern only this session, whose number a wiped cell has reused.
+                self._addresses.forget_refusals()
+            else:
+                self._fail_all(error)
             self._expire(str(error))
 
     def _check_stream(self, now: float) -> None:
@@ -289,9 +309,8 @@ class Session:
             self._drop_stream(Unavailable("the replica stopped answering keep-alives"))
 
     def _observe_silence(self, stream: Stream, now: float) -> None:
-        self._silence.observe(
-            stream.progress, now, owes_reply=self._calls.awaits_reply or self.lease.awaits_reply
-        )
+        owes_reply = self._calls.awaits_reply or self.lease.awaits_reply or self._watches.awaits_reply
+        self._silence.observe(stream.progress, now, owes_reply=owes_reply)
 
     def _drop_stream(self, error: Error | None = None) -> None:
         if not self._stream:
@@ -350,11 +369,11 @@ class Session:
         elif reply.keep_alive_failed:
             self.lease.failed()
         if reply.HasField("ended"):
-            if reply.ended.code == pb.Failure.SESSION_EXPIRED:
+            error = from_failure(reply.ended)
+            if isinstance(error, TransientError) and not isinstance(error, SessionExpired):
+                self._drop_stream(error)
+            else:  # After an invalid message, a resumed session would send that message again.
                 self._expire(reply.ended.message)
-            else:
-                # If the refusal is permanent, the attempts to resume the session get it too.
-                self._drop_stream(from_failure(reply.ended))
 
     def _take_handles(self, reply: pb.SessionReply) -> None:
         for state in reply.handles:
@@ -398,6 +417,8 @@ class Session:
     def _check_expiry(self, now: float) -> None:
         refused = self._calls.session_refused
         if refused:
+            # Only the calls wait for their remaining answers. The locks may have new holders already.
+            self._end_handles(SessionExpired(f"the cell has ended session {self.id}"))
             self._refused_at = min(self._refused_at, now)
         if now >= self._expires_at():
             self._expire("the cell has ended it" if refused else "no replica extended its lease in time")

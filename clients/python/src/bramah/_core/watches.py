@@ -41,6 +41,10 @@ class Watch:
         # The revision of the last event, how many of its events arrived, and how many this stream repeats.
         self._newest = self._count = self._skip = 0
 
+    @property
+    def has_position(self) -> bool:
+        return self._complete is not None
+
     def request(self) -> pb.Watch:
         self._request.number = self.number
         if self._complete is not None:
@@ -50,6 +54,10 @@ class Watch:
 
     def complete_to(self, revision: int) -> None:
         self._complete = max(self._complete or 0, revision)
+
+    def rewind(self, revision: int) -> None:
+        self._complete = None
+        self.take_state(pb.WatchState(revision=revision, gap=True))
 
     def take_state(self, state: pb.WatchState) -> None:
         if state.gap or self._complete is None:
@@ -91,6 +99,11 @@ class Watches:
         self._reports = 0
         self._complete = 0
         self.retry_at = inf
+        self.newest_revision = 0  # The highest that the cell has reported.
+
+    @property
+    def awaits_reply(self) -> bool:
+        return len(self._all) > len(self._to_start) + len(self._to_retry) + len(self._running)
 
     def add(self, watch: Watch) -> None:
         if len(self._all) >= _MAX_WATCHES:
@@ -105,6 +118,14 @@ class Watches:
         self._to_start.discard(watch.number)
         self._to_retry.discard(watch.number)
         self._running.pop(watch.number, None)
+
+    def rewind(self, revision: int) -> None:
+        """Starts all watches again after a gap. Their new numbers exclude replies that are under way."""
+        self.newest_revision, self._complete = revision, 0
+        for watch in list(self._all.values()):
+            self.remove(watch)
+            watch.rewind(revision)
+            self.add(watch)
 
     def end_backoffs(self, now: float) -> None:
         if now >= self.retry_at:
@@ -122,6 +143,7 @@ class Watches:
         for state in reply.watches:
             if watch := self._all.get(state.number):
                 self._take_state(watch, state, now)
+        self.newest_revision = max(self.newest_revision, reply.revision, *(e.revision for e in reply.events))
         for message in reply.events:
             event = to_event(message)
             for number in message.watches:
@@ -136,6 +158,8 @@ class Watches:
     def _take_state(self, watch: Watch, state: pb.WatchState, now: float) -> None:
         if not state.HasField("failure"):
             self._running.setdefault(watch.number, self._reports)
+            if state.gap or not watch.has_position:  # Otherwise the state only repeats the request.
+                self.newest_revision = max(self.newest_revision, state.revision)
             watch.take_state(state)
         elif state.failure.code in TRANSIENT_CODES or state.failure.code == pb.Failure.SESSION_EXPIRED:
             self._running.pop(watch.number, None)
