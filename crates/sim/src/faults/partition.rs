@@ -30,6 +30,7 @@ impl Fault for Partition {
             }
         }
         storm.block("partition", cuts, lasts);
+        storm.afterwards(self.name(), Storm::read_beside_deposed_leader);
         Some(format!("hosts {inside:?} are cut off for {lasts} ms"))
     }
 }

@@ -64,6 +64,10 @@ impl Plan {
             Bug::VoteWaitsForLookup => &["slow look-ups"],
             Bug::StrangerKept => &["swapped addresses"],
             Bug::LossyLeaderStays => &["lossy links"],
+            Bug::MinorityConfirmsRead => {
+                self.replicas = 5;
+                &["partition"]
+            }
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

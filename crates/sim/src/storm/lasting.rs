@@ -239,7 +239,7 @@ impl Storm {
     }
 
     /// Of the running replicas that lead in their own view, the one with the newest term.
-    fn newest_leader(&self) -> Option<usize> {
+    pub(super) fn newest_leader(&self) -> Option<usize> {
         let term = |replica: usize| {
             let leadership = self.replicas[replica].cell()?.leadership().borrow().clone();
             let runs = self.engine.host(self.host_of(replica)).pace() != Pace::Stopped;

@@ -37,6 +37,7 @@ mod upgrade;
 mod probes;
 mod conditions;
 mod lasting;
+mod deposed_leader;
 mod report;
 mod picture;
 

@@ -119,6 +119,13 @@ fn a_bug_that_stops_a_healthy_majority_is_found() {
     assert!(found, "twenty seeds did not find a vote that waits for a look-up");
 }
 
+/// Guarantee G-2.
+#[test]
+fn a_read_that_a_minority_confirms_is_found() {
+    let report = storm(1, &["--seconds", "1", "--far-apart", "0", "--bug", "minority-confirms-read"]);
+    assert!(anomalies(&report).iter().any(|anomaly| anomaly.contains("read at index")), "{report}");
+}
+
 /// Guarantee C-3.
 #[test]
 fn no_cached_read_is_stale_after_a_fail_over_in_any_phase_of_an_invalidation() {
