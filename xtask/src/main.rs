@@ -96,6 +96,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --program PATH  an existing program to begin with, instead of building one
   soak [--minutes M]   run three replicas under full load without faults, and watch elections, memory and disk
                          --minutes M  duration (10)
+                         --program P  an existing `bramah` instead of a new release build
                          --json       print one JSON object on one line at the end
   storm [--minutes M]  simulate cells under faults on all cores, one process for each seed, and check every answer
                          --minutes M  run random seeds for this long, instead of seeds 1 to N

@@ -38,7 +38,7 @@ impl Bramah {
         Ok(Bramah { program, certificates: None, archives: false })
     }
 
-    pub(super) fn build(root: &Path, target: &Path) -> Result<Self> {
+    fn build(root: &Path, target: &Path) -> Result<Self> {
         eprintln!("xtask: building bramah");
         let build = ["build", "--release", "--package", "bramah", "--bin", "bramah"];
         let cargo = Process::spawn(workspace::cargo(root, &build))?;

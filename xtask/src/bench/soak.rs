@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,10 +29,11 @@ const MILLION: i64 = 1_000_000;
 const COUNTER: &str = "/bench/counters/0000";
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut minutes, mut json) = (10.0, false);
+    let (mut minutes, mut json, mut program) = (10.0, false, None);
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("minutes") => minutes = arguments.value()?.parse::<f64>()?,
+            Long("program") => program = Some(PathBuf::from(arguments.value()?)),
             Long("json") => json = true,
             other => return Err(other.unexpected().into()),
         }
@@ -43,7 +44,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
-    let bramah = Bramah::build(&root, &target)?;
+    let bramah = Bramah::given_or_built(program, &root, &target)?;
     let scratch = Scratch::new(&target)?;
     let cell = Cell::start(&bramah, &scratch.folder.join("soak"))?;
     let samples = soak(&bramah, &cell, Duration::from_secs_f64(minutes * 60.0))?;
