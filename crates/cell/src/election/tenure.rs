@@ -88,8 +88,12 @@ impl Tenure {
             false => self.starved.saturating_sub(ran / 2),
         };
         if self.starved > STARVATION_LIMIT {
-            let reason = "its links stall, and the other voters have good links to each other".to_owned();
-            return Some(Doubt { reason, resigns: true, is_stuck: true });
+            let reason = match network.log.longest_wait() > COMMIT_LIMIT {
+                // openraft takes no answers while it waits for the disk.
+                true => "its disk hangs",
+                false => "its links stall or are cut, and the other voters have good links to each other",
+            };
+            return Some(Doubt { reason: reason.to_owned(), resigns: true, is_stuck: true });
         }
 
         let membership = raft.membership_config.membership();
@@ -166,10 +170,15 @@ fn is_starved(raft: &RaftMetrics<TypeConfig>, network: &PeerNetwork, tuning: &Tu
     let is_better = |theirs: Condition| {
         theirs.beats(excess, own_sync) || theirs.max_stall_percent.is_some_and(|most| stalls > most)
     };
-    let voters = network.links.to_voters().into_iter();
-    let better = voters.filter(|(_, link)| link.is_up() && is_better(link.condition()));
-    is_majority(raft.membership_config.membership(), &better.map(|(id, _)| id).collect())
-        && others_could_commit(raft, network)
+    let is_unreachable = |id: &ReplicaId| network.links.to(*id).is_ok_and(|link| !link.is_up());
+    let mut better = BTreeSet::new();
+    for (id, link) in network.links.to_voters() {
+        if link.is_up() && is_better(link.condition()) {
+            // It also speaks for the voters that this leader cannot ask.
+            better.extend(link.condition().fit_voters.iter().copied().filter(is_unreachable).chain([id]));
+        }
+    }
+    is_majority(raft.membership_config.membership(), &better) && others_could_commit(raft, network)
 }
 
 /// Whether some voter could commit with a majority that does not include this leader. That voter says whom it reaches,

@@ -23,6 +23,10 @@ const RECENT: Duration = Duration::from_secs(9);
 /// Stalls are counted over a longer time, because a link that stalls yields few samples.
 const STALL_WINDOW: Duration = Duration::from_secs(15);
 
+/// A period counts as at most this many samples. Otherwise the thousands of heartbeats of a busy cell would hide the
+/// few that follow when packets are lost.
+const MAX_WEIGHT: u32 = 60;
+
 /// TCP doubles its timeout for each retransmission. A link that has lost one packet will eventually lose three in
 /// a row, which takes about four times as long as the slowest round trip so far.
 const PEAK_FACTOR: u32 = 4;
@@ -107,9 +111,10 @@ impl RoundTrips {
     }
 
     pub(super) fn stalls(&self) -> Stalls {
+        let scaled = |period: &Period| period.stalled * MAX_WEIGHT / period.count.max(MAX_WEIGHT);
         Stalls {
-            stalled: self.within(STALL_WINDOW).map(|period| period.stalled).sum(),
-            round_trips: self.within(STALL_WINDOW).map(|period| period.count).sum(),
+            stalled: self.within(STALL_WINDOW).map(scaled).sum(),
+            round_trips: self.within(STALL_WINDOW).map(|period| period.count.min(MAX_WEIGHT)).sum(),
         }
     }
 
@@ -171,6 +176,15 @@ mod tests {
         assert_eq!(trips.allowance(&tuning), ms(700));
         steady(&mut trips, ms(1), 30).await;
         assert_eq!(trips.allowance(&tuning), ms(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_past_does_not_hide_stalls() {
+        let mut trips = RoundTrips::default();
+        (0..10_000).for_each(|_| trips.record(ms(1)));
+        tokio::time::advance(PERIOD).await;
+        [1, 1, 1, 201].repeat(10).into_iter().for_each(|round_trip| trips.record(ms(round_trip)));
+        assert_eq!(trips.stalls().percent(), 10);
     }
 
     #[tokio::test(start_paused = true)]

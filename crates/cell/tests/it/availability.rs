@@ -128,6 +128,16 @@ async fn a_leader_that_alone_loses_packets_resigns() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_only_link_loses_packets_resigns() {
+    let cell = settled(3).await;
+    let [leader, _, other] = ids(&cell);
+    lose_packets(&cell, |_, to| to == leader);
+    cell.wires.block(leader, other);
+    sleep(SECOND * 15).await;
+    serve_within(&cell.replicas[1..], SECOND).await;
+}
+
 /// A disk that hangs must not lengthen the time that the leader allows for a commit.
 #[tokio::test(start_paused = true)]
 async fn a_hung_disk_does_not_delay_the_resignation_of_a_stuck_leader() {
@@ -278,10 +288,12 @@ async fn leave_behind(cell: &PausedCell, followers: [ReplicaId; 2], path: Path) 
 /// One follower could commit with the two that the leader has left behind. The fourth still answers heartbeats.
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_majority_has_a_hung_disk_gives_way_to_one_that_it_does_not_reach() {
-    for largest in [1_000, 0] {
+    // The last link passes the large probe, but no snapshot.
+    for (largest, loss_percent) in [(1_000, 0), (0, 0), (12_000, 25)] {
         let cell = settled(5).await;
         let [_, _, _, one, other] = ids(&cell);
-        leave_behind(&cell, [one, other], Path { largest: Some(largest), ..Path::default() }).await;
+        leave_behind(&cell, [one, other], Path { largest: Some(largest), loss_percent, ..Path::default() })
+            .await;
         cell.replicas[1].sync_ms.store(HUNG_MS, Ordering::Relaxed);
         serve_within(&cell.replicas[2..3], SECOND * 10).await;
         keep_serving(&cell.replicas[2..], SECOND * 3, SECOND * 10).await;

@@ -10,9 +10,6 @@ use crate::v1::PeerLink;
 /// support, so that jitter does not make the notice come and go.
 const SLOW_ROUND_TRIP_US: u64 = 500_000;
 
-/// The share of stalled round trips from which a link is slow. The supported 5 % of packet loss cause half as many.
-const LOSSY_PERCENT: u32 = 20;
-
 const CHECK_NETWORK: &str = "check the peer address, and the firewalls and routes between these machines";
 
 /// What is known about whether a member runs.
@@ -164,7 +161,7 @@ impl<'a> Links<'a> {
     /// One sentence for each slow link to `target`. A round trip uses both directions, so a pair is named once.
     fn slow_links(&self, target: u64) -> Vec<String> {
         let is_slow = |link: &PeerLink| {
-            link.up && (link.round_trip_us() >= SLOW_ROUND_TRIP_US || link.stall_percent >= LOSSY_PERCENT)
+            link.up && (link.round_trip_us() >= SLOW_ROUND_TRIP_US || link.stall_percent > 0)
         };
         let mut sentences = Vec::new();
         for &(source, link) in self.to(target).iter().filter(|(_, link)| is_slow(link)) {

@@ -185,7 +185,6 @@ fn a_fast_link_that_stalls_often_is_named() {
     cell.link(1, 2).round_trip_us = Some(90_000);
     cell.link(1, 2).slowest_round_trip_us = 600_000;
     cell.link(1, 2).stall_percent = 30;
-    cell.link(1, 3).stall_percent = 10;
     let lossy = "the link from replica 1 to replica 2 at host2:2 is slow: a round trip takes 90 ms, and took up to \
                  600 ms in the last minute; 30 % of the round trips stall, which suggests packet loss";
     assert_eq!(found(&cell.seen_by_client(&[])), [(Notice, lossy)]);

@@ -9,13 +9,14 @@
 //! a majority, so its reads need no heartbeats.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
-use openraft::type_config::alias::{CommittedLeaderIdOf, VoteOf};
+use openraft::type_config::alias::{CommittedLeaderIdOf, StoredMembershipOf, VoteOf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -51,7 +52,7 @@ impl Confirmations {
             // This sends the heartbeats.
             let (log_id, _) = raft.get_read_log_id(ReadPolicy::ReadIndex).await.ok()?;
             let leader = *log_id.committed_leader_id();
-            let members = raft.server_metrics().borrow_watched().membership_config.clone();
+            let members = members_under(raft, leader)?;
             let by_majority = confirmed.wait_for(|confirmed| {
                 let since = confirmed.iter().filter(|(_, last)| last.leader == leader && last.reads >= read);
                 is_majority(members.membership(), &since.map(|(id, _)| *id).chain([leader.node_id]).collect())
@@ -70,13 +71,18 @@ impl Confirmations {
         follower: ReplicaId,
         vote: VoteOf<TypeConfig>,
     ) -> Option<u64> {
-        // This only reads the leader's state. The proof is below, and does not rely on the lease.
+        let leader = vote.leader_id;
+        let are_enough = || {
+            let members = members_under(raft, leader)?;
+            let is_proven = is_majority(members.membership(), &[leader.node_id, follower].into());
+            (is_proven || planted::is(Bug::MinorityConfirmsRead)).then_some(())
+        };
+        are_enough()?;
+        // This only reads the leader's state. The proof does not rely on the lease.
         let (log_id, _) = raft.get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
-        let leader = *log_id.committed_leader_id();
-        let members = raft.server_metrics().borrow_watched().membership_config.clone();
-        let is_proven =
-            vote.leader_id == leader && is_majority(members.membership(), &[leader.node_id, follower].into());
-        let index = (is_proven || planted::is(Bug::MinorityConfirmsRead)).then(|| log_id.index())?;
+        // The members may have changed meanwhile.
+        are_enough().filter(|()| *log_id.committed_leader_id() == leader)?;
+        let index = log_id.index();
         self.awaited.send_if_modified(|awaited| std::mem::replace(awaited, index.max(*awaited)) < index);
         Some(index)
     }
@@ -97,4 +103,14 @@ impl Confirmations {
             confirmed.insert(member, heartbeat);
         });
     }
+}
+
+/// The members, unless this replica's vote is for another leader. A later leader's members prove nothing about this one.
+fn members_under(
+    raft: &CellRaft,
+    leader: CommittedLeaderIdOf<TypeConfig>,
+) -> Option<Arc<StoredMembershipOf<TypeConfig>>> {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    (metrics.vote.leader_id == leader).then(|| Arc::clone(&metrics.membership_config))
 }

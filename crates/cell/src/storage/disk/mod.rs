@@ -116,8 +116,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Returns when everything that was written, and the length, are on the disk (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
 
-    /// Hints that the synced bytes before `end` will not be read soon, so that they may leave the page cache.
-    fn evict_before(&self, _end: u64) {}
+    /// Hints that the synced bytes in `from..to` will not be read soon, so that they may leave the page cache.
+    fn evict(&self, _from: u64, _to: u64) {}
 }
 
 /// Holds a lock until dropped.

@@ -197,10 +197,10 @@ impl DiskFile for RealFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn evict_before(&self, end: u64) {
-        // Without a length, the advice would cover the whole file.
-        if let length @ Some(_) = std::num::NonZero::new(end) {
-            let _ = rustix::fs::fadvise(&self.0, 0, length, rustix::fs::Advice::DontNeed);
+    fn evict(&self, from: u64, to: u64) {
+        // Without a length, the advice would cover the rest of the file.
+        if let length @ Some(_) = std::num::NonZero::new(to.saturating_sub(from)) {
+            let _ = rustix::fs::fadvise(&self.0, from, length, rustix::fs::Advice::DontNeed);
         }
     }
 }

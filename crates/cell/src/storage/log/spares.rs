@@ -143,7 +143,7 @@ impl ZeroFill {
         self.file.fill_with_zeros(self.filled, to)?;
         self.file.sync_data()?;
         // Cached zeros would be in large folios, and each small append would then dirty a whole one.
-        self.file.evict_before(to);
+        self.file.evict(self.filled, to);
         self.filled = to;
         Ok(self.filled == self.size)
     }

@@ -319,10 +319,7 @@ impl Writer {
         self.settle();
         self.note_room();
         self.complete_callbacks()?;
-        let evicted = end - end % EVICTION_BYTES;
-        if begin < evicted {
-            self.segment.file.evict_before(evicted);
-        }
+        self.segment.file.evict(begin - begin % EVICTION_BYTES, end - end % EVICTION_BYTES);
         Ok(())
     }
 

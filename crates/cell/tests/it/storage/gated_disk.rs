@@ -35,6 +35,8 @@ pub(crate) struct GateState {
     pub(crate) full: bool,
     /// Snapshots that are written here wait before they are put in place.
     pub(crate) snapshots_shut: bool,
+    /// The ranges that were released from the page cache.
+    pub(crate) evicted: Vec<(u64, u64)>,
 }
 
 impl Gate {
@@ -100,6 +102,10 @@ impl DiskFile for GatedFile {
     fn sync_data(&self) -> io::Result<()> {
         self.gate.pass()?;
         self.file.sync_data()
+    }
+    fn evict(&self, from: u64, to: u64) {
+        self.gate.change(|state| state.evicted.extend((from < to).then_some((from, to))));
+        self.file.evict(from, to);
     }
 }
 

@@ -160,3 +160,21 @@ fn entries_replaced_on_their_way_are_not_read() {
         log.close().await;
     });
 }
+
+#[test]
+fn zeros_and_synced_records_leave_the_page_cache() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let disk = GatedDisk::default();
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let options = bramah_cell::log::LogOptions { segment_bytes: 4 << 20, ..options() };
+    block_on(async {
+        let mut log = open(&shared, &folder.path().join("log"), &options).expect("a log");
+        disk.gate.change(|state| assert_eq!(std::mem::take(&mut state.evicted), [(0, 4 << 20)]));
+        for index in 0..3 {
+            let flushed = submit(&mut log, vec![entry(1, index, 400_000)]).await.expect("an append");
+            flushed.await.expect("an answer").expect("an append");
+        }
+        log.close().await;
+        disk.gate.change(|state| assert_eq!(state.evicted, [(0, 1 << 20)]));
+    });
+}
