@@ -44,7 +44,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
-    let bramah = Bramah::given_or_built(program, &root, &target)?;
+    let bramah = Bramah::given_or_built(program.as_deref(), &root, &target)?;
     let scratch = Scratch::new(&target)?;
     let cell = Cell::start(&bramah, &scratch.folder.join("soak"))?;
     let samples = soak(&bramah, &cell, Duration::from_secs_f64(minutes * 60.0))?;
