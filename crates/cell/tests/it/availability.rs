@@ -132,18 +132,22 @@ async fn a_leader_that_alone_loses_packets_resigns() {
 async fn a_leader_whose_only_link_loses_packets_resigns() {
     let cell = settled(3).await;
     let [leader, _, other] = ids(&cell);
+    // Until the round trips without delay are forgotten, they would cause a hand-over.
+    lose_packets(&cell, |_, _| false);
+    sleep(SECOND * 10).await;
     lose_packets(&cell, |_, to| to == leader);
     cell.wires.block(leader, other);
     sleep(SECOND * 15).await;
     serve_within(&cell.replicas[1..], SECOND).await;
 }
 
-/// A disk that hangs must not lengthen the time that the leader allows for a commit.
+/// The slow link of a follower that cannot help must not lengthen the time that the leader allows for a commit.
 #[tokio::test(start_paused = true)]
 async fn a_hung_disk_does_not_delay_the_resignation_of_a_stuck_leader() {
     let cell = settled(5).await;
-    let [leader, _, _, one, other] = ids(&cell);
+    let [leader, hung, _, one, other] = ids(&cell);
     cell.replicas[1].sync_ms.store(HUNG_MS, Ordering::Relaxed);
+    cell.wires.set(hung, leader, delayed(MS * 500));
     keep_serving(&cell.replicas[..1], SECOND, SECOND * 6).await;
     for follower in [one, other] {
         cell.wires.set(leader, follower, Path { largest: Some(1_000), ..Path::default() });
