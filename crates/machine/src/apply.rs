@@ -133,6 +133,9 @@ impl State {
         {
             return raise.apply_with_history(history, self);
         }
+        if self.apply_capacity(&request) {
+            return Ok(Answer::Done);
+        }
         check_sender(&request)?;
         match request.identity {
             Identity::Anonymous => self.perform(

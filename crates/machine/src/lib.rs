@@ -39,6 +39,7 @@ mod command;
 mod permissions;
 pub mod caching;
 mod conditions;
+mod capacity;
 mod batch;
 mod invariants;
 mod snapshot;

@@ -10,6 +10,9 @@ use thiserror::Error;
 use crate::acl::{Principal, Right};
 use crate::{HandleId, Invalid, NodeKind, Path, Sequencer, SessionId};
 
+/// The [capacity](crate::State::capacity) is reported as a quota of the root.
+const CAPACITY_ADVICE: &str = ". If / has no such quota, the replicas need more memory: see `bramah status`";
+
 /// Maximum length of the text in an `InvalidArgument`; longer ones are cut off.
 const MAX_WHY_BYTES: usize = 1024;
 
@@ -373,8 +376,9 @@ pub enum Refusal {
     },
     /// A quota does not allow the change (guarantee N-10).
     #[error(
-        "{path} would take {directory} {}; delete something in that directory, or raise the quota",
-        past_quota(*would_be, *allowed, *what)
+        "{path} would take {directory} {}; delete something in that directory, or raise the quota{}",
+        past_quota(*would_be, *allowed, *what),
+        if directory.is_root() && *what == QuotaKind::Bytes { CAPACITY_ADVICE } else { "" }
     )]
     QuotaExceeded {
         /// The node to write.

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Kind, Node};
 use crate::{Invalid, MAX_QUOTAS, Path, QuotaKind, Refusal};
 
+/// About how much memory a node takes besides its contents.
+const NODE_BYTES: u64 = 320;
+
 /// Limits for a directory with everything below it. Those of the root apply to the cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "released")]
@@ -37,6 +40,10 @@ impl Usage {
         Usage { nodes: 1, bytes }
     }
 
+    pub(crate) fn memory_bytes(self) -> u64 {
+        self.bytes + self.nodes * NODE_BYTES
+    }
+
     pub(crate) fn plus(self, other: Usage) -> Usage {
         Usage { nodes: self.nodes + other.nodes, bytes: self.bytes + other.bytes }
     }
@@ -54,6 +61,8 @@ pub(crate) struct Quotas {
     pub(crate) cell: Usage,
     /// The size of the keyspace, which counts towards the quota of the root.
     pub(crate) keyspace_bytes: u64,
+    /// Maximum of [`Quotas::memory_bytes`].
+    pub(crate) capacity: Option<u64>,
 }
 
 impl Quotas {
@@ -71,6 +80,10 @@ impl Quotas {
     /// How much counts towards the quota of the root.
     pub(crate) fn of_root(&self) -> Usage {
         self.cell.plus(Usage { nodes: 0, bytes: self.keyspace_bytes })
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.of_root().memory_bytes()
     }
 
     /// Refuses another quota if there are too many.
@@ -103,12 +116,9 @@ impl Quotas {
         Ok(())
     }
 
-    /// Refuses a change that would exceed the quota of a directory above `path`. Writing less than before is
-    /// always allowed.
+    /// Refuses a change that would exceed the capacity, or the quota of a directory above `path`. Writing less than before
+    /// is always allowed.
     pub(crate) fn check(&self, path: &Path, before: Usage, after: Usage) -> Result<(), Refusal> {
-        if self.table.is_empty() {
-            return Ok(());
-        }
         let refuse = |directory: &Path, what, would_be, allowed| {
             Err(Refusal::QuotaExceeded {
                 path: path.clone(),
@@ -118,6 +128,14 @@ impl Quotas {
                 allowed,
             })
         };
+        let growth = after.memory_bytes().saturating_sub(before.memory_bytes());
+        let would_be = self.memory_bytes() + growth;
+        if let Some(allowed) = self.capacity.filter(|allowed| growth > 0 && would_be > *allowed) {
+            return refuse(&Path::root(), QuotaKind::Bytes, would_be, allowed);
+        }
+        if self.table.is_empty() {
+            return Ok(());
+        }
         for directory in ancestors(path) {
             let Some((quota, usage)) = self.table.get(&directory) else { continue };
             let usage = if directory.is_root() { self.of_root() } else { *usage };

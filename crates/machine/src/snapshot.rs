@@ -18,7 +18,7 @@
 //! records           lock-delays of deleted nodes, in the order of their names; not in version 2
 //! records           the keyspace, from version 3 of the rules on: see `keyspace.rs`
 //! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
-//! record            the history, from version 5 on
+//! record            the history, and the capacity if there is one; from version 5 on
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -26,8 +26,10 @@
 //! encoding, so replicas with equal digests have equal states.
 
 mod records;
+mod outdated;
 mod keyspace;
 mod declarations;
+mod summary;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::outdated::Outdated;
 use self::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter, check, check_order};
 use crate::acl::Principal;
 use crate::acl_files::AclFiles;
@@ -185,7 +188,12 @@ impl State {
     /// XXH3-64 of the whole state. This reads all of it: call it on a clone of the state, not on the thread
     /// that applies entries.
     pub fn digest(&self) -> u64 {
-        self.write_digested(&mut io::sink(), usize::MAX).expect("a sink accepts all bytes")
+        self.digest_through(&mut io::sink()).expect("a sink accepts all bytes")
+    }
+
+    /// The same, and passes the digested bytes to a writer, which can slow the work down or end it.
+    pub fn digest_through(&self, output: &mut impl Write) -> io::Result<u64> {
+        self.write_digested(output, usize::MAX)
     }
 
     fn write_digested(&self, output: &mut impl Write, longest: usize) -> io::Result<u64> {
@@ -226,7 +234,10 @@ impl State {
             declarations::write(&self.declarations, &mut records)?;
         }
         if self.version >= HISTORY_VERSION {
-            records.record(&self.history)?;
+            match self.capacity() {
+                Some(capacity) => records.record(&(self.history, capacity))?,
+                None => records.record(&self.history)?,
+            }
         }
         records.finish()
     }
@@ -296,10 +307,22 @@ impl State {
 
     /// Reads what [`State::write_snapshot`] wrote, and not a byte more; use a buffered reader.
     pub fn read_snapshot(input: &mut impl Read) -> Result<State, SnapshotError> {
-        let mut records = RecordReader::of(input);
+        State::new().read_successor(input, &mut drop)
+    }
+
+    /// Reads a snapshot of a later state of the same cell, which shares the memory of what has not changed. If the cell
+    /// has compacted much of this state's history, `shrink` gets this state without it. The caller should then drop its
+    /// own copy, so that the memory is free for the new history.
+    pub fn read_successor(
+        self,
+        mut input: &mut dyn Read,
+        shrink: &mut dyn FnMut(State),
+    ) -> Result<State, SnapshotError> {
+        let mut outdated = Outdated { state: self, shrink };
+        let mut records = RecordReader::of(&mut input);
         let rules = read_start(&mut records)?;
         let counts: Counts = records.record("the counts", 0)?;
-        let mut tree = read_tree(&mut records, &counts)?;
+        let mut tree = read_tree(&mut records, &counts, &outdated)?;
         let mut sessions = read_sessions(&mut records, &counts)?;
         let handles = read_handles(&mut records, &counts, &tree, &mut sessions)?;
         let mut locks = read_locks(&mut records, &counts, &tree)?;
@@ -311,15 +334,18 @@ impl State {
         let keys = read_keys(&mut records, "idempotency key", (counts.keys, owned), Keys::of_callers())?;
         let nonces = read_keys(&mut records, "session nonce", (counts.nonces, owned), Keys::of_openings())?;
         read_orphaned_delays(&mut records, rules.orphaned_delays, &mut locks)?;
-        let keyspace =
-            if rules.version >= SINCE_VERSION { keyspace::read(&mut records)? } else { Keyspace::default() };
+        let keyspace = if rules.version >= SINCE_VERSION {
+            keyspace::read(&mut records, &mut outdated)?
+        } else {
+            Keyspace::default()
+        };
         tree.quotas.keyspace_bytes = keyspace.bytes();
         let declarations = match rules.version {
             CACHING_VERSION.. => declarations::read(&mut records)?,
             _ => Declarations::default(),
         };
         let history = match rules.version {
-            HISTORY_VERSION.. => records.record("the history", 0)?,
+            HISTORY_VERSION.. => read_history(&mut records, &mut tree.quotas)?,
             _ => History::default(),
         };
         records.check_digest()?;
@@ -361,7 +387,11 @@ fn session_record(id: SessionId, session: &Session) -> SessionRecord<'_> {
     }
 }
 
-fn read_tree(records: &mut RecordReader<'_, impl Read>, counts: &Counts) -> Result<Tree, SnapshotError> {
+fn read_tree(
+    records: &mut RecordReader<'_, impl Read>,
+    counts: &Counts,
+    outdated: &Outdated<'_>,
+) -> Result<Tree, SnapshotError> {
     let mut nodes: OrdMap<Path, Arc<Node>> = OrdMap::new();
     for index in 0..counts.nodes {
         let (path, mut node): (Path, Node) = records.record("node", index)?;
@@ -372,7 +402,8 @@ fn read_tree(records: &mut RecordReader<'_, impl Read>, counts: &Counts) -> Resu
         {
             node.acl = Arc::clone(&parent.acl);
         }
-        nodes.insert(path, Arc::new(node));
+        let (path, node) = outdated.share_node(path, node);
+        nodes.insert(path, node);
     }
     let revisions = Revisions::at(counts.revision);
     let guarded = nodes.values().filter(|node| node.is_guarded()).count() as u64;
@@ -537,6 +568,17 @@ fn read_orphaned_delays(
         locks.orphaned_delays.insert(path, end_ms);
     }
     Ok(())
+}
+
+fn read_history(
+    records: &mut RecordReader<'_, impl Read>,
+    quotas: &mut Quotas,
+) -> Result<History, SnapshotError> {
+    const WHAT: &str = "the history";
+    records.read(WHAT, 0)?;
+    let Ok((history, capacity)) = records.decode(WHAT, 0) else { return records.decode(WHAT, 0) };
+    quotas.capacity = Some(capacity);
+    Ok(history)
 }
 
 fn read_start(records: &mut RecordReader<'_, impl Read>) -> Result<Rules, SnapshotError> {

@@ -1,7 +1,5 @@
 //! Ranges of keys, in the notation of etcd.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -61,12 +59,8 @@ impl KeyRange {
         }
     }
 
-    pub(super) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let end = match () {
-            () if self.is_key() => Bound::Included(&*self.start),
-            () if self.is_open() => Bound::Unbounded,
-            () => Bound::Excluded(&**(&self.end).max(&self.start)),
-        };
-        (Bound::Included(&*self.start), end)
+    /// The end of a range that is not one key; `None` if it is open.
+    pub(super) fn upper_bound(&self) -> Option<&[u8]> {
+        (!self.is_open()).then_some(&self.end)
     }
 }

@@ -6,6 +6,7 @@
 mod error;
 mod key_range;
 mod version;
+mod index;
 mod store;
 mod query;
 mod leases;
@@ -46,7 +47,7 @@ pub const MAX_CALL_BYTES: usize = (1536 + 64) << 10;
 /// The same from [`HISTORY_VERSION`](crate::HISTORY_VERSION) on: 10 MiB, the most that etcd recommends.
 pub const MAX_LARGE_CALL_BYTES: usize = (10 * 1024 + 64) << 10;
 
-/// Maximum size of the keyspace, with its history, unless the root directory has a quota of bytes.
+/// Maximum size of the keyspace, with its history, if the root has no quota of bytes and the cell has no capacity.
 pub const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The keyspace of a cell. Cloning copies only pointers, and a clone is not affected by later changes.

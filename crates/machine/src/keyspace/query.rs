@@ -107,7 +107,7 @@ pub enum Reading {
 }
 
 impl Reading {
-    /// The result of the query with which it began. A deferred read counts all keys of its range.
+    /// The result of the query with which it began.
     pub fn finish(self, query: &Query) -> Found {
         match self {
             Reading::Done(found) => found,
@@ -124,7 +124,7 @@ impl Store {
         Ok(self.read_if_short(query, self.readable(query.revision)?))
     }
 
-    /// Reads a range. This counts all its keys: call it on a clone, not on the thread that applies entries.
+    /// Reads a range. This may visit all its keys: call it on a clone, not on the thread that applies entries.
     pub fn read(&self, query: &Query) -> Result<Found, Error> {
         Ok(self.begin_read(query)?.finish(query))
     }
@@ -148,10 +148,12 @@ impl Store {
             if seen >= most_keys {
                 return None;
             }
-            count += u64::from(version.is_some());
-            if versions.len() < wanted {
-                versions.extend(version.filter(|version| query.admits(version)));
+            if versions.len() == wanted {
+                count = self.count_range(&query.range, revision, most_keys)?;
+                break;
             }
+            count += u64::from(version.is_some());
+            versions.extend(version.filter(|version| query.admits(version)));
         }
         let more = versions.len() > limit;
         if !query.is_in_key_order() {

@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::{OrdMap, OrdSet, Vector};
+use imbl::{OrdSet, Vector};
 
 use super::error::Error;
+use super::index::{Counted, Index};
 use super::key_range::KeyRange;
 use super::version::{KeyEvent, Version};
 use crate::planted::{self, Bug};
@@ -23,7 +24,7 @@ const SWEPT: u64 = 0;
 /// All keys, with their versions since the last compaction.
 #[derive(Clone, Debug)]
 pub struct Store {
-    keys: OrdMap<Bytes, Key>,
+    keys: Index<Key>,
     log: Vector<Logged>,
     /// The position of the first version in the log. Positions are not replicated.
     first: u64,
@@ -33,7 +34,6 @@ pub struct Store {
     pub(crate) compacted: i64,
     /// How many changes the command that is being applied has made.
     changes: u64,
-    live_keys: u64,
     live_bytes: u64,
     bytes: u64,
 }
@@ -62,14 +62,13 @@ struct Logged {
 impl Default for Store {
     fn default() -> Store {
         Store {
-            keys: OrdMap::new(),
+            keys: Index::new(),
             log: Vector::new(),
             first: SWEPT + 1,
             leased: OrdSet::new(),
             revision: 1,
             compacted: -1,
             changes: 0,
-            live_keys: 0,
             live_bytes: 0,
             bytes: 0,
         }
@@ -90,7 +89,7 @@ impl Store {
 
     /// The number of keys.
     pub fn key_count(&self) -> u64 {
-        self.live_keys
+        self.keys.live_count()
     }
 
     /// The size of all versions.
@@ -139,10 +138,21 @@ impl Store {
     /// What the keys of a range were at a readable revision, in their order. A key that did not exist then yields
     /// `None`, so that the caller can limit its work.
     pub fn scan(&self, range: &KeyRange, revision: i64) -> impl Iterator<Item = Option<&Arc<Version>>> {
-        let one = range.is_key().then(|| self.keys.get(&*range.start)).flatten();
-        let many = (!range.is_key() && !range.is_empty()).then(|| self.keys.range::<_, [u8]>(range.bounds()));
-        let keys = one.into_iter().chain(many.into_iter().flatten().map(|(_, key)| key));
+        let one = range.is_key().then(|| self.keys.get(&range.start)).flatten();
+        let many = (!range.is_key()).then(|| self.keys.range(&range.start, range.upper_bound()));
+        let keys = one.into_iter().chain(many.into_iter().flatten());
         keys.map(move |key| self.version_at(key, revision))
+    }
+
+    /// The number of keys in a range at a readable revision; `None` if it takes more than `most_keys` visits to find out.
+    pub(super) fn count_range(&self, range: &KeyRange, revision: i64, mut most_keys: usize) -> Option<u64> {
+        if range.is_key() {
+            return Some(self.scan(range, revision).flatten().count() as u64);
+        }
+        self.keys.count(&range.start, range.upper_bound(), revision, |key| {
+            most_keys = most_keys.checked_sub(1)?;
+            Some(self.version_at(key, revision).is_some())
+        })
     }
 
     fn version_at<'a>(&'a self, key: &'a Key, revision: i64) -> Option<&'a Arc<Version>> {
@@ -248,23 +258,22 @@ impl Store {
     fn append(
         &mut self,
         mut version: Version,
-        complete: impl FnOnce(&mut Version, Option<&Version>),
+        complete: impl Fn(&mut Version, Option<&Version>),
     ) -> KeyEvent {
         let position = self.first + self.log.len() as u64;
-        let (logged, previous) = match self.keys.get_mut(&version.key) {
-            Some(key) => {
-                // All versions of a key share its bytes.
-                version.key = key.newest.key.clone();
-                complete(&mut version, key.is_live.then_some(&*key.newest));
-                key.supersede(Arc::new(version), position, self.first)
-            }
-            None => {
-                complete(&mut version, None);
-                let version = Arc::new(version);
-                self.keys.insert(version.key.clone(), Key::of(Arc::clone(&version), position));
-                (Logged { version, previous: SWEPT, shortcut: SWEPT }, None)
-            }
-        };
+        let name = std::mem::take(&mut version.key);
+        let superseded = self.keys.update(&name, |key| {
+            // All versions of a key share its bytes.
+            version.key = key.newest.key.clone();
+            complete(&mut version, key.is_live.then_some(&*key.newest));
+            key.supersede(Arc::new(std::mem::take(&mut version)), position, self.first)
+        });
+        let (logged, previous) = superseded.unwrap_or_else(|| {
+            complete(&mut version, None);
+            let version = Arc::new(Version { key: name.clone(), ..version });
+            self.keys.insert(name, Key::of(Arc::clone(&version), position));
+            (Logged { version, previous: SWEPT, shortcut: SWEPT }, None)
+        });
         let version = Arc::clone(&logged.version);
         self.log.push_back(logged);
         self.count(&version, previous.as_deref());
@@ -275,11 +284,9 @@ impl Store {
     fn count(&mut self, version: &Version, previous: Option<&Version>) {
         self.bytes += version.bytes();
         if !version.is_deletion() {
-            self.live_keys += 1;
             self.live_bytes += version.bytes();
         }
         if let Some(previous) = previous {
-            self.live_keys -= 1;
             self.live_bytes -= previous.bytes();
         }
         let old_lease = previous.map_or(0, |previous| previous.lease);
@@ -309,17 +316,16 @@ impl Store {
             };
             let position = self.first;
             self.first += 1;
-            let Some(key) = self.keys.get_mut(&version.key) else { continue };
-            self.bytes -= key.base.take().map_or(0, |base| base.bytes());
-            match (version.is_deletion(), key.position == position) {
-                (false, true) => {}
-                (false, false) => key.base = Some(version),
-                (true, is_newest) => {
-                    self.bytes -= version.bytes();
-                    if is_newest {
-                        self.keys.remove(&version.key);
-                    }
+            let is_newest = self.keys.update(&version.key, |key| {
+                self.bytes -= key.base.take().map_or(0, |base| base.bytes());
+                match version.is_deletion() {
+                    true => self.bytes -= version.bytes(),
+                    false => key.base = (key.position != position).then(|| Arc::clone(&version)),
                 }
+                key.position == position
+            });
+            if version.is_deletion() && is_newest == Some(true) {
+                self.keys.remove(&version.key);
             }
         }
     }
@@ -334,13 +340,28 @@ impl Store {
     }
 
     /// The versions in the log.
-    pub(crate) fn unswept(&self) -> impl ExactSizeIterator<Item = &Arc<Version>> {
+    pub(crate) fn unswept(&self) -> impl ExactSizeIterator<Item = &Arc<Version>> + DoubleEndedIterator {
         self.log.iter().map(|logged| &logged.version)
+    }
+
+    /// Makes a version share the memory of its value with this store, if that has the same version.
+    pub(crate) fn share_value(&self, version: &mut Version) {
+        let key = (version.revision <= self.revision).then(|| self.keys.get(&version.key)).flatten();
+        let own = key.and_then(|key| self.version_at(key, version.revision));
+        if let Some(own) = own.filter(|own| own.value == version.value) {
+            version.value = own.value.clone();
+        }
+    }
+
+    /// Compacts up to a revision, or as far as possible, and frees the memory at once.
+    pub(crate) fn drop_history(&mut self, revision: i64) {
+        self.compacted = self.compacted.max(revision.min(self.revision));
+        self.sweep(usize::MAX);
     }
 
     /// Adds the next of [`Store::swept`].
     pub(crate) fn restore_swept(&mut self, version: Version) -> Result<(), Error> {
-        let in_order = self.keys.get_max().is_none_or(|(last, _)| *last < version.key);
+        let in_order = self.keys.last_key().is_none_or(|last| *last < version.key);
         if !in_order || !is_well_formed(&version) || version.is_deletion() {
             return Err(Error::OutOfOrder);
         }
@@ -385,6 +406,16 @@ fn is_well_formed(version: &Version) -> bool {
     let is_plain = !version.is_deletion() || (value.is_empty() && *created == 0 && *lease == 0);
     let counts = [*revision, *puts, *created, i64::try_from(*index).unwrap_or(-1)];
     !key.is_empty() && is_plain && counts.iter().all(|count| (0..=MAX_REVISION).contains(count))
+}
+
+impl Counted for Key {
+    fn is_live(&self) -> bool {
+        self.is_live
+    }
+
+    fn revision(&self) -> i64 {
+        self.revision
+    }
 }
 
 impl Key {

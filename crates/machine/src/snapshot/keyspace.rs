@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::SnapshotError;
+use super::outdated::Outdated;
 use super::records::{RecordReader, RecordWriter, check_order};
 use crate::keyspace::{Alarm, Error, Import, Keyspace, MAX_LARGE_CALL_BYTES, Sender, Totals};
 
@@ -58,18 +59,23 @@ pub(super) fn write(keyspace: &Keyspace, records: &mut RecordWriter<'_, impl Wri
     senders.by_id.iter().try_for_each(|sender| records.record(&sender))
 }
 
-pub(super) fn read(records: &mut RecordReader<'_, impl Read>) -> Result<Keyspace, SnapshotError> {
+pub(super) fn read(
+    records: &mut RecordReader<'_, impl Read>,
+    outdated: &mut Outdated<'_>,
+) -> Result<Keyspace, SnapshotError> {
     const HEAD: &str = "the head of the keyspace";
     let head: Head = records.record(HEAD, 0)?;
     records.allow(MAX_RECORD_BYTES);
+    outdated.compact(head.totals.compacted);
     let mut keyspace = Keyspace { import: head.import, ..Keyspace::default() };
     let Keyspace { store, leases, auth, alarms, senders, .. } = &mut keyspace;
     (auth.token_key, senders.calls) = (head.token_key, head.calls);
     for index in 0..head.swept {
-        accept("swept version", index, store.restore_swept(records.record("swept version", index)?))?;
+        let version = outdated.share_value(records.record("swept version", index)?);
+        accept("swept version", index, store.restore_swept(version))?;
     }
     for index in 0..head.unswept {
-        accept("version", index, store.restore(records.record("version", index)?))?;
+        accept("version", index, store.restore(outdated.share_value(records.record("version", index)?)))?;
     }
     read_sorted(records, "lease", head.leases, |id, lease| leases.restore(id, lease))?;
     read_sorted(records, "user", head.users, |name, user| auth.add_user(name, user))?;

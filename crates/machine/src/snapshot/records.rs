@@ -55,7 +55,7 @@ impl<'a, W: Write> RecordWriter<'a, W> {
         let mut scratch = std::mem::take(&mut self.scratch);
         scratch.clear();
         scratch.extend_from_slice(&[0; 4]);
-        let mut scratch = postcard::to_extend(record, scratch).map_err(io::Error::other)?;
+        postcard::to_io(record, &mut scratch).map_err(io::Error::other)?;
         let length = scratch.len() - 4;
         if length > self.longest {
             // A snapshot that cannot be read again is worse than none.

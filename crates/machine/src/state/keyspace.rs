@@ -42,11 +42,13 @@ impl State {
         self.keyspace_access(&Principal::anonymous(), None).is_ok()
     }
 
-    /// Maximum of [`Keyspace::bytes`]: the part of the root's quota that the tree does not use.
+    /// Maximum of [`Keyspace::bytes`]: the part of the root's quota and of the capacity that the tree does not use.
     pub fn keyspace_quota(&self) -> u64 {
         let quotas = &self.tree.quotas;
         let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();
-        of_root.map_or(DEFAULT_QUOTA_BYTES, |bytes| bytes.saturating_sub(quotas.cell.bytes))
+        let of_root = of_root.map(|bytes| bytes.saturating_sub(quotas.cell.bytes));
+        let of_memory = quotas.capacity.map(|bytes| bytes.saturating_sub(quotas.cell.memory_bytes()));
+        of_root.into_iter().chain(of_memory).min().unwrap_or(DEFAULT_QUOTA_BYTES)
     }
 
     fn acls_open_keyspace(&self, principal: &Principal) -> bool {

@@ -98,3 +98,39 @@ fn calls_and_snapshots_keep_their_format() {
     assert_eq!(batch[..], include_bytes!("../../../__fuzz__/batch/corpus/keyspace")[..]);
     assert_eq!(snapshot, include_bytes!("../../../__fuzz__/snapshot/corpus/keyspace"));
 }
+
+#[test]
+fn a_later_snapshot_reuses_the_memory_of_the_state_that_it_replaces() {
+    let mut cell = Replicas::new();
+    let file = crate::Path::parse("/file").unwrap();
+    cell.command(crate::testing::set("/file", "contents"));
+    for (key, value) in [("same", "value"), ("changed", "1"), ("changed", "2"), ("other", "")] {
+        cell.put(key, value);
+    }
+    let old = cell.state.clone();
+    let revision = cell.put("changed", "3");
+    cell.call(Operation::Compact(revision)).unwrap();
+    let (mut snapshot, mut shrunk) = (Vec::new(), old.clone());
+    cell.state.write_snapshot(&mut snapshot).unwrap();
+    let new = old.clone().read_successor(&mut &snapshot[..], &mut |state| shrunk = state).unwrap();
+
+    assert_eq!((new.digest(), new.summary_digest()), (cell.state.digest(), cell.state.summary_digest()));
+    let value = |state: &State, key: &[u8]| state.keyspace().store().get(key).unwrap().value.clone();
+    assert_eq!(value(&new, b"same").as_ptr(), value(&old, b"same").as_ptr());
+    assert!(std::ptr::eq(new.node(&file).unwrap(), old.node(&file).unwrap()));
+    assert_eq!((shrunk.keyspace().store().history_bytes(), value(&shrunk, b"changed")), (0, bytes("2")));
+}
+
+#[test]
+fn a_summary_shows_a_wrong_put_and_a_repeated_write() {
+    let summary = |value, writes| {
+        let mut cell = Replicas::new();
+        cell.put("key", value);
+        (0..writes).for_each(|_| cell.command(crate::testing::set("/file", "contents")));
+        cell.state.summary_digest()
+    };
+    assert_eq!(
+        [("a", 1), ("b", 1), ("a", 2)].map(|(value, writes)| summary(value, writes) == summary("a", 1)),
+        [true, false, false]
+    );
+}

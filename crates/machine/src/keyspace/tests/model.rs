@@ -69,6 +69,8 @@ proptest! {
             for revision in first..=store.revision() {
                 let found = store.read(&Query { range: range("a", "\0"), revision, ..Query::default() }).unwrap();
                 prop_assert!(found.versions.iter().map(|version| &**version).eq(maps[revision as usize].values()));
+                let query = Query { range: range("a", "\0"), revision, count_only: true, ..Query::default() };
+                prop_assert_eq!(store.read(&query).unwrap().count, found.count);
             }
             let expected = events.iter().filter(|event| event.version.revision >= first).map(|event| KeyEvent {
                 previous: event.previous.clone().filter(|_| event.version.revision > store.compacted()),
@@ -93,4 +95,22 @@ fn a_key_that_is_written_very_often_has_all_its_versions() {
     }
     assert_eq!(store.readable(699), Err(Error::Compacted));
     assert_eq!(store.history_bytes(), 1_302 * store.get(b"a").unwrap().bytes());
+}
+
+#[test]
+fn a_page_of_a_long_list_is_a_short_read_while_its_keys_are_updated() {
+    let mut store = Store::default();
+    let mut write = |numbers: std::ops::Range<u32>| {
+        store.begin();
+        numbers.for_each(|number| drop(store.put(bytes(&format!("k{number:05}")), Bytes::new(), 0)));
+        store.revision()
+    };
+    let revision = write(0..5_000);
+    write(0..5_003);
+    store.delete(bytes("k03000"));
+    for (revision, count) in [(revision, 4_900), (0, 4_902)] {
+        let query = Query { range: range("k00100", "l"), revision, limit: 500, ..Query::default() };
+        let Ok(Reading::Done(found)) = store.begin_read(&query) else { panic!("it visits all keys") };
+        assert_eq!((found.versions.len(), found.more, found.count), (500, true, count));
+    }
 }

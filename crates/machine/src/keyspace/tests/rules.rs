@@ -309,3 +309,26 @@ fn calls_that_visit_many_keys_are_known_in_advance() {
         assert_eq!(cell.state.may_take_long(&batch), is_long, "{batch:?}");
     }
 }
+
+#[test]
+fn a_cell_at_its_capacity_refuses_only_growth() {
+    let mut cell = Replicas::new();
+    cell.apply(&Request::set_capacity(Some(30 << 30)));
+    assert_eq!(cell.state.keyspace_quota(), 30 << 30);
+    cell.put("key", "value");
+    cell.command(crate::testing::set("/file", "12"));
+    cell.apply(&Request::set_capacity(Some(cell.state.memory_bytes())));
+    cell.restart_other();
+
+    let mut tree = Cell::newest();
+    tree.state = cell.other.clone();
+    for growth in [crate::testing::set("/file", "123"), crate::testing::set("/empty", "")] {
+        assert!(tree.refused(growth).to_string().contains("need more memory"));
+    }
+    cell.command(crate::testing::set("/file", "21"));
+    assert_eq!(cell.refusal(Operation::Step(put("more", "", 0))), Some(Error::NoSpace));
+    assert_eq!(cell.refusal(Operation::Step(delete("key", ""))), None);
+    cell.apply(&Request::set_capacity(None));
+    assert_eq!(cell.state.keyspace_quota(), DEFAULT_QUOTA_BYTES);
+    cell.restart_other();
+}
