@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request};
+use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request, State};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
-use openraft::{EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder};
+use openraft::{EntryPayload, OptionalSend, Raft};
 
+use super::snapshot_builder::SnapshotBuilder;
 use super::snapshot_codec;
 use super::state_machine::{AppliedState, StateMachine, check_version};
 use crate::consensus::TypeConfig;
@@ -21,8 +22,8 @@ use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 /// openraft, as a cell uses it.
 pub(crate) type CellRaft = Raft<TypeConfig, StateMachineAdapter>;
 
-/// How long a snapshot that found no space waits before it is tried again.
-const NO_SPACE_PAUSE: Duration = Duration::from_secs(5);
+/// A state of this size may not fit into memory beside its successor.
+const LARGE_STATE_BYTES: u64 = 64 << 20;
 
 /// Whether an event changes an ACL. Nearly all events are of other nodes, which the first bytes of their
 /// names show.
@@ -49,7 +50,9 @@ impl StateMachineAdapter {
         newest_version: u32,
     ) -> Result<Self, io::Error> {
         let (applied, snapshot_bytes) = match snapshots.newest() {
-            Some(file) => (snapshot_codec::read(&file, newest_version)?, file.length()),
+            Some(file) => {
+                (snapshot_codec::read(&file, newest_version, State::new(), &mut drop)?, file.length())
+            }
             None => (AppliedState::default(), 0),
         };
         let machine = Arc::new(StateMachine::new(applied, events, snapshot_bytes));
@@ -109,6 +112,7 @@ impl StateMachineAdapter {
         let outcomes = match entry.payload {
             EntryPayload::Blank => self.machine.apply(log_id, |_| Vec::new()),
             EntryPayload::Normal(batch) => {
+                self.machine.count_batch(batch.0.len());
                 let batch = LogEntry::decode(&batch.0).map_err(|error| {
                     io::Error::new(io::ErrorKind::InvalidData, format!("log entry {log_id}: {error}"))
                 })?;
@@ -181,12 +185,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder {
-            view: self.machine.view(),
-            machine: Arc::clone(&self.machine),
-            disk: Arc::clone(&self.disk),
-            snapshots: self.snapshots.clone(),
-        }
+        SnapshotBuilder::new(self.machine(), Arc::clone(&self.disk), self.snapshots.clone())
     }
 
     async fn install_snapshot(
@@ -195,18 +194,25 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
         let (snapshots, newest_version) = (self.snapshots.clone(), self.newest_version);
-        let meta = meta.clone();
-        let (applied, length) = disk::run(&self.disk, move || {
-            let applied = snapshot_codec::read(&snapshot, newest_version)?;
-            if applied.last != meta.last_log_id {
-                let message = format!("snapshot {:?} is not the one announced", snapshot.meta().last_log_id);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        if snapshot.meta().last_log_id != meta.last_log_id {
+            let message = format!("snapshot {:?} is not the one announced", snapshot.meta().last_log_id);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        let (machine, length) = (self.machine(), snapshot.length());
+        let applied = disk::run(&self.disk, move || {
+            let outdated = machine.view().state;
+            if outdated.memory_bytes() > LARGE_STATE_BYTES {
+                // If the process runs out of memory now, its next start loads only the new state.
+                snapshots.adopt(&snapshot)?;
             }
+            let applied = snapshot_codec::read(&snapshot, newest_version, outdated, &mut |state| {
+                machine.shrink(state)
+            })?;
             snapshots.adopt(&snapshot)?;
-            Ok((applied, snapshot.length()))
+            Ok(applied)
         })
         .await?;
-        self.machine.install(applied, length);
+        disk::drop_in_background(&*self.disk, self.machine.install(applied, length));
         Ok(())
     }
 
@@ -217,44 +223,6 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             .snapshots
             .newest()
             .map(|file| SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file }))
-    }
-}
-
-/// Writes a copy of the state to a snapshot file while new entries are applied (guarantee G-5).
-pub(crate) struct SnapshotBuilder {
-    view: AppliedState,
-    machine: Arc<StateMachine>,
-    disk: Arc<dyn Disk>,
-    snapshots: SnapshotStore,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = SnapshotFile;
-
-    async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let file = loop {
-            match self.write().await {
-                // openraft would stop at an error. Until there is space, the log goes on without a snapshot.
-                Err(error) if disk::is_no_space(&error) => {
-                    self.snapshots.note_no_room();
-                    tracing::warn!(%error, "no space for a snapshot; trying again in {NO_SPACE_PAUSE:?}");
-                    tokio::time::sleep(NO_SPACE_PAUSE).await;
-                }
-                written => break written?,
-            }
-        };
-        self.machine.set_snapshot_bytes(file.length());
-        Ok(SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file })
-    }
-}
-
-impl SnapshotBuilder {
-    async fn write(&self) -> io::Result<SnapshotFile> {
-        let (snapshots, view) = (self.snapshots.clone(), self.view.clone());
-        let meta =
-            SnapshotMetaOf::<TypeConfig> { last_log_id: view.last, last_membership: view.membership.clone() };
-        let fill = move || snapshots.write(meta, |body| snapshot_codec::write(&view, body));
-        disk::run(&self.disk, fill).await
     }
 }
 

@@ -29,16 +29,23 @@ pub(super) fn write(applied: &AppliedState, body: &mut impl Write) -> io::Result
     write_gone(&applied.removed, &applied.away, body)
 }
 
-/// Reads a whole snapshot file, if this program knows the version of its state.
-pub(super) fn read(file: &SnapshotFile, newest_version: u32) -> io::Result<AppliedState> {
+/// Reads a whole snapshot file, if this program knows the version of its state. See [`State::read_successor`] for
+/// `outdated` and `shrink`.
+pub(super) fn read(
+    file: &SnapshotFile,
+    newest_version: u32,
+    outdated: State,
+    shrink: &mut dyn FnMut(State),
+) -> io::Result<AppliedState> {
     let damaged = |error: &dyn std::fmt::Display| {
         let message = format!("snapshot {}: {error}", file.path().display());
         io::Error::new(io::ErrorKind::InvalidData, message)
     };
-    let mut body = file.body()?;
-    let state = State::read_snapshot(&mut body).map_err(|error| damaged(&error))?;
-    check_version(state.version(), newest_version)?;
-    let (removed, away) = read_gone(&mut body).map_err(|error| damaged(&error))?;
+    let (state, (removed, away)) = file.read_body(|mut body| {
+        let state = outdated.read_successor(body, shrink).map_err(|error| damaged(&error))?;
+        check_version(state.version(), newest_version)?;
+        Ok((state, read_gone(&mut body).map_err(|error| damaged(&error))?))
+    })?;
     let (removed, away) = (Arc::new(removed), Arc::new(away));
     let membership = file.meta().last_membership.clone();
     Ok(AppliedState {

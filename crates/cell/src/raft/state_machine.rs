@@ -84,6 +84,7 @@ pub(crate) struct StateMachine {
     /// How often ACLs changed.
     acl_changes: watch::Sender<u64>,
     snapshot_bytes: AtomicU64,
+    applied_bytes: AtomicU64,
     capture: StateCapture,
     applications: EntryTimes,
     keyspace: OnceLock<Arc<Mailbox>>,
@@ -162,6 +163,11 @@ impl StateMachine {
         &self.applications
     }
 
+    /// The size of the batches that were applied since the start.
+    pub(crate) fn applied_bytes(&self) -> u64 {
+        self.applied_bytes.load(Ordering::Relaxed)
+    }
+
     /// Length of the newest snapshot.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.snapshot_bytes.load(Ordering::Relaxed)
@@ -180,6 +186,7 @@ impl StateMachine {
             events_ready: watch::Sender::new(index),
             acl_changes: watch::Sender::new(0),
             snapshot_bytes: AtomicU64::new(snapshot_bytes),
+            applied_bytes: AtomicU64::new(0),
             capture: StateCapture::default(),
             applications: EntryTimes::default(),
             keyspace: OnceLock::new(),
@@ -263,12 +270,18 @@ impl StateMachine {
         }
     }
 
-    /// Replaces the state by that of a snapshot from another replica.
-    pub(super) fn install(&self, applied: AppliedState, snapshot_bytes: u64) {
+    /// Replaces the state by a copy with less history. Call it where blocking is allowed.
+    pub(super) fn shrink(&self, state: State) {
+        let replaced = std::mem::replace(&mut self.applied.write().state, state);
+        drop(replaced);
+    }
+
+    /// Replaces the state by that of a snapshot from another replica. Returns the old one, which takes long to free.
+    pub(super) fn install(&self, mut applied: AppliedState, snapshot_bytes: u64) -> AppliedState {
         let index = applied.last.as_ref().map_or(0, |log_id| log_id.index);
         {
             let mut installed = self.applied.write();
-            *installed = applied;
+            std::mem::swap(&mut *installed, &mut applied);
             self.capture.applied(index, &installed.state);
             self.hub.reset(installed.state.revision());
             self.time_advanced.now();
@@ -280,6 +293,7 @@ impl StateMachine {
         self.publish_index(index);
         self.release_events(index);
         self.set_snapshot_bytes(snapshot_bytes);
+        applied
     }
 
     /// Tells those who follow the index that the entry is applied.
@@ -290,6 +304,10 @@ impl StateMachine {
     /// Has the events up to this entry handed out.
     pub(super) fn release_events(&self, index: u64) {
         self.events_ready.send_replace(index);
+    }
+
+    pub(super) fn count_batch(&self, bytes: usize) {
+        self.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     pub(super) fn note_acl_change(&self) {

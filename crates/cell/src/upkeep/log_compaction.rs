@@ -7,7 +7,8 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
 
-use crate::consensus::TypeConfig;
+use crate::config::Tuning;
+use crate::consensus::{ReplicaId, TypeConfig};
 use crate::replica::Replica;
 use crate::storage::disk;
 
@@ -16,6 +17,34 @@ const TICK: Duration = Duration::from_millis(500);
 
 /// The most log that is kept only because the archive lacks it.
 const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
+
+/// A smaller snapshot is written and sent in a moment.
+const LARGE_SNAPSHOT_BYTES: u64 = 64 << 20;
+
+struct Budget {
+    /// A snapshot is due after this much log. It is at least the size of the last one, so that snapshots cost in
+    /// proportion to the writes.
+    limit: u64,
+    /// The log is not purged below this size.
+    keep: u64,
+}
+
+impl Budget {
+    fn of(tuning: &Tuning, replica: ReplicaId, snapshot_bytes: u64) -> Budget {
+        if snapshot_bytes < LARGE_SNAPSHOT_BYTES {
+            return Budget {
+                limit: tuning.snapshot_log_bytes.max(snapshot_bytes),
+                keep: tuning.log_keep_bytes,
+            };
+        }
+        // Replicas write at different times, so that a majority is usually undisturbed.
+        let interval = snapshot_bytes + snapshot_bytes / 8 * (replica % 3);
+        // The log grows to this size anyway. If it stays there, every segment is reused, and a member that returns gets
+        // a snapshot only if that is smaller than the entries which it lacks.
+        let keep = interval + snapshot_bytes / 8;
+        Budget { limit: tuning.snapshot_log_bytes.max(interval), keep: tuning.log_keep_bytes.max(keep) }
+    }
+}
 
 /// Runs for as long as it is polled.
 pub(crate) async fn compact_log(replica: Arc<Replica>) {
@@ -33,7 +62,8 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
         };
         // One at a time: the next snapshot is requested only when the last one is there.
         let pending = asked_at.is_some_and(|asked| snapshot < asked);
-        let limit = replica.config.tuning.snapshot_log_bytes.max(replica.machine.snapshot_bytes());
+        let Budget { limit, keep } =
+            Budget::of(&replica.config.tuning, replica.id(), replica.machine.snapshot_bytes());
         let is_due = applied > snapshot && replica.log.bytes_since(snapshot) >= limit;
         // If a snapshot is being written, openraft finishes that first.
         if !pending && (is_due || replica.network.snapshots.damage().is_some()) {
@@ -44,6 +74,9 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
             }
         }
         let mut upto = purge_point(&replica, purged, snapshot, replica.config.tuning.log_keep_bytes);
+        if upto > purged && keep > replica.config.tuning.log_keep_bytes {
+            upto = upto.min(purge_point(&replica, purged, snapshot, keep.min(spare_bytes(&replica).await)));
+        }
         if let Some(archived) = archived_index(&replica).filter(|archived| upto > purged.max(*archived)) {
             upto =
                 upto.min(archived.max(purge_point(&replica, purged, snapshot, hold_bytes(&replica).await)));
@@ -63,9 +96,18 @@ fn archived_index(replica: &Replica) -> Option<u64> {
 
 /// How much log may wait for the archive. A store that is unreachable must not fill the disk.
 async fn hold_bytes(replica: &Replica) -> u64 {
+    ARCHIVE_HOLD_BYTES.min(free_bytes(replica).await / 4)
+}
+
+/// How large the log may be if the disk is to have room for a snapshot of twice the present size.
+async fn spare_bytes(replica: &Replica) -> u64 {
+    let available = free_bytes(replica).await.saturating_add(replica.log.bytes_since(0));
+    available.saturating_sub(2 * replica.machine.snapshot_bytes())
+}
+
+async fn free_bytes(replica: &Replica) -> u64 {
     let (shared, folder) = (Arc::clone(&replica.world.disk), replica.config.data.clone());
-    let free = disk::run(&replica.world.disk, move || shared.free_bytes(&folder)).await;
-    ARCHIVE_HOLD_BYTES.min(free.unwrap_or(0) / 4)
+    disk::run(&replica.world.disk, move || shared.free_bytes(&folder)).await.unwrap_or(0)
 }
 
 /// The last entry that is in the snapshot and has `keep` bytes of log behind it, so that it can be deleted.

@@ -5,12 +5,15 @@
 //! The leader chooses an entry that is a little ahead, so that all members are asked before they apply it. In
 //! an idle cell it chooses the last one. A replica that has applied more already has no digest of that entry,
 //! and is compared the next time.
+//!
+//! A large state is compared whole less often, and by its summary in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::State;
 use bramah_wire::v1::{DifferRequest, DigestRequest};
 use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join};
@@ -22,11 +25,12 @@ use tonic::Status;
 
 use crate::consensus::ReplicaId;
 use crate::peers::Lane;
-use crate::raft::StateMachine;
+use crate::raft::{StateMachine, run_paced};
 use crate::replica::Replica;
 use crate::status::Digest;
-use crate::storage::disk::{self, Disk};
+use crate::storage::disk::Disk;
 use crate::storage::log::REPLACE_OPTION;
+use crate::storage::pacing::Paced;
 
 /// How far ahead the chosen entry is, at the rate at which entries came just before.
 const AHEAD: Duration = Duration::from_millis(500);
@@ -42,6 +46,15 @@ const WAIT: Duration = Duration::from_secs(30);
 /// encoding of the state, because these have a version in the state itself (`State::version`): while a cell
 /// is upgraded one replica after the other, all digests are the same.
 const DIGEST_VERSION: u32 = 1;
+
+/// In place of a version, this asks for the digest of the summary. Released replicas answer that they have none.
+const SUMMARY: u32 = 1 << 16 | DIGEST_VERSION;
+
+/// Each interval allows comparisons to read this much, plus as much as was written.
+const BYTES_PER_INTERVAL: u64 = 64 << 20;
+
+/// A digest is expected to be at least this fast.
+const BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// How long a replica may take to hear that its state is wrong.
 const TELL_LIMIT: Duration = Duration::from_secs(5);
@@ -66,20 +79,23 @@ impl StateDigests {
 
     /// The digest that another replica asks for; `None` if that one computes digests in another way.
     pub(crate) async fn digest_for(&self, request: &DigestRequest) -> io::Result<Option<u64>> {
-        match request.version == DIGEST_VERSION {
-            true => {
-                self.digest_at(request.index, Duration::from_millis(request.wait_ms.into()).min(WAIT)).await
-            }
-            false => Ok(None),
+        let wait = Duration::from_millis(request.wait_ms.into()).min(WAIT);
+        match request.version {
+            DIGEST_VERSION | SUMMARY => self.digest_at(request.index, request.version, wait).await,
+            _ => Ok(None),
         }
     }
 
     /// The digest of the state right after the entry `index`; `None` if this replica has applied more, does
     /// not reach the entry within `wait`, or is computing another digest.
-    async fn digest_at(&self, index: u64, wait: Duration) -> io::Result<Option<u64>> {
+    async fn digest_at(&self, index: u64, version: u32, wait: Duration) -> io::Result<Option<u64>> {
         let Ok(Ok(state)) = timeout(wait, self.machine.state_at(index)).await else { return Ok(None) };
         let Ok(_one) = self.computing.try_lock() else { return Ok(None) };
-        let digest = disk::run(&self.disk, move || Ok(state.digest())).await?;
+        let digest = run_paced(&self.machine, &self.disk, move |may_pause| match version {
+            SUMMARY => Ok(state.summary_digest()),
+            _ => state.digest_through(&mut Paced::new(io::sink(), may_pause)),
+        })
+        .await?;
         *self.told.lock() = Some(Digest { index, digest });
         Ok(Some(digest))
     }
@@ -120,18 +136,38 @@ pub(crate) async fn compare_states(replica: Arc<Replica>, digests: Arc<StateDige
         return;
     }
     let mut compared = None;
+    let mut allowance = Allowance { bytes: 0, applied_bytes: replica.machine.applied_bytes() };
     loop {
         sleep(interval).await;
+        let version = allowance
+            .next_version(replica.machine.applied_bytes(), replica.machine.read(State::memory_bytes));
         let before = last_log_index(&replica);
         sleep(AHEAD.min(interval)).await;
         let last = last_log_index(&replica);
         let index = last + last.saturating_sub(before);
         if replica.leads() && compared != Some(index) {
-            let answers = collect(&replica, &digests, index).await;
-            if report_differences(&replica, &digests, index, &answers).await {
-                compared = Some(index);
+            let answers = collect(&replica, &digests, index, version).await;
+            let all_agree = report_differences(&replica, &digests, index, &answers).await;
+            if version == DIGEST_VERSION && !answers.is_empty() {
+                allowance.bytes = 0;
+                compared = all_agree.then_some(index);
             }
         }
+    }
+}
+
+/// How much a comparison may read.
+struct Allowance {
+    bytes: u64,
+    applied_bytes: u64,
+}
+
+impl Allowance {
+    /// The digest to compare after one more interval.
+    fn next_version(&mut self, applied_bytes: u64, state_bytes: u64) -> u32 {
+        self.bytes +=
+            BYTES_PER_INTERVAL + applied_bytes - std::mem::replace(&mut self.applied_bytes, applied_bytes);
+        if self.bytes >= state_bytes { DIGEST_VERSION } else { SUMMARY }
     }
 }
 
@@ -140,10 +176,15 @@ fn last_log_index(replica: &Replica) -> u64 {
 }
 
 /// The digests of the members that have one for the entry `index`.
-async fn collect(replica: &Replica, own: &StateDigests, index: u64) -> BTreeMap<ReplicaId, u64> {
+async fn collect(
+    replica: &Replica,
+    own: &StateDigests,
+    index: u64,
+    version: u32,
+) -> BTreeMap<ReplicaId, u64> {
     let others = members(replica).into_iter().filter(|id| *id != replica.id());
-    let asked = others.map(|id| async move { (id, ask(replica, id, index).await) });
-    let own = async { own.digest_at(index, OWN_WAIT).await.transpose().ok_or(()) };
+    let asked = others.map(|id| async move { (id, ask(replica, id, index, version).await) });
+    let own = async { own.digest_at(index, version, OWN_WAIT).await.transpose().ok_or(()) };
     // Without its own digest this replica need not wait for the others.
     let Ok((own, others)) = try_join(own, join_all(asked).map(Ok)).await else { return BTreeMap::new() };
     let mut digests = BTreeMap::new();
@@ -166,12 +207,13 @@ fn members(replica: &Replica) -> Vec<ReplicaId> {
     nodes.filter(|(_, member)| !member.is_leaving()).map(|(id, _)| *id).collect()
 }
 
-async fn ask(replica: &Replica, id: ReplicaId, index: u64) -> Result<Option<u64>, Status> {
+async fn ask(replica: &Replica, id: ReplicaId, index: u64, version: u32) -> Result<Option<u64>, Status> {
     let network = &replica.network;
     let mut client = network.client(id, Lane::Sessions).await?;
     let wait_ms = WAIT.as_millis() as u32;
-    let request = DigestRequest { cell_id: network.cell_id, to: id, index, wait_ms, version: DIGEST_VERSION };
-    let answer = timeout(WAIT * 2, client.digest(request)).await;
+    let request = DigestRequest { cell_id: network.cell_id, to: id, index, wait_ms, version };
+    let reading = Duration::from_secs(replica.machine.read(State::memory_bytes) / BYTES_PER_SECOND);
+    let answer = timeout(WAIT * 2 + reading, client.digest(request)).await;
     Ok(answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner().digest)
 }
 
@@ -268,6 +310,15 @@ fn compare(digests: &BTreeMap<ReplicaId, u64>, voters: &BTreeSet<ReplicaId>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_state_is_read_in_proportion_to_the_writes() {
+        let intervals = |written: u64, state: u64| {
+            let mut allowance = Allowance { bytes: 0, applied_bytes: 0 };
+            (1..1_000).find(|n| allowance.next_version((n * written) << 20, state << 20) == DIGEST_VERSION)
+        };
+        assert_eq!([intervals(0, 64), intervals(0, 6_400), intervals(576, 6_400)], [1, 100, 10].map(Some));
+    }
 
     /// All answer, and vote.
     fn of(digests: &[u64]) -> Comparison {

@@ -7,6 +7,7 @@
 
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod reclaim;
 mod real;
 
 use std::io;
@@ -113,6 +114,12 @@ pub trait DiskFile: Send + Sync + 'static {
     /// blocks, so that syncing them doesn't touch the file system's journal and can't run out of space.
     fn fill_with_zeros(&self, from: u64, to: u64) -> io::Result<()>;
 
+    /// Makes `from..to` read as zeros and reserves its space, without writing it if that is possible. The sync after
+    /// the first write to each block then also has to write metadata.
+    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        self.fill_with_zeros(from, to)
+    }
+
     /// Returns when everything that was written, and the length, are on the disk (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
 
@@ -173,6 +180,13 @@ pub async fn run<R: Send + 'static>(
         done
     };
     tokio::spawn(slowly).await.map_err(io::Error::other)?
+}
+
+/// Drops a value that takes long to free, without delaying the calling task.
+pub(crate) fn drop_in_background(disk: &dyn Disk, value: impl Send + 'static) {
+    if disk.blocks() {
+        tokio::task::spawn_blocking(move || drop(value));
+    }
 }
 
 /// Creates a folder inside one of the replica's and syncs its name. An existing folder is synced too, because

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, Thread};
 use std::time::Instant;
 
-use super::{Access, Disk, DiskFile, Lock, Turn, Wake, Worker};
+use super::{Access, Disk, DiskFile, Lock, Turn, Wake, Worker, reclaim};
 
 /// How much is written at once when a file is filled with zeros.
 const ZEROS: &[u8] = &[0; 256 << 10];
@@ -37,7 +37,8 @@ impl Disk for RealDisk {
         if access == Access::Create {
             hand_group_on(&file, path);
         }
-        Ok(Arc::new(RealFile(file)))
+        reclaim::protect(&file, access == Access::Create);
+        Ok(Arc::new(RealFile(Some(file))))
     }
 
     fn create_directory(&self, path: &Path) -> io::Result<()> {
@@ -156,51 +157,70 @@ fn take_turns(mut worker: Box<dyn Worker>) {
     }
 }
 
-struct RealFile(File);
+struct RealFile(Option<File>);
+
+impl RealFile {
+    fn file(&self) -> &File {
+        self.0.as_ref().expect("only dropping takes the file")
+    }
+
+    /// Reserves adjacent blocks as *unwritten* ones. Returns false if the file system cannot do that.
+    fn reserve(&self, from: u64, to: u64) -> io::Result<bool> {
+        match rustix::fs::fallocate(self.file(), rustix::fs::FallocateFlags::empty(), from, to - from) {
+            Ok(()) => Ok(true),
+            Err(rustix::io::Errno::OPNOTSUPP) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(reclaim::close);
+    }
+}
 
 impl DiskFile for RealFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file().write_all_at(bytes, offset)
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        self.file().read_exact_at(buffer, offset)
     }
 
     fn length(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file().metadata()?.len())
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
+        self.file().set_len(length)
     }
 
     fn fill_with_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        // `fallocate` reserves all blocks at once, so that they are adjacent, but as *unwritten* ones: only
-        // writing the zeros makes them ordinary blocks. On file systems without `fallocate` the zeros have to
-        // do.
-        match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), from, to - from) {
-            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
-            Err(error) => return Err(error.into()),
-        }
+        self.reserve(from, to)?;
         let mut offset = from;
         while offset < to {
             let length = (to - offset).min(ZEROS.len() as u64);
-            self.0.write_all_at(&ZEROS[..length as usize], offset)?;
+            self.file().write_all_at(&ZEROS[..length as usize], offset)?;
             offset += length;
         }
         Ok(())
     }
 
+    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        if self.reserve(from, to)? { Ok(()) } else { self.fill_with_zeros(from, to) }
+    }
+
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file().sync_data()
     }
 
     #[cfg(target_os = "linux")]
     fn evict(&self, from: u64, to: u64) {
         // Without a length, the advice would cover the rest of the file.
         if let length @ Some(_) = std::num::NonZero::new(to.saturating_sub(from)) {
-            let _ = rustix::fs::fadvise(&self.0, from, length, rustix::fs::Advice::DontNeed);
+            let _ = rustix::fs::fadvise(self.file(), from, length, rustix::fs::Advice::DontNeed);
         }
     }
 }

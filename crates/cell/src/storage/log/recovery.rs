@@ -167,6 +167,8 @@ impl Recovery {
             // Entries that a killed process had written but not synced count from now on.
             write_again(&segment, durable, end)?;
             segment.file.sync_data().map_err(LogError::io("sync", &path))?;
+            // Reading has cached the segment in large folios, of which each append would dirty one.
+            segment.file.evict(0, segment.size);
             self.active = Some(Active { segment: Arc::clone(&segment), end, sealed });
         }
         self.tail.segments.insert(sequence, segment);

@@ -40,6 +40,8 @@ pub(super) struct Spares {
     wanted: Option<u64>,
     /// Whether the writer is waiting for it.
     urgent: bool,
+    /// Whether the log is written in large groups, for which zeros would double the writes and save little.
+    pub(super) is_bulk: bool,
     pub(super) shortage: Option<Space>,
     last_number: u64,
 }
@@ -148,6 +150,12 @@ impl ZeroFill {
         Ok(self.filled == self.size)
     }
 
+    /// Only reserves the rest of the file.
+    fn allocate(&self) -> io::Result<()> {
+        self.file.allocate(self.filled, self.size)?;
+        self.file.sync_data()
+    }
+
     pub(super) fn into_spare(self) -> Spare {
         Spare { path: self.path, file: self.file, size: self.size }
     }
@@ -201,7 +209,9 @@ impl SpareMaker {
         let Some(making) = &mut self.making else {
             return Ok(false);
         };
-        if !making.step(step)? {
+        if self.shared.spares.lock().is_bulk {
+            making.allocate()?;
+        } else if !making.step(step)? {
             return Ok(false);
         }
         let whole = making.path.with_extension("");

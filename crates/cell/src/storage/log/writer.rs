@@ -34,6 +34,10 @@ const GROUP_BYTES: usize = 8 << 20;
 const UNDER_WAY_BYTES: u64 = 8 << 20;
 /// Written records leave the page cache in steps of this size. The newest entries are in the log's own cache.
 const EVICTION_BYTES: u64 = 1 << 20;
+/// A log with more segments stays in the page cache, because a restart would take long to read it from the disk.
+const EVICTED_SEGMENTS: u64 = 4;
+/// Groups of this mean size are bulk writes, such as those of an import or of a replica that catches up.
+const BULK_GROUP_BYTES: usize = 128 << 10;
 /// Every segment keeps room for its seal.
 const SEAL_BYTES: usize = HEADER_BYTES;
 
@@ -89,6 +93,8 @@ pub(super) struct Writer {
     activating: Option<(Spare, bool)>,
     jobs: VecDeque<Job>,
     group: Group,
+    /// A moving average of the size of groups.
+    mean_group_bytes: usize,
     /// The index of the entry after those in the group.
     next_index: u64,
     /// The newest index that is known to be committed, plus one.
@@ -156,6 +162,7 @@ impl Writer {
             activating: None,
             jobs: VecDeque::new(),
             group: Group::default(),
+            mean_group_bytes: 0,
             next_index,
             committed: 0,
             marked: false,
@@ -314,12 +321,15 @@ impl Writer {
         }
         let begin = std::mem::replace(&mut self.durable, end);
         self.marked = false;
+        self.mean_group_bytes = (self.mean_group_bytes * 7 + length) / 8;
         self.shared.syncs.fetch_add(1, Ordering::Relaxed);
         self.shared.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
         self.settle();
         self.note_room();
         self.complete_callbacks()?;
-        self.segment.file.evict(begin - begin % EVICTION_BYTES, end - end % EVICTION_BYTES);
+        if self.segment.sequence < self.control.data.first_segment + EVICTED_SEGMENTS {
+            self.segment.file.evict(begin - begin % EVICTION_BYTES, end - end % EVICTION_BYTES);
+        }
         Ok(())
     }
 
@@ -400,6 +410,8 @@ impl Writer {
             return Err(WriteError::Failed(io::Error::other("there is no spare segment to continue in")));
         };
         if !*renamed {
+            // The old records of a reused file may be cached in large folios, of which each append would dirty one.
+            spare.file.evict(0, spare.size);
             spare.file.write_all_at(&encode_head(self.identity, sequence, next_index, spare.size), 0)?;
             spare.file.sync_data()?;
             self.disk.rename(&spare.path, &path)?;
@@ -477,9 +489,16 @@ impl Writer {
         self.shared.room_bytes.store(room, Ordering::Relaxed);
         let reserve = (self.segment.size / 4).max(UNDER_WAY_BYTES).min(self.segment.size / 2);
         self.shared.reserve_bytes.store(reserve, Ordering::Relaxed);
-        if room < self.segment.size / 2 && self.shared.spares.lock().want(self.next_size(), false) {
+        if room < self.segment.size / 2 && self.want_spare() {
             self.shared.wake_maker();
         }
+    }
+
+    /// Returns whether the maker has to be woken.
+    fn want_spare(&self) -> bool {
+        let mut spares = self.shared.spares.lock();
+        spares.is_bulk = self.mean_group_bytes >= BULK_GROUP_BYTES;
+        spares.want(self.next_size(), false)
     }
 
     /// The disk is full: everything stays in the queue, and nothing is reported (guarantee G-8).

@@ -108,14 +108,27 @@ pub struct SnapshotBody {
     ended: bool,
 }
 
+impl SnapshotBody {
+    fn advance(&mut self) -> io::Result<()> {
+        self.read = 0;
+        if !self.reader.chunk(&mut self.chunk)? {
+            self.reader.end()?;
+            self.ended = true;
+        }
+        Ok(())
+    }
+
+    /// The next chunk, or `None` after the last one.
+    pub(super) fn take_chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
+        self.advance()?;
+        Ok((!self.ended).then(|| std::mem::take(&mut self.chunk)))
+    }
+}
+
 impl Read for SnapshotBody {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.read == self.chunk.len() && !self.ended && !buffer.is_empty() {
-            self.read = 0;
-            if !self.reader.chunk(&mut self.chunk)? {
-                self.reader.end()?;
-                self.ended = true;
-            }
+            self.advance()?;
         }
         let length = buffer.len().min(self.chunk.len() - self.read);
         buffer[..length].copy_from_slice(&self.chunk[self.read..self.read + length]);

@@ -8,6 +8,7 @@
 mod error;
 pub(crate) mod format;
 mod file;
+mod read_ahead;
 mod write;
 mod receiving;
 #[cfg(test)]

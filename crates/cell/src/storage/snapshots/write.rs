@@ -72,9 +72,9 @@ impl Write for SnapshotWriter {
         Ok(length)
     }
 
-    /// Does nothing, because chunks are written when they are full.
+    /// Syncs the chunks that are full.
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        Ok(self.sync()?)
     }
 }
 

@@ -1,0 +1,85 @@
+//! Writes a copy of the state to a snapshot file while new entries are applied (guarantee G-5).
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::RaftSnapshotBuilder;
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use tokio::sync::oneshot;
+
+use super::snapshot_codec;
+use super::state_machine::{AppliedState, StateMachine};
+use crate::consensus::TypeConfig;
+use crate::storage::disk::{self, Disk};
+use crate::storage::pacing::Paced;
+use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
+
+/// How long a snapshot that found no space waits before it is tried again.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(5);
+
+/// Work on a copy of the state pauses only while it is this many times as fast as the log. The copy keeps everything
+/// that is overwritten meanwhile in memory, which this limits to a small part of the state.
+const LEAD_OVER_LOG: u64 = 6;
+
+/// Runs long work on a copy of the state on another thread. The work gets the condition for a [`Paced`] writer, which
+/// also ends it once this future is dropped.
+pub(crate) async fn run_paced<R: Send + 'static>(
+    machine: &Arc<StateMachine>,
+    disk: &Arc<dyn Disk>,
+    work: impl FnOnce(&dyn Fn(u64) -> io::Result<bool>) -> io::Result<R> + Send + 'static,
+) -> io::Result<R> {
+    let (machine, before, blocks) = (Arc::clone(machine), machine.applied_bytes(), disk.blocks());
+    let (caller, _waiting) = oneshot::channel::<()>();
+    let may_pause = move |done: u64| match caller.is_closed() {
+        true => Err(io::Error::other("the work was cancelled")),
+        false => Ok(blocks && done / LEAD_OVER_LOG > machine.applied_bytes() - before),
+    };
+    disk::run(disk, move || work(&may_pause)).await
+}
+
+pub(crate) struct SnapshotBuilder {
+    view: AppliedState,
+    machine: Arc<StateMachine>,
+    disk: Arc<dyn Disk>,
+    snapshots: SnapshotStore,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
+        let file = loop {
+            match self.write().await {
+                // openraft would stop at an error. Until there is space, the log goes on without a snapshot.
+                Err(error) if disk::is_no_space(&error) => {
+                    self.snapshots.note_no_room();
+                    tracing::warn!(%error, "no space for a snapshot; trying again in {NO_SPACE_PAUSE:?}");
+                    tokio::time::sleep(NO_SPACE_PAUSE).await;
+                }
+                written => break written?,
+            }
+        };
+        self.machine.set_snapshot_bytes(file.length());
+        // The view is the last owner of everything that was overwritten meanwhile.
+        disk::drop_in_background(&*self.disk, std::mem::take(&mut self.view));
+        Ok(SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file })
+    }
+}
+
+impl SnapshotBuilder {
+    /// A builder for one snapshot of the present state.
+    pub(super) fn new(machine: Arc<StateMachine>, disk: Arc<dyn Disk>, snapshots: SnapshotStore) -> Self {
+        Self { view: machine.view(), machine, disk, snapshots }
+    }
+
+    async fn write(&self) -> io::Result<SnapshotFile> {
+        let (snapshots, view) = (self.snapshots.clone(), self.view.clone());
+        let meta =
+            SnapshotMetaOf::<TypeConfig> { last_log_id: view.last, last_membership: view.membership.clone() };
+        run_paced(&self.machine, &self.disk, move |may_pause| {
+            snapshots.write(meta, |body| snapshot_codec::write(&view, &mut Paced::new(body, may_pause)))
+        })
+        .await
+    }
+}
