@@ -3,10 +3,12 @@
 pub(crate) mod recent_clients;
 mod rate_limiter;
 mod principal_rates;
+mod fairness;
 mod pool;
 mod memory;
 mod submission;
 
+pub(crate) use fairness::give_way;
 pub(crate) use memory::{Budget, Charge, NoMemory, Pause, Share};
 pub(crate) use pool::{Pool, PoolError};
 pub(crate) use principal_rates::PrincipalRates;

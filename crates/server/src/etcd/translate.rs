@@ -141,12 +141,17 @@ fn compare(compare: pb::Compare) -> Result<Compare, Error> {
 
 /// A key as a read shows it. Without values, etcd reads only its index, which has no leases.
 pub(super) fn shown(version: &Version, query: &Query) -> pb::KeyValue {
-    let mut shown = pb::KeyValue::from(version);
-    if query.keys_only {
-        shown.value = Bytes::new();
-        shown.lease = if query.sort_by == SortTarget::Value { shown.lease } else { 0 };
+    if !query.keys_only {
+        return version.into();
     }
-    shown
+    pb::KeyValue {
+        key: version.key.clone(),
+        create_revision: version.created,
+        mod_revision: version.revision,
+        version: version.puts,
+        value: Bytes::new(),
+        lease: if query.sort_by == SortTarget::Value { version.lease } else { 0 },
+    }
 }
 
 /// The response to a put, a deletion or a transaction.

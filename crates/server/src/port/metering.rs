@@ -12,10 +12,13 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::unread::OpenBody;
-use crate::admission::{Charge, NoMemory, Pause, REQUEST_COPIES, Share};
+use crate::admission::{Charge, NoMemory, Pause, REQUEST_COPIES, Share, give_way};
 
 /// The longest message that a stream accepts.
 const MAX_MESSAGE_BYTES: usize = bramah_wire::limits::MAX_MESSAGE_BYTES;
+
+/// A response lets other calls run after this many bytes.
+const TURN_BYTES: usize = 256 << 10;
 
 /// How the memory of a request body ends.
 pub(super) enum Metering {
@@ -106,6 +109,8 @@ pub(super) struct MeteredResponse {
     first: Option<Option<Result<Frame<Bytes>, Status>>>,
     memory: Share,
     pause: Pause,
+    /// What was sent since the response last waited.
+    turn_bytes: usize,
     /// For the call itself.
     _charge: Charge,
 }
@@ -124,7 +129,7 @@ impl MeteredResponse {
             Poll::Ready(end) => Some(end),
             Poll::Pending => None,
         };
-        Ok(Self { body, first, pause: memory.pause(), memory, _charge: charge })
+        Ok(Self { body, first, pause: memory.pause(), turn_bytes: 0, memory, _charge: charge })
     }
 
     fn first_data(&self) -> Option<&Bytes> {
@@ -148,8 +153,13 @@ impl HttpBody for MeteredResponse {
         if let Some(first) = this.first.take() {
             return Poll::Ready(first);
         }
+        let sent = std::mem::take(&mut this.turn_bytes);
+        if sent >= TURN_BYTES {
+            return give_way(context);
+        }
         ready!(this.pause.poll_may_send(context));
         let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
+        this.turn_bytes = sent + frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
         Poll::Ready(frame.map(|frame| charged(frame?, &this.memory).map_err(exhausted)))
     }
 

@@ -20,6 +20,7 @@ use super::index::{Index, WatchId};
 use super::message::{Content, Event, Message, NO_WATCH};
 use super::pacing::{self, CROWD};
 use super::stream::{Due, Stream, WatchOptions};
+use crate::admission::give_way;
 use crate::etcd::caller::Caller;
 
 /// Maximum number of watches of one stream, and of all.
@@ -289,8 +290,7 @@ impl Watcher {
         drop((stream, table));
         let Some(message) = message else {
             // Other calls get their turn before this one searches on.
-            context.waker().wake_by_ref();
-            return Poll::Pending;
+            return give_way(context);
         };
         if !matches!(message.content, Content::Events { .. }) {
             self.hub.table.lock().remove(self.number, message.watch);
