@@ -64,9 +64,17 @@ pub(crate) fn etcd(root: &Path) -> Result<PathBuf> {
     ETCD.install(root)
 }
 
-/// The folder with `kube-apiserver`, `kube-controller-manager`, `kube-scheduler` and `kubectl`.
+/// The folder with `kube-apiserver`, `kube-controller-manager`, `kube-scheduler` and `kubectl`. They are built
+/// unless `$BRAMAH_KUBERNETES` names such a folder.
 pub(crate) fn kubernetes(root: &Path) -> Result<PathBuf> {
-    KUBERNETES.install(root)
+    let Some(folder) = env::var_os("BRAMAH_KUBERNETES").filter(|folder| !folder.is_empty()) else {
+        return KUBERNETES.install(root);
+    };
+    let folder = std::path::absolute(folder)?;
+    match KUBERNETES.programs.iter().find(|(name, _)| !folder.join(name).is_file()) {
+        Some((name, _)) => bail!("BRAMAH_KUBERNETES is {}, which has no {name}", folder.display()),
+        None => Ok(folder),
+    }
 }
 
 /// The folder with `kwok`.

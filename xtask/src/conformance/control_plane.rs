@@ -51,6 +51,8 @@ const CREATION_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct ControlPlane {
     programs: PathBuf,
+    /// The folder with kwok, if there are nodes.
+    kwok: Option<PathBuf>,
     folder: PathBuf,
     secure: String,
     /// Where `kubectl proxy` offers the API as plain HTTP.
@@ -62,13 +64,13 @@ impl ControlPlane {
     /// Installs the programs, and writes their keys and settings.
     pub(super) fn prepare(setting: &Setting) -> Result<Self> {
         let programs = setting.with_go(go_programs::kubernetes)?;
-        ensure!(setting.with_go(go_programs::kwok)? == programs, "kwok is not beside Kubernetes");
+        let kwok = Some(setting.with_go(go_programs::kwok)?);
         let stages = setting.with_go(go_programs::kwok_sources)?.join("kustomize/stage");
         for (number, stage) in STAGES.iter().enumerate() {
             let text = fs::read(stages.join(format!("{stage}.yaml")))?;
             fs::write(setting.folder.join(format!("stage-{number}.yaml")), text)?;
         }
-        Self::prepare_without_nodes(setting, programs)
+        Ok(ControlPlane { kwok, ..Self::prepare_without_nodes(setting, programs)? })
     }
 
     /// Writes the keys and settings for the programs of Kubernetes in this folder.
@@ -92,7 +94,14 @@ impl ControlPlane {
         });
         fs::write(setting.folder.join("kubeconfig"), settings.to_string())?;
         let (secure, api) = (addresses[0].clone(), addresses[1].clone());
-        Ok(ControlPlane { programs, folder: setting.folder.clone(), secure, api, running: Vec::new() })
+        Ok(ControlPlane {
+            programs,
+            kwok: None,
+            folder: setting.folder.clone(),
+            secure,
+            api,
+            running: Vec::new(),
+        })
     }
 
     pub(super) fn start(&mut self, store_urls: &str, options: &str) -> Result<()> {
@@ -143,7 +152,8 @@ impl ControlPlane {
     }
 
     fn launch(&mut self, name: &'static str, arguments: &str) -> Result<()> {
-        let mut command = isolated(self.programs.join(name), &self.folder);
+        let programs = self.kwok.as_ref().filter(|_| name == "kwok").unwrap_or(&self.programs);
+        let mut command = isolated(programs.join(name), &self.folder);
         command.args(arguments.split_whitespace());
         let process = Process::start(command, &self.folder.join(format!("{name}.log")), Output::Log)?;
         self.running.push((name, process));
