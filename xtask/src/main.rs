@@ -70,6 +70,21 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --proxy      the sessions use `bramah proxy --cell`
                          --seconds S  how long they rest (600; with --quick 20)
                          --json       print one JSON object on one line at the end
+  bench --suite kubernetes  a model of a large cluster, through compactions, a full list, a leader kill and a replaced replica
+                         --peer etcd  run etcd first, and compare
+                         --nodes N --node-bytes B  the nodes (5000) and their size (2000)
+                         --pods N --pod-bytes B[-B]  the pods (150000) and their sizes (10000-20000)
+                         --churn N    pods that are replaced in a second (20)
+                         --seconds S  duration (900)
+                         --compact-seconds S  compaction interval (300, or a third of a shorter run)
+                         --check-seconds S  how often each API server reads everything to check its caches (375; 0 for never)
+                         --key-lists  each API server also lists all keys once a minute
+                         --replicas N  1 or 3 (3)
+                         --range-stream  list with RangeStream instead of pages
+                         --quota BYTES  Bramah's quota, such as 16GiB, instead of its default
+                         --gigabytes A,B  instead, load this many GB of pods into one replica, and compare the sizes
+                         --quick      a small cluster for 40 s, with a generator that is not optimised
+                         --json       print one JSON object on one line at the end
   bench --peer nginx   the same with bramah proxy and nginx, each alone on one core; installs Debian packages
                          --quick      in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated

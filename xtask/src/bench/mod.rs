@@ -17,6 +17,7 @@ mod go_client;
 mod costs;
 mod cache;
 mod sessions;
+mod kubernetes;
 pub(crate) mod soak;
 
 use std::ffi::OsString;
@@ -75,6 +76,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     if has("--suite", sessions::SUITE) {
         return sessions::run(arguments, program);
+    }
+    if has("--suite", kubernetes::SUITE) {
+        return kubernetes::run(arguments, program);
     }
     let plan = Plan::read(arguments)?;
     processes::end_all_on_signal()?;
@@ -208,7 +212,9 @@ fn read_suite(name: &str) -> Result<Suite> {
         "http" => Ok(Suite::Http),
         "go" => Ok(Suite::Go),
         "etcd" => Ok(Suite::Etcd),
-        _ => bail!("{name:?} is not a suite; use files, locks, http, go, etcd, cache or sessions"),
+        _ => {
+            bail!("{name:?} is not a suite; use files, locks, http, go, etcd, kubernetes, cache or sessions")
+        }
     }
 }
 
