@@ -606,7 +606,7 @@ fn flag_of_setting(setting: &'static crate::settings::table::Setting) -> clap::A
 fn value_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Text => "TEXT",
-        Kind::Number => "NUMBER",
+        Kind::Number | Kind::Priority => "NUMBER",
         Kind::Path => "PATH",
         Kind::Address => "HOST:PORT",
         Kind::Duration => "DURATION",

@@ -263,6 +263,23 @@ impl Cell {
         }
     }
 
+    /// Sets how much this replica is preferred as the leader. A leader hands over to a healthy voter with a higher
+    /// priority. The default is 1, and 0 makes an arbiter, which votes but never keeps the lead.
+    pub fn set_leader_priority(&self, priority: u8) {
+        let local = &self.inner.replica.network.links.local;
+        local.leader_priority.store(priority, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// See [`Cell::set_leader_priority`].
+    pub fn leader_priority(&self) -> u8 {
+        self.inner.replica.network.links.local.priority()
+    }
+
+    /// Why this replica leads although another voter has a higher priority. `None` on a follower.
+    pub fn why_not_preferred_leader(&self) -> Option<String> {
+        self.inner.replica.elections.why_not_preferred_leader()
+    }
+
     /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.replica.leadership.clone()

@@ -134,6 +134,9 @@ impl Server {
             consensus(runtime, cell_config, peers, of_cell, received, started, ending);
         })?;
         let cell = starting.await.unwrap_or_else(|_| Err(engine_error("the consensus thread ended")))?;
+        if let Some(priority) = options.leader_priority {
+            cell.set_leader_priority(priority);
+        }
 
         let (started, starting) = oneshot::channel();
         let (front_instructions, received) = watch::channel(Instruction::Run);

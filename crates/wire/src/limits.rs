@@ -45,3 +45,9 @@ pub const MAX_PATHS_PER_CACHE_REQUEST: usize = 1024;
 
 /// Maximum size of an encoded `CacheRequest` in bytes.
 pub const MAX_CACHE_REQUEST_BYTES: usize = 256 << 10;
+
+/// The leader priority of an arbiter, which votes but never keeps the lead.
+pub const ARBITER_PRIORITY: u8 = 0;
+
+/// The leader priority of a replica that reports none.
+pub const DEFAULT_PRIORITY: u8 = 1;

@@ -6055,6 +6055,8 @@ type StatusReply struct {
 	History            uint64                 `protobuf:"fixed64,38,opt,name=history,proto3" json:"history,omitempty"`
 	CertificateExpires uint64                 `protobuf:"varint,39,opt,name=certificate_expires,json=certificateExpires,proto3" json:"certificate_expires,omitempty"`
 	EtcdPort           uint32                 `protobuf:"varint,40,opt,name=etcd_port,json=etcdPort,proto3" json:"etcd_port,omitempty"`
+	LeaderPriority     *uint32                `protobuf:"varint,41,opt,name=leader_priority,json=leaderPriority,proto3,oneof" json:"leader_priority,omitempty"`
+	NotPreferredReason string                 `protobuf:"bytes,42,opt,name=not_preferred_reason,json=notPreferredReason,proto3" json:"not_preferred_reason,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6367,6 +6369,20 @@ func (x *StatusReply) GetEtcdPort() uint32 {
 		return x.EtcdPort
 	}
 	return 0
+}
+
+func (x *StatusReply) GetLeaderPriority() uint32 {
+	if x != nil && x.LeaderPriority != nil {
+		return *x.LeaderPriority
+	}
+	return 0
+}
+
+func (x *StatusReply) GetNotPreferredReason() string {
+	if x != nil {
+		return x.NotPreferredReason
+	}
+	return ""
 }
 
 type PeerLink struct {
@@ -7747,7 +7763,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
 	"\rStatusRequest\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xc4\v\n" +
+	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xb8\f\n" +
 	"\vStatusReply\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\tR\x04cell\x12\x17\n" +
 	"\acell_id\x18\x02 \x01(\x06R\x06cellId\x12\x18\n" +
@@ -7789,11 +7805,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x10no_leader_reason\x18% \x01(\tR\x0enoLeaderReason\x12\x18\n" +
 	"\ahistory\x18& \x01(\x06R\ahistory\x12/\n" +
 	"\x13certificate_expires\x18' \x01(\x04R\x12certificateExpires\x12\x1b\n" +
-	"\tetcd_port\x18( \x01(\rR\betcdPortB\t\n" +
+	"\tetcd_port\x18( \x01(\rR\betcdPort\x12,\n" +
+	"\x0fleader_priority\x18) \x01(\rH\x03R\x0eleaderPriority\x88\x01\x01\x120\n" +
+	"\x14not_preferred_reason\x18* \x01(\tR\x12notPreferredReasonB\t\n" +
 	"\a_digestB\n" +
 	"\n" +
 	"\b_sync_usB\v\n" +
-	"\t_clock_ms\"\xd9\x02\n" +
+	"\t_clock_msB\x12\n" +
+	"\x10_leader_priority\"\xd9\x02\n" +
 	"\bPeerLink\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x0e\n" +

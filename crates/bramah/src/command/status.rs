@@ -137,6 +137,7 @@ impl View<'_> {
                     "newest_version": status.newest_version,
                     "cell_version": status.cell_version,
                     "role": status.role,
+                    "leader_priority": replica.priority,
                     "term": status.leader.as_ref().map(|leader| leader.term),
                     "last_log_index": status.last_log_index,
                     "committed_index": status.committed_index,
@@ -270,7 +271,11 @@ fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -
     vec![
         status.replica.to_string(),
         replica.address.clone(),
-        status.role.clone(),
+        match replica.priority {
+            None | Some(1) => status.role.clone(),
+            Some(0) => format!("{} (arbiter)", status.role),
+            Some(priority) => format!("{} (priority {priority})", status.role),
+        },
         status.leader.as_ref().map_or(0, |leader| leader.term).to_string(),
         status.last_log_index.to_string(),
         status.applied_index.to_string(),
@@ -429,6 +434,18 @@ mod tests {
         let warning = diagnosis::Warning { about: "plain_text".to_owned(), text: "it is open".to_owned() };
         let survey = survey(StatusReply { warnings: vec![warning], ..status(1) }, Some(status(2)));
         assert!(view(&survey).text(false).ends_with("\nreplica 1: it is open"));
+    }
+
+    #[test]
+    fn priorities_are_shown_with_the_reason_why_the_highest_does_not_lead() {
+        let not_preferred_reason = "replica 2 lags".to_owned();
+        let arbiter = StatusReply { leader_priority: Some(0), not_preferred_reason, ..status(1) };
+        let survey = survey(arbiter, Some(StatusReply { leader_priority: Some(7), ..status(2) }));
+        let text = view(&survey).text(false);
+        for part in ["notice: replica 1 leads for now: replica 2 lags\n", "(arbiter)", "(priority 7)"] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert_eq!(view(&survey).as_json()["replicas"][1]["leader_priority"], 7);
     }
 
     #[test]

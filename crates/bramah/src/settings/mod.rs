@@ -121,6 +121,7 @@ impl Settings {
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
         options.etcd = etcd::options(&values)?;
+        options.leader_priority = Some(values.parse("leader_priority", value::priority)?);
         callers::add_to(&mut options, &values)?;
         let settings = Settings {
             cell: text("cell")?,

@@ -8,6 +8,8 @@ pub enum Kind {
     Text,
     /// A whole number from 1.
     Number,
+    /// A whole number from 0 to 255.
+    Priority,
     /// A path in the file system.
     Path,
     /// `HOST:PORT`, where HOST is a name, an IPv4 address or an IPv6 address in brackets.
@@ -39,6 +41,7 @@ impl Kind {
             Kind::Text => "text".into(),
             Kind::List => "list".into(),
             Kind::Number => "number".into(),
+            Kind::Priority => "0 to 255".into(),
             Kind::Path => "path".into(),
             Kind::Address => "HOST:PORT".into(),
             Kind::Duration => "duration".into(),
@@ -186,6 +189,12 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Duration,
         default: Default::Value("250ms"),
         help: "A leader stops acting as leader when it has not heard from a majority for this long. A failed election is retried after a random time between `election_min` and this value",
+    },
+    Setting {
+        key: "leader_priority",
+        kind: Kind::Priority,
+        default: Default::Value("1"),
+        help: "The leader transfers leadership to a healthy voter with a higher priority. 0 makes this replica an arbiter, which votes but never keeps the lead",
     },
     Setting {
         key: "slow_disk",

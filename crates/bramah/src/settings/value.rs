@@ -8,6 +8,13 @@ pub use crate::input::{
 use super::table::Kind;
 use crate::input;
 
+/// A leader priority.
+pub(super) fn priority(text: &str) -> Result<u8, String> {
+    input::bare(text)
+        .parse()
+        .map_err(|_| format!("{text:?} is not an integer from 0 to 255; 0 makes an arbiter"))
+}
+
 /// Checks that `text` is a value of `kind`.
 pub fn check(kind: Kind, text: &str) -> Result<(), String> {
     plain(kind, text).map(drop)
@@ -26,6 +33,7 @@ pub fn plain(kind: Kind, text: &str) -> Result<String, String> {
         Kind::Choice(words) => return input::choice(text, words).map(str::to_owned),
         Kind::LogFilter => return input::log_filter(text),
         Kind::Number => drop(number(text)?),
+        Kind::Priority => drop(priority(text)?),
         Kind::Duration => drop(duration(text)?),
         Kind::Bytes => drop(bytes(text)?),
         Kind::Switch => drop(switch(text)?),

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
+use bramah_wire::limits::DEFAULT_PRIORITY;
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -169,6 +170,7 @@ async fn build(
         found: watch::Sender::new(found),
         machine: Arc::clone(&machine),
         gossip: Gossip::new(world.clock.clone()),
+        leader_priority: DEFAULT_PRIORITY.into(),
     };
     let network = PeerNetwork {
         cell_id,

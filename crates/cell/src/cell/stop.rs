@@ -8,7 +8,6 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::Cell;
 use crate::consensus::ReplicaId;
-use crate::raft::most_advanced;
 
 /// How long requests that are under way may take when this replica stops, besides the syncs that they need.
 const FINISH_LIMIT: Duration = Duration::from_secs(1);
@@ -41,7 +40,7 @@ impl Cell {
         while metrics.changed().await.is_ok() {}
     }
 
-    /// Asks the most advanced other voter to take over leadership, and waits until it leads. Does nothing if
+    /// Asks the most suitable other voter to take over leadership, and waits until it leads. Does nothing if
     /// this replica is not the leader.
     pub async fn hand_over(&self) {
         let replica = &self.inner.replica;
@@ -53,7 +52,7 @@ impl Cell {
         let voters: BTreeSet<ReplicaId> = metrics.membership_config.membership().voter_ids().collect();
         let live = &voters - &self.inner.reconfiguration.silent(&voters);
         // A new leader may have heard nobody yet, and then has all voters to choose from.
-        let successor = most_advanced(&metrics, &live).or(most_advanced(&metrics, &voters));
+        let successor = [live, voters].iter().find_map(|among| replica.leader_transfer.successor(among));
         if let Some(successor) = successor {
             replica.leader_transfer.hand_over_to(successor).await;
         }

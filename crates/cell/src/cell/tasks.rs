@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Inner;
 use crate::caches::Relay;
-use crate::election::{follow_leadership, hand_over_to_better_links, stand_for_election};
+use crate::election::{follow_leadership, place_leader, stand_for_election};
 use crate::leader::{close_handles, end_lock_delays, expire_sessions};
 use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
 use crate::peer_service::{PeerService, serve};
@@ -52,7 +52,7 @@ impl Tasks {
         // This one ends with openraft.
         spawn_to_end("leadership", follow_leadership(elections(), self.leadership).boxed());
         spawn("elections", stand_for_election(elections()).boxed());
-        let placement = hand_over_to_better_links(elections(), leader_transfer.clone(), leadership.clone());
+        let placement = place_leader(elections(), leader_transfer.clone(), leadership.clone());
         spawn("leader placement", placement.boxed());
         // The proposer and the service for peers still have something to do when the replica stops.
         spawn_to_end("proposals", self.proposer.run().boxed());

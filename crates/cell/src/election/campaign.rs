@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_wire::limits::DEFAULT_PRIORITY;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::Vote;
 use openraft::async_runtime::WatchReceiver;
@@ -85,12 +86,17 @@ impl Elections {
         }
     }
 
-    /// Voters stand one after another, the highest number first.
+    /// Voters stand one after another, by priority and then by number, the highest first. An arbiter stands too,
+    /// because it may be the only survivor with all committed entries.
     fn head_start_of_others(&self) -> Duration {
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
         let voters = self.network.links.to_voters();
-        let is_ahead = |id: ReplicaId| id > self.network.replica && Some(id) != leader;
-        let ahead = voters.iter().filter(|(id, link)| is_ahead(*id) && link.is_up()).count() as u32;
+        let links = &self.network.links;
+        let own = (rank(links.local.priority(), links.lose_packets()), self.network.replica);
+        let rivals = voters.iter().filter(|(id, link)| Some(*id) != leader && link.is_up());
+        let ranks =
+            rivals.map(|(id, link)| (rank(link.condition().priority(), link.condition().loses_packets), *id));
+        let ahead = ranks.filter(|theirs| *theirs > own).count() as u32;
         let round_trip = self.network.links.of_majority(|link| link.cost()).unwrap_or_default();
         let step = self.tuning.heartbeat / 2 + round_trip;
         match self.stuck_at.lock().is_some_and(|at| at.elapsed() < STUCK_MEMORY) {
@@ -165,6 +171,11 @@ impl Elections {
         refusals.retain(|(voter, _)| *voter != id);
         refusals.extend(refusal.map(|refusal| (id, refusal)));
     }
+}
+
+/// A voter that loses packets gets no head start from its priority.
+fn rank(priority: u8, loses_packets: bool) -> u8 {
+    if loses_packets { priority.min(DEFAULT_PRIORITY) } else { priority }
 }
 
 /// Why a voter's answer to a pre-vote does not count.

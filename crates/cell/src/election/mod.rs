@@ -6,6 +6,7 @@
 
 mod contact;
 mod tenure;
+mod probation;
 mod state;
 mod campaign;
 mod monitor;
@@ -13,5 +14,5 @@ mod placement;
 
 pub(crate) use campaign::stand_for_election;
 pub(crate) use monitor::follow_leadership;
-pub(crate) use placement::hand_over_to_better_links;
+pub(crate) use placement::place_leader;
 pub(crate) use state::Elections;

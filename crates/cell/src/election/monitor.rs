@@ -53,7 +53,7 @@ pub(crate) async fn follow_leadership(elections: Arc<Elections>, publish: watch:
         grace: None,
         warn_at: None,
     };
-    let mut counted = None;
+    let mut counted: Option<(u64, ReplicaId)> = None;
     loop {
         let raft = metrics.borrow_and_update().clone();
         let leads = raft.state == ServerState::Leader;
@@ -63,6 +63,9 @@ pub(crate) async fn follow_leadership(elections: Arc<Elections>, publish: watch:
             let mut now = leadership(&raft, &verdict);
             let seen = now.leader.as_ref().map(|(id, _)| (raft.vote.leader_id.term, *id));
             now.elections = published.elections + u64::from(seen.is_some() && seen != counted);
+            if let Some(((_, old), (_, new))) = counted.zip(seen).filter(|(old, new)| old != new) {
+                elections.note_succession(old, new);
+            }
             counted = seen.or(counted);
             std::mem::replace(published, now) != *published
         });

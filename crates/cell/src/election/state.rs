@@ -13,6 +13,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use super::contact::Contact;
+use super::probation::Probation;
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::peers::PeerNetwork;
@@ -40,6 +41,7 @@ pub(crate) struct Elections {
     pub(super) reason: Mutex<Option<String>>,
     /// Why each voter refused this replica's latest pre-vote.
     pub(super) refusals: Mutex<Vec<(ReplicaId, String)>>,
+    pub(super) probation: Mutex<Probation>,
 }
 
 impl Elections {
@@ -57,6 +59,7 @@ impl Elections {
             stuck_at: Mutex::default(),
             reason: Mutex::default(),
             refusals: Mutex::default(),
+            probation: Mutex::default(),
         }
     }
 
@@ -129,6 +132,23 @@ impl Elections {
         let assessment = self.contact.lock().assess(&raft, &self.network);
         // A leader that stands for election has restarted or was deposed.
         assessment.leader != Some(candidate) && !assessment.is_overdue(self.tuning.election_min)
+    }
+
+    /// Notes that an election has replaced the leader `old`.
+    pub(super) fn note_succession(&self, old: ReplicaId, new: ReplicaId) {
+        let links = &self.network.links;
+        let priority = |id| links.to(id).map_or(links.local.priority(), |link| link.condition().priority());
+        let is_setback = priority(old) > priority(new);
+        let mut probation = self.probation.lock();
+        probation.restart();
+        if is_setback {
+            probation.note_setback(old);
+        }
+    }
+
+    /// Why this replica leads although another voter has a higher priority.
+    pub(crate) fn why_not_preferred_leader(&self) -> Option<String> {
+        self.probation.lock().obstacle.clone().filter(|_| self.leads())
     }
 
     /// The silence after which the first follower stands for election.

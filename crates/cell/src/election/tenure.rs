@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
+use openraft::RaftMetrics;
 use openraft::type_config::alias::LeaderIdOf;
-use openraft::{Instant as _, RaftMetrics};
 use tokio::time::Instant;
 
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::peers::{Condition, Link, PeerNetwork, Stalls};
+use crate::peers::{Condition, Link, PeerNetwork, Stalls, answer_age};
 use crate::raft::is_majority;
 
 /// How long entries may wait without any commit, besides the time for the links and the disks.
@@ -149,11 +149,6 @@ impl Tenure {
         let allowance = || link().map(|link| link.allowance()).unwrap_or_default();
         id == raft.id || age < tuning.election_max || age < tuning.election_max + allowance()
     }
-}
-
-/// How long ago this leader sent the latest message that a voter has acknowledged.
-fn answer_age(id: ReplicaId, raft: &RaftMetrics<TypeConfig>) -> Option<Duration> {
-    raft.heartbeat.as_ref()?.get(&id)?.map(|sent| sent.elapsed())
 }
 
 /// Whether the answers of a majority with working disks are much older, or stall much more often, than they would for

@@ -18,7 +18,7 @@ use super::change::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 use super::versions::Versions;
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::peers::{LeaderTransfer, PeerAddresses};
-use crate::raft::{CellRaft, StateMachine, most_advanced};
+use crate::raft::{CellRaft, StateMachine};
 
 mod liveness;
 mod raise_version;
@@ -449,12 +449,11 @@ impl Reconfiguration {
         }
     }
 
-    /// Hands leadership over to the most advanced of these members, which is then asked to go on with the
+    /// Hands leadership over to the most suitable of these members, which is then asked to go on with the
     /// change.
     async fn hand_over(&self, to: &Ids) -> Result<(), ChangeError> {
         let live = self.ask_members(to, to.len(), TURN_LIMIT).await;
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        if let Some(successor) = most_advanced(&metrics, &live) {
+        if let Some(successor) = self.leader_transfer.successor(&live) {
             tracing::info!(successor, "this leader is about to lose its vote: handing over leadership");
             self.leader_transfer.hand_over_to(successor).await;
         }

@@ -2,11 +2,13 @@
 
 use std::net::SocketAddr;
 
+use bramah_wire::limits::DEFAULT_PRIORITY;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
+use openraft::async_runtime::WatchReceiver;
 use tonic::Status;
 
 use super::PeerService;
-use crate::peers::{Link, PeerNetwork, Stalls};
+use crate::peers::{Link, MAX_LAG, PeerNetwork, Stalls};
 
 impl PeerService {
     /// The caller's cell has the name of this one.
@@ -53,8 +55,18 @@ impl PeerService {
             streams_heartbeats: true,
             makes_backups: Some(backups.is_some()),
             backups: backups.map(Into::into),
+            leader_priority: Some(links.local.priority()).filter(|it| *it != DEFAULT_PRIORITY).map(u32::from),
+            applies_late: self.apply_backlog() > MAX_LAG,
             ..IntroduceReply::default()
         })
+    }
+
+    fn apply_backlog(&self) -> u64 {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let [committed, applied] =
+            [metrics.local_committed, metrics.last_applied].map(|id| id.map_or(0, |id| id.index));
+        committed.saturating_sub(applied)
     }
 
     /// A cell that is founded again with the same members has the same id. Raft would take a returning replica of the

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
@@ -48,9 +49,14 @@ pub(crate) struct Local {
     pub(crate) found: watch::Sender<BTreeMap<ReplicaId, Target>>,
     pub(crate) machine: Arc<StateMachine>,
     pub(crate) gossip: Gossip,
+    pub(crate) leader_priority: AtomicU8,
 }
 
 impl Local {
+    pub(crate) fn priority(&self) -> u8 {
+        self.leader_priority.load(Ordering::Relaxed)
+    }
+
     /// The id of this replica's history; 0 if it has none yet.
     pub(crate) fn history(&self) -> u64 {
         self.machine.read(|state| state.history().id)

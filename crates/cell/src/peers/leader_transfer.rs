@@ -9,7 +9,7 @@ use openraft::{RaftMetrics, Vote};
 
 use super::network::PeerNetwork;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::raft::{CellRaft, is_majority};
+use crate::raft::{CellRaft, is_majority, most_advanced};
 use crate::storage::log::Log;
 
 /// How long the election of the successor may take, besides the syncs that it needs.
@@ -31,6 +31,16 @@ pub(crate) struct LeaderTransfer {
 }
 
 impl LeaderTransfer {
+    /// The voter among these to which a leader that must go hands over: a fit one by priority, or else the one with
+    /// the most complete log.
+    pub(crate) fn successor(&self, among: &BTreeSet<ReplicaId>) -> Option<ReplicaId> {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let mut fit = self.network.candidates(&metrics, 0);
+        fit.retain(|it| among.contains(&it.id) && it.commit_time.is_ok());
+        let preferred = fit.iter().filter(|it| it.priority == fit[0].priority).map(|it| it.id).collect();
+        most_advanced(&metrics, &preferred).or_else(|| most_advanced(&metrics, among))
+    }
+
     /// Asks `successor`, a voter, to take over, and waits until it or another replica leads.
     pub(crate) async fn hand_over_to(&self, successor: ReplicaId) {
         self.prepare(successor).await;

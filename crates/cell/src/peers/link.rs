@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_wire::limits::DEFAULT_PRIORITY;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -89,9 +90,16 @@ pub(crate) struct Condition {
     pub(crate) streams_heartbeats: bool,
     /// Whether it makes backups when it leads.
     pub(crate) makes_backups: Option<bool>,
+    /// It has many committed entries left to apply.
+    pub(crate) applies_late: bool,
+    leader_priority: Option<u8>,
 }
 
 impl Condition {
+    pub(crate) fn priority(&self) -> u8 {
+        self.leader_priority.unwrap_or(DEFAULT_PRIORITY)
+    }
+
     /// Whether the member would lead much better than a replica with this cost of a majority and this sync time.
     pub(crate) fn beats(&self, cost: Duration, sync: Duration) -> bool {
         self.majority_cost.zip(self.sync).is_some_and(|(their_cost, their_sync)| {
@@ -375,6 +383,8 @@ impl Link {
             fit_voters: reply.fit_voters.as_slice().into(),
             streams_heartbeats: reply.streams_heartbeats,
             makes_backups: reply.makes_backups,
+            applies_late: reply.applies_late,
+            leader_priority: reply.leader_priority.map(|priority| priority.try_into().unwrap_or(u8::MAX)),
         };
         if reply.leads && reply.loses_packets {
             self.local.gossip.hear_of_lossy_leader();

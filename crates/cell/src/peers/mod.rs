@@ -15,10 +15,12 @@ mod keeper;
 mod links;
 mod network;
 mod introduction;
+mod candidates;
 mod leader_transfer;
 mod reports;
 
 pub(crate) use addresses::PeerAddresses;
+pub(crate) use candidates::{Candidate, MAX_LAG, PRIORITY_MARGIN, answer_age, has_caught_up};
 pub(crate) use connection::{Local, Target};
 pub(crate) use gossip::Gossip;
 pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, unlinked, who_is_at};

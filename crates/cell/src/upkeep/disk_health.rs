@@ -20,7 +20,7 @@ use tonic::Status;
 
 use crate::consensus::{Member, ReplicaId};
 use crate::peers::Lane;
-use crate::raft::{is_majority, most_advanced};
+use crate::raft::is_majority;
 use crate::replica::Replica;
 use crate::storage::log::{Log, Space};
 use crate::storage::snapshots::SnapshotStore;
@@ -183,8 +183,7 @@ fn warn_if_slow(sync: Duration, warned: &mut Option<Instant>) {
 async fn hand_over(replica: &Replica, problem: &DiskProblem) -> Duration {
     let membership = replica.raft.metrics().borrow_watched().membership_config.membership().clone();
     let well = well_voters(replica, &membership, problem.sync).await;
-    let metrics = replica.raft.metrics().borrow_watched().clone();
-    match most_advanced(&metrics, &well) {
+    match replica.leader_transfer.successor(&well) {
         Some(successor) if is_majority(&membership, &well) && replica.leads() => {
             tracing::warn!(
                 problem = problem.text,

@@ -257,7 +257,7 @@ async fn two_replicas_that_lose_large_packets_do_not_take_turns() {
     written.expect("three replicas are healthy").expect("it is written");
 }
 
-fn large_write(bytes: usize) -> Request {
+pub(crate) fn large_write(bytes: usize) -> Request {
     let file = SetContents {
         path: path("/file"),
         contents: vec![7; bytes].into(),

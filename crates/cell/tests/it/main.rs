@@ -17,6 +17,7 @@ mod links;
 mod membership;
 mod outages;
 mod paused;
+mod priorities;
 mod released;
 mod repair;
 mod replication;

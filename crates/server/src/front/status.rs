@@ -76,6 +76,8 @@ pub(super) async fn status(
             .map(|(_, end)| *end)
             .min()
             .unwrap_or(0),
+        leader_priority: Some(cell.leader_priority().into()),
+        not_preferred_reason: cell.why_not_preferred_leader().unwrap_or_default(),
         etcd_port: sources.etcd_port.into(),
         history: cell.read(|state| state.history().id),
     }

@@ -17,7 +17,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_replica(&mut text, &status);
     write_warnings(&mut text, sources.warnings);
     write_backups(&mut text, sources.backups.as_ref(), &status);
-    write_consensus(&mut text, &status, &counts);
+    write_consensus(&mut text, &status, &counts, sources.cell.leader_priority());
     write_links(&mut text, &sources.cell.links());
     write_disk(&mut text, &status, &counts);
     write_contents(&mut text, &status, &counts);
@@ -117,7 +117,7 @@ fn write_backups(text: &mut MetricsText, backups: Option<&ScheduledBackups>, sta
     }
 }
 
-fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts) {
+fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts, priority: u8) {
     let leadership = &status.leadership;
     let voters = status.members.iter().filter(|(_, _, votes)| *votes).count();
     for (name, kind, help, value) in [
@@ -134,6 +134,12 @@ fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts) {
             Kind::Counter,
             "Number of leader changes seen by the replica",
             leadership.elections,
+        ),
+        (
+            "raft_leader_priority",
+            Kind::Gauge,
+            "Leader priority of the replica; 0 for an arbiter",
+            priority.into(),
         ),
         ("raft_members", Kind::Gauge, "Number of cell members", status.members.len() as u64),
         ("raft_voters", Kind::Gauge, "Number of voting members", voters as u64),

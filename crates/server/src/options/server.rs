@@ -51,6 +51,9 @@ pub struct ServerOptions {
     pub trusted_proxies: Vec<IpAddr>,
     /// The number of front-end threads, which serve clients. `None` means one.
     pub client_threads: Option<NonZeroUsize>,
+    /// How much this replica is preferred as the leader. 0 makes it an arbiter, which votes but never keeps the lead.
+    /// `None` means 1.
+    pub leader_priority: Option<u8>,
 }
 
 /// TLS settings for one port.

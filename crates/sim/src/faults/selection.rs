@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Fault, all, brief, lasting, of_caches, of_cell};
-use crate::storm::{Plan, Report, Storm, UnknownFault};
+use crate::storm::{Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
 
 impl Plan {
     /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `lasting` or `none`.
@@ -92,10 +92,16 @@ impl Plan {
         let replicas = if random.random_ratio(1, 4) { 5 } else { 3 };
         let far_apart = random.random_ratio(1, 5);
         if seed % 6 == 4 {
-            let mut names = names_of(&lasting::all());
+            let mut names = names_of(&lasting::drawn());
             for _ in 0..2 {
                 chosen.push(names.swap_remove(random.random_range(0..names.len())));
             }
+        }
+        // None of the seeds that failed before these faults existed has one of these remainders.
+        match seed % 48 {
+            29 | 40 => chosen.push(RANDOM_PRIORITIES.to_owned()),
+            45 => chosen.push("preferred leader".to_owned()),
+            _ => {}
         }
         Self {
             seed,

@@ -37,6 +37,7 @@ mod upgrade;
 mod probes;
 mod conditions;
 mod lasting;
+mod priorities;
 mod deposed_leader;
 mod report;
 mod picture;
@@ -47,6 +48,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bramah_cell::{Cell, Change};
+use bramah_wire::limits::DEFAULT_PRIORITY;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -60,6 +62,7 @@ use key::Key;
 use observations::Observations;
 pub use picture::picture;
 pub use plan::{Plan, UnknownFault};
+pub(crate) use priorities::RANDOM_PRIORITIES;
 pub use replica::{Replica, StartMode};
 pub use report::{KeyspaceCounts, Report};
 pub(crate) use restores::RESTORE;
@@ -257,6 +260,9 @@ impl Storm {
     /// Starts faults until the time is over.
     fn run_faults(&mut self, faults: &[Box<dyn Fault>], cache_faults: &[Box<dyn Fault>]) {
         self.run_for(START_UP_MS);
+        if !faults.is_empty() && self.plan.faults.iter().any(|name| name == RANDOM_PRIORITIES) {
+            self.draw_priorities();
+        }
         let end = self.now_ms() + self.plan.seconds * 1_000;
         while self.now_ms() < end {
             if !faults.is_empty() {
@@ -288,6 +294,7 @@ impl Storm {
         self.engine.network().heal();
         for replica in 0..self.replicas.len() {
             self.replicas[replica].disk.heal();
+            self.set_priority(replica, DEFAULT_PRIORITY);
             self.set_pace(replica, Pace::Rate(1.0));
             self.start_if_down(replica);
         }

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bramah_cell::{Cell, LogOptions, Member, ReplicaId, Tuning, WallClock, World};
 use bramah_machine::NEWEST_VERSION;
 use bramah_server::{BackupSchedule, InPlace, ServerConfig};
+use bramah_wire::limits::DEFAULT_PRIORITY;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -71,6 +73,8 @@ pub struct Replica {
     pub(super) retired: bool,
     /// The newest version of the rules that its program supports, from its next start on.
     pub(super) newest_version: u32,
+    /// Its leader priority, which a process that is starting reads when it is up.
+    pub(super) priority: Arc<AtomicU8>,
 }
 
 impl std::fmt::Debug for Replica {
@@ -94,6 +98,7 @@ impl Replica {
             joins: false,
             retired: false,
             newest_version: NEWEST_VERSION,
+            priority: Arc::new(DEFAULT_PRIORITY.into()),
         }
     }
 
@@ -138,10 +143,14 @@ impl Replica {
         let backups = settings.backups.clone();
         let config = self.config(settings, mode);
         let (slot, number) = (Arc::clone(&self.slot), self.number);
+        let priority = Arc::clone(&self.priority);
         async move {
             let world = World { disk: disk.begin(), transport, clock };
             match InPlace::start_with_backups(config, world, backups).await {
-                Ok(replica) => serve(replica, &slot, number, watch).await,
+                Ok(replica) => {
+                    replica.cell().set_leader_priority(priority.load(Ordering::Relaxed));
+                    serve(replica, &slot, number, watch).await;
+                }
                 Err(error) => slot.lock().ended = Some(error.to_string()),
             }
             slot.lock().cell = None;

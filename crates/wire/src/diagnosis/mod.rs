@@ -105,6 +105,10 @@ fn own_problems(replica: &Replica) -> Vec<Problem> {
         let what = format!("replica {number} lacks {} log entries", replica.lag);
         add(Severity::Degraded, what, "if the number grows, its disk, its CPU or its network is too slow");
     }
+    if !status.not_preferred_reason.is_empty() {
+        let what = format!("replica {number} leads for now: {}", status.not_preferred_reason);
+        add(Severity::Notice, what, "");
+    }
     // Timeouts adapt to such a disk. A replica whose disk stalls reports that as trouble.
     if status.sync_us() >= SLOW_SYNC_US {
         let what = format!("the disk of replica {number} takes {} ms for a sync", status.sync_us() / 1_000);

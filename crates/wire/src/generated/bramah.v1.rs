@@ -1409,6 +1409,12 @@ pub struct StatusReply {
     /// The port of `etcd.listen`. 0: it has none.
     #[prost(uint32, tag = "40")]
     pub etcd_port: u32,
+    /// Its setting `leader_priority`; 0 for an arbiter. Absent in older versions, whose priority is 1.
+    #[prost(uint32, optional, tag = "41")]
+    pub leader_priority: ::core::option::Option<u32>,
+    /// Why it leads although another voter has a higher priority, for people to read. Otherwise empty.
+    #[prost(string, tag = "42")]
+    pub not_preferred_reason: ::prost::alloc::string::String,
 }
 /// The connections from one replica to the peer port of another. The opposite direction is a link of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2399,6 +2405,12 @@ pub struct IntroduceReply {
     /// For probes: it has the service PeerHeartbeats.
     #[prost(bool, tag = "21")]
     pub streams_heartbeats: bool,
+    /// For probes: its setting `leader_priority`. Missing: 1.
+    #[prost(uint32, optional, tag = "22")]
+    pub leader_priority: ::core::option::Option<u32>,
+    /// For probes: it has many committed entries left to apply.
+    #[prost(bool, tag = "23")]
+    pub applies_late: bool,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

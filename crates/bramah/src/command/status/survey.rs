@@ -27,6 +27,8 @@ pub(in crate::command) struct Replica {
     pub(in crate::command) links: Vec<PeerLink>,
     pub(in crate::command) trouble: String,
     pub(in crate::command) lag: u64,
+    /// `None` if it does not answer, or runs an older version.
+    pub(in crate::command) priority: Option<u32>,
 }
 
 impl Survey {
@@ -64,13 +66,14 @@ impl Replica {
 impl From<diagnosis::Replica> for Replica {
     fn from(replica: diagnosis::Replica) -> Self {
         let links = replica.status().map(|status| status.links.clone()).unwrap_or_default();
+        let priority = replica.status().and_then(|status| status.leader_priority);
         let diagnosis::Replica { number, address, reply, trouble, lag, .. } = replica;
         let reply = match reply {
             diagnosis::Reply::Status(status) => Ok(ReplicaStatus::from(*status)),
             diagnosis::Reply::Failed(error) => Err(error),
             _ => Err("it reports no status".to_owned()),
         };
-        Self { number, address, reply, links, trouble, lag }
+        Self { number, address, reply, links, trouble, lag, priority }
     }
 }
 

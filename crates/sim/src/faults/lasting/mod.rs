@@ -5,10 +5,19 @@ mod dns;
 mod hung;
 mod links;
 mod partitions;
+mod priorities;
 
 use crate::storm::Fault;
 
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
+    let mut all = drawn();
+    all.push(Box::new(priorities::Preferred));
+    all.push(Box::new(priorities::Random));
+    all
+}
+
+/// Those from which a seed draws. One more would give the seeds that once failed other faults.
+pub(super) fn drawn() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(connecting::FalseRefusals),
         Box::new(connecting::SlowHandshakes),
