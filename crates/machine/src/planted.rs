@@ -115,10 +115,12 @@ pub enum Bug {
     LossyLeaderStays,
     /// The vote of one follower confirms its read, although the two are no majority.
     MinorityConfirmsRead,
+/// A cell executes commands on paths that a mount gives to another cell.
+ForeignPathAccepted,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 54] = [
+pub const ALL: [(Bug, &str); 55] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -172,7 +174,7 @@ pub const ALL: [(Bug, &str); 54] = [
     (Bug::VoteWaitsForLookup, "vote-waits-for-lookup"),
     (Bug::StrangerKept, "stranger-kept"),
     (Bug::LossyLeaderStays, "lossy-leader-stays"),
-    (Bug::MinorityConfirmsRead, "minority-confirms-read"),
+    (Bug::MinorityConfirmsRead, "minority-confirms-read"), (Bug::ForeignPathAccepted, "foreign-path-accepted"),
 ];
 
 #[cfg(feature = "planted")]

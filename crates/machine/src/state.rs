@@ -10,6 +10,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::acl::Principal;
+use crate::cell_map::CellMap;
 use crate::declarations::Declarations;
 use crate::handle::Handles;
 use crate::keys::Keys;
@@ -51,6 +52,8 @@ pub struct State {
     /// The version of the rules that apply.
     pub(crate) version: u32,
     pub(crate) history: History,
+/// Derived from its file in the tree.
+pub(crate) cell_map: Arc<CellMap>,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
@@ -79,7 +82,7 @@ impl State {
             time_ms: 0,
             highest_term: 0,
             version: OLDEST_VERSION,
-            history: History::default(),
+            history: History::default(), cell_map: Arc::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
         }
@@ -147,7 +150,8 @@ impl State {
 
     /// The number of nodes, including the root.
     pub fn node_count(&self) -> usize {
-        self.tree.nodes.len()
+        let following = self.tree.nodes.range(Path::internal("/ls/")..);
+self.tree.nodes.len() - following.take_while(|(path, _)| path.is_internal()).count()
     }
 
     /// The number of sessions.
@@ -202,7 +206,7 @@ impl State {
 
     /// All nodes, in the order of their paths.
     pub fn nodes(&self) -> impl Iterator<Item = (&Path, &Node)> {
-        self.tree.nodes.iter().map(|(path, node)| (path, &**node))
+        self.tree.nodes.iter().filter(|(path, _)| !path.is_internal()).map(|(path, node)| (path, &**node))
     }
 
     /// A node, if it exists.

@@ -1,0 +1,118 @@
+//! Reads and replaces the map of the cell. A mount begins and ends closed, and only an empty directory can be closed, so
+//! no node or lock ever changes its owner (guarantee M-2).
+
+use std::sync::Arc;
+
+use crate::cell_map::{CellMap, MAP_PATH, Mount, MountState};
+use crate::node::NewNode;
+use crate::{
+    Answer, Change, Command, Event, HISTORY_VERSION, Kind, MAX_CONTENTS_BYTES, Node, Outcome, Path, Principal, Refusal,
+    SetContents, State,
+};
+
+impl CellMap {
+    /// The command that replaces the map, if it has this generation. It needs [`HISTORY_VERSION`].
+    pub fn write(text: bytes::Bytes, generation: u64) -> Command {
+        let path = Path::internal(MAP_PATH);
+        Command::SetContents(SetContents { path, contents: text, if_generation: Some(generation), parents: false })
+    }
+}
+
+impl State {
+    /// What this cell knows of other cells.
+    pub fn cell_map(&self) -> &Arc<CellMap> {
+        &self.cell_map
+    }
+
+    /// Grows with each write of the map; 0 before the first.
+    pub fn map_generation(&self) -> u64 {
+        self.node(&Path::internal(MAP_PATH)).map_or(0, |node| node.content_generation)
+    }
+
+    /// Parses the map in a tree that was read from a snapshot.
+    pub(crate) fn load_cell_map(&mut self) -> Result<(), String> {
+        if let Ok(file) = self.tree.contents(&Path::internal(MAP_PATH)) {
+            self.cell_map = Arc::new(CellMap::parse(&file.contents).map_err(|refusal| refusal.to_string())?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write_map(&mut self, set: SetContents, principal: &Principal, events: &mut Vec<Event>) -> Outcome {
+        self.permissions_of_command(principal).permit_administration()?;
+        if self.version < HISTORY_VERSION || set.contents.len() > MAX_CONTENTS_BYTES {
+            return Err(Refusal::invalid("a map needs version 5 of the cell, and has at most 256 KiB"));
+        }
+        let current = self.map_generation();
+        let mismatch = Refusal::GenerationMismatch { path: set.path.clone(), current };
+        // The largest generation asks for a dry run.
+        if ![Some(current), Some(u64::MAX)].contains(&set.if_generation) {
+            return Err(mismatch);
+        }
+        let map = Arc::new(CellMap::parse(&set.contents)?);
+        self.check_transitions(&map)?;
+        if set.if_generation != Some(current) {
+            return Err(mismatch);
+        }
+        let before = std::mem::replace(&mut self.cell_map, Arc::clone(&map));
+        for mount in map.mounts.iter().filter(|mount| !before.mounts.contains(mount)) {
+            self.mount_changed(mount, events);
+        }
+        let mut node = Node::new(Kind::File(set.contents.into()), 1, 0, NewNode::default());
+        node.content_generation = current + 1;
+        self.tree.nodes.insert(set.path, Arc::new(node));
+        Ok(Answer::Written { generation: current + 1, revision: self.revision(), created: current == 0 })
+    }
+
+    fn check_transitions(&self, new: &CellMap) -> Result<(), Refusal> {
+        let old = &self.cell_map;
+        if new.name != old.name && old.live_mounts().next().is_some() {
+            let why = format!("these mounts belong to the cell {}; restore it under that name", old.name);
+            return Err(Refusal::invalid(why));
+        }
+        let state_in = |map: &CellMap, mount| map.mounts.iter().find(|it| it.is(mount)).map(|it| it.state);
+        for mount in old.mounts.iter().chain(&new.mounts) {
+            let path = &mount.path;
+            match (state_in(old, mount), state_in(new, mount)) {
+                (before, after) if before == after => {}
+                (Some(MountState::Closed), Some(MountState::Active)) => drop(self.tree.directory_node(path)?),
+                (Some(MountState::Closed | MountState::Removed), None) => {}
+                (_, Some(MountState::Closed)) | (None | Some(MountState::Closed), Some(MountState::Removed)) => {
+                    self.check_vacant(path)?;
+                }
+                _ => return Err(Refusal::invalid(format!("the mount {path} must be closed first"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a path unless it can change its owner without anything being lost.
+    fn check_vacant(&self, path: &Path) -> Result<(), Refusal> {
+        let refuse = |why| Err(Refusal::invalid(format!("{path} cannot be mounted or unmounted: {why}")));
+        self.tree.ancestors(path, true)?;
+        let mut delays = self.locks.orphaned_delays.by_path.iter();
+        let is_delayed = delays.any(|(at, end)| *end > self.time_ms && (at == path || at.is_below(path)));
+        match self.node(path).map(|node| (&node.kind, node.ephemeral)) {
+            None | Some((Kind::Directory { children: 0 }, None)) if is_delayed || self.lock(path).is_some() => {
+                refuse("it has a lock that is held or in its lock-delay")
+            }
+            None | Some((Kind::Directory { children: 0 }, None)) => Ok(()),
+            Some((Kind::Directory { .. }, None)) => refuse("it is not empty"),
+            Some(_) => refuse("it is not a permanent directory"),
+        }
+    }
+
+    /// The event makes replicas check the watches on the directory at once.
+    fn mount_changed(&mut self, Mount { path, state, .. }: &Mount, events: &mut Vec<Event>) {
+        let Some(names) = self.node(path).map(|node| (*node.acl).clone()) else { return };
+        if *state == MountState::Removed {
+            self.remove_node(path.clone(), events);
+            path.parent().into_iter().for_each(|parent| self.delete_if_unused(parent, events));
+        } else if let Ok((node, revision)) = self.tree.set_acl(path, names) {
+            let change = Change::AclChanged { generation: node.acl_generation };
+            events.push(Event::of(node, path.clone(), revision, change));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

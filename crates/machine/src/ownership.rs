@@ -1,0 +1,179 @@
+//! Refuses commands and reads on paths that belong to another cell (guarantee M-1).
+//!
+//! Commands are checked when they are applied, so neither a client with an old map nor a lagging replica gets past.
+
+use crate::cell_map::{Mount, MountState, WRONG_CELL};
+use crate::planted::{self, Bug};
+use crate::{Command, Guard, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
+
+/// How much a read or a watch covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Extent {
+    /// The node alone.
+    Node,
+    /// The node and its children.
+    Children,
+    /// The node and everything below it.
+    Subtree,
+    /// Only what this cell stores. A client that merges the parts gives the [digest](crate::CellMap::digest) of its map.
+    Part(Option<u64>),
+}
+
+/// What a command does with a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Use {
+    Read,
+    /// It creates, writes or locks the node.
+    Change,
+    CreateDirectory,
+    SetAcl,
+    SetQuota,
+    /// It deletes the node, and perhaps all below it.
+    Delete,
+}
+
+impl State {
+    /// Whether a mount contains this path, or is below it.
+    pub fn overlaps_mount(&self, path: &Path) -> bool {
+        self.cell_map.mounts.iter().any(|mount| mount.overlaps(path))
+    }
+
+    /// Refuses a read or a watch unless this cell has all that it covers.
+    pub fn check_owned(&self, path: &Path, extent: Extent) -> Result<(), Refusal> {
+        let map = &self.cell_map;
+        if matches!(extent, Extent::Part(Some(digest)) if digest != map.digest(path)) {
+            return Err(wrong_cell(format!("the mounts at {} have changed", path.abridged())));
+        }
+        let Some(mount) = map.mount_at(path) else {
+            let below = map.live_mounts().find(|mount| extent == Extent::Subtree && mount.path.is_below(path));
+            return below.map_or(Ok(()), |mount| Err(spread(mount)));
+        };
+        let is_top = mount.path == *path && mount.state != MountState::Removed;
+        match (extent, mount.owner(path)) {
+            (Extent::Part(_), _) if is_top => Ok(()),
+            (_, None) => Err(wrong_cell(format!(
+                "the mount {} is being added or removed; if this lasts, repeat that command in the cell {}",
+                mount.path.abridged(),
+                mount.home
+            ))),
+            (Extent::Children | Extent::Subtree, _) if is_top && mount.cells.len() > 1 => Err(spread(mount)),
+            (_, Some(owner)) if owner == map.name => Ok(()),
+            (_, Some(owner)) => Err(wrong_cell(format!(
+                "{} belongs to the cell {owner}; connect to that cell, or use a client that follows mounts",
+                path.abridged()
+            ))),
+        }
+    }
+
+    /// Whether the cell may change all of its tree.
+    fn owns_everything(&self) -> bool {
+        self.cell_map.mounts.is_empty()
+    }
+
+    /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
+    pub(crate) fn check_ownership(&self, command: &Command, session: Option<SessionId>) -> Result<(), Refusal> {
+        if self.owns_everything() {
+            return Ok(());
+        }
+        let through = |id, usage| match session.and_then(|session| self.usable_handle(session, id).ok()) {
+            Some((handle, _)) => self.check_use(&handle.path, usage),
+            None => Ok(()),
+        };
+        match command {
+            Command::SetContents(set) => self.check_use(&set.path, Use::Change),
+            Command::Increment(increment) => self.check_use(&increment.path, Use::Change),
+            Command::ResetCounter(reset) => self.check_use(&reset.path, Use::Change),
+            Command::CreateDirectory(create) => self.check_use(&create.path, Use::CreateDirectory),
+            Command::Delete(delete) => self.check_use(&delete.path, Use::Delete),
+            Command::DeleteTree(delete) => self.check_use(&delete.path, Use::Delete),
+            Command::SetAcl(set) => self.check_use(&set.path, Use::SetAcl),
+            Command::SetQuota(set) => self.check_use(&set.path, Use::SetQuota),
+            Command::DeclareCache(declare) => self.check_use(&declare.path, Use::Read),
+            Command::OpenNode(open) => {
+                let changes = open.create.is_some() || open.mode.write || open.mode.change_acl;
+                self.check_use(&open.path, if changes { Use::Change } else { Use::Read })
+            }
+            Command::Acquire(acquire) => through(acquire.handle, Use::Change),
+            Command::OnHandle(OnHandle { handle, verb: Verb::Delete { .. } }) => through(*handle, Use::Delete),
+            Command::OnHandle(OnHandle { handle, verb: Verb::SetAcl { .. } }) => through(*handle, Use::SetAcl),
+            Command::OnHandle(OnHandle { handle, .. }) => through(*handle, Use::Change),
+            Command::Txn(txn) => self.check_txn_ownership(txn),
+            Command::OpenSession(_)
+            | Command::EndSession(_)
+            | Command::ExpireSession(_)
+            | Command::CloseHandles(_)
+            | Command::RevokeHandle(_)
+            | Command::CancelAcquire(_)
+            | Command::Release(_)
+            | Command::SetSequencer(_)
+            | Command::PassTime
+            | Command::RaiseVersion(_)
+            | Command::ConfirmAnswers(_)
+            | Command::Keyspace(_) => Ok(()),
+        }
+    }
+
+    fn check_txn_ownership(&self, txn: &Txn) -> Result<(), Refusal> {
+        let map = &self.cell_map;
+        let owner = |path| map.mount_at(path).map_or(Some(&*map.name), |mount| mount.owner(path));
+        let mut owners = uses(txn).filter_map(|(path, _)| Some((path, owner(path)?)));
+        if let Some((first, here)) = owners.next()
+            && let Some((second, there)) = owners.find(|(_, owner)| *owner != here)
+        {
+            return Err(wrong_cell(format!(
+                "a transaction cannot span cells, but {} is in {here} and {} is in {there}",
+                first.abridged(),
+                second.abridged()
+            )));
+        }
+        uses(txn).try_for_each(|(path, usage)| self.check_use(path, usage))
+    }
+
+    fn check_use(&self, path: &Path, usage: Use) -> Result<(), Refusal> {
+        if planted::is(Bug::ForeignPathAccepted) {
+            return Ok(());
+        }
+        let is_hit = |mount: &&Mount| mount.path == *path || (usage == Use::Delete && mount.path.is_below(path));
+        let mount = (usage != Use::Change).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
+        let Some(mount) = mount else { return self.check_owned(path, Extent::Node) };
+        let (top, is_spread) = (mount.path.abridged(), mount.cells.len() > 1);
+        match usage {
+            Use::Delete => Err(Refusal::invalid(format!("{top} is a mount; remove the mount before you delete it"))),
+            // This is how each cell's directory is prepared.
+            Use::CreateDirectory | Use::SetAcl if mount.state == MountState::Closed => Ok(()),
+            // New children in the other cells would still inherit the old names.
+            Use::SetAcl if is_spread => Err(Refusal::invalid(format!(
+                "{top} is spread over several cells, so its ACL names are fixed; change their files in each cell's /acl"
+            ))),
+            Use::SetQuota if is_spread => Ok(()),
+            _ => self.check_owned(path, Extent::Node),
+        }
+    }
+}
+
+fn uses(txn: &Txn) -> impl Iterator<Item = (&Path, Use)> {
+    let guards = txn.guards.iter().filter_map(|guard| match guard {
+        Guard::Exists(path) | Guard::Absent(path) | Guard::Generation(path, _) | Guard::Counter(path, ..) => Some((path, Use::Read)),
+// It names a lock of this cell, and is false if that has moved.
+Guard::Held(_) => None,
+    });
+    guards.chain(txn.then.iter().chain(&txn.otherwise).map(|operation| match operation {
+        TxnOperation::SetContents(set) => (&set.path, Use::Change),
+        TxnOperation::CreateDirectory(create) => (&create.path, Use::Change),
+        TxnOperation::Increment(increment) => (&increment.path, Use::Change),
+        TxnOperation::ResetCounter(reset) => (&reset.path, Use::Change),
+        TxnOperation::Delete(delete) => (&delete.path, Use::Delete),
+        TxnOperation::DeleteTree(delete) => (&delete.path, Use::Delete),
+        TxnOperation::SetAcl(set) => (&set.path, Use::SetAcl),
+    }))
+}
+
+fn wrong_cell(why: String) -> Refusal {
+    Refusal::invalid(format!("{WRONG_CELL}{why}"))
+}
+
+fn spread(Mount { path, cells, .. }: &Mount) -> Refusal {
+    let (path, cells) = (path.abridged(), cells.join(", "));
+    wrong_cell(format!("the children of {path} are stored in {cells}; use a client that follows mounts"))
+}
