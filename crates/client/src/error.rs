@@ -5,6 +5,9 @@ use std::time::Duration;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code as Wire;
 
+/// How the message begins if a cell refuses a path that it does not own.
+pub(crate) const WRONG_CELL: &str = "wrong cell: ";
+
 /// Why a call failed. The message says what happened, what was affected, and what to do next.
 ///
 /// [`Error::may_have_been_done`] distinguishes calls that definitely had no effect from calls whose outcome
@@ -385,6 +388,29 @@ impl Error {
             Wire::RevisionGone => Self::RevisionGone { message },
             Wire::Internal | Wire::Unspecified => Self::Internal { message, may_have_been_done },
         }
+    }
+
+    /// The reason, if the call was refused because it belongs to another cell.
+    pub(crate) fn wrong_cell(&self) -> Option<&str> {
+        match self {
+            Self::InvalidArgument { message } => message.strip_prefix(WRONG_CELL),
+            Self::InTransaction { error, .. } => error.wrong_cell(),
+            _ => None,
+        }
+    }
+
+    /// Names the cell in errors that concern it, and not just a node.
+    pub(crate) fn of_cell(mut self, cell: &str) -> Self {
+        if let Self::InvalidArgument { message }
+        | Self::Unavailable { message, .. }
+        | Self::DeadlineExceeded { message, .. }
+        | Self::PermissionDenied { message }
+        | Self::Unauthenticated { message } = &mut self
+            && !message.starts_with(WRONG_CELL)
+        {
+            *message = format!("cell {cell}: {message}");
+        }
+        self
     }
 
     /// The cell sent an answer that does not fit the call.

@@ -40,6 +40,8 @@
 //!   [`Error::SessionExpired`].
 //! * The client ends its session after a minute with no open handles, watches, cached nodes or calls. The
 //!   next call opens a new session.
+//! * The client follows `/ls/<cell>/…` and [mounts](Client::mount) to other cells, and opens a session in each cell
+//!   when it first needs one.
 //! * After a lost connection or session, a watch resumes where it stopped. If it missed events, it reports a
 //!   gap.
 //!
@@ -76,6 +78,8 @@
 // Each module uses only those above it.
 mod error;
 mod node;
+
+mod cell_map;
 mod session;
 
 mod api;
@@ -111,6 +115,7 @@ pub use api::status::{ElectionTimes, KeyspaceStatus, Member, ReplicaStatus, Sche
 pub use api::traffic::{Latencies, Traffic};
 pub use api::txn::{Comparison, Guard, Txn, TxnOp, TxnOutcome, TxnResult};
 pub use api::watch::{Watch, WatchRequest};
+pub use cell_map::{CellMap, KnownCell, Mount, MountState};
 pub use error::{Code, Error, with_causes};
 pub use node::{AclNames, Kind, Stat};
 #[cfg(feature = "recipes")]

@@ -137,6 +137,10 @@ pub(crate) fn canonical(path: &str, cell: &str) -> String {
     match within {
         Some("") => "/".to_owned(),
         Some(within) => within.to_owned(),
+        // The root of another cell has two spellings.
+        None if path.starts_with("/ls/") && path.matches('/').count() == 3 => {
+            path.trim_end_matches('/').to_owned()
+        }
         None => path.to_owned(),
     }
 }

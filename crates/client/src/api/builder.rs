@@ -245,6 +245,7 @@ impl ClientBuilder {
             grace: self.grace,
             token: self.token,
             is_further: false,
+            is_secure: self.security.is_on,
             pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
             leader_lookups: Arc::default(),
             transport,

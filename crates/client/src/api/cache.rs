@@ -15,6 +15,7 @@ use super::admin::done;
 use super::client::Client;
 use super::files::{DirectoryEntry, File};
 use super::handle::Handle;
+use crate::cell_map::split_cell;
 use crate::error::Error;
 use crate::node::{AclNames, Stat};
 use crate::session::cache::protocol::CacheCommand;
@@ -70,7 +71,7 @@ pub struct CacheUsage {
 
 impl Client {
     /// Returns a cache for the node at `subtree` and everything below it. The node need not exist. Reads through the client
-    /// itself are never cached.
+    /// itself are never cached. Nodes that a mount puts into another cell than `subtree` are read without the cache.
     ///
     /// ```no_run
     /// # async fn example(client: bramah_client::Client) -> Result<(), bramah_client::Error> {
@@ -86,14 +87,26 @@ impl Client {
     /// client has no session, the session would cache more than 16 subtrees, or the cell version does not
     /// support caching.
     pub async fn cache(&self, subtree: impl AsRef<str>) -> Result<Cache, Error> {
+        let subtree = subtree.as_ref();
+        self.routed(self.until(), |attempt| async move {
+            attempt
+                .client_in(attempt.locate(subtree)?.owner)
+                .await?
+                .cache_in_session(subtree, attempt.time_left())
+                .await
+        })
+        .await
+    }
+
+    async fn cache_in_session(&self, subtree: &str, allowed: Duration) -> Result<Cache, Error> {
         let Some(store) = self.shared.cache.clone() else {
             let message = "a client without a session cannot cache: use one with a session".into();
             return Err(Error::InvalidArgument { message });
         };
         self.shared.caches.fetch_add(1, Ordering::Relaxed);
-        let (path, (declared_in, misses)) = (self.canonical(subtree.as_ref()), Default::default());
+        let (path, (declared_in, misses)) = (self.canonical(subtree), Default::default());
         let subtree = Subtree { client: self.clone(), store, path, declared_in, misses };
-        subtree.declare(self.deadline()).await?;
+        subtree.declare(allowed).await?;
         Ok(Cache(Arc::new(subtree)))
     }
 }
@@ -177,6 +190,11 @@ impl Subtree {
         rest.is_some_and(|rest| rest.starts_with('/') || path == self.path)
     }
 
+    /// The name of a node of the subtree within its cell.
+    fn key<'a>(&self, path: &'a str) -> &'a str {
+        if self.path.starts_with("/ls/") { split_cell(path).1 } else { path }
+    }
+
     fn command(&self, command: CacheCommand) {
         // This fails only if the client is closed, and then its cache is empty.
         let _ = self.client.shared.queue.request(TaskRequest::Cache(command));
@@ -184,7 +202,7 @@ impl Subtree {
 
     async fn declare(&self, allowed: Duration) -> Result<(), Error> {
         self.command(CacheCommand::Enable);
-        let declare = Operation::DeclareCache(v1::DeclareCache { path: self.path.clone() });
+        let declare = Operation::DeclareCache(v1::DeclareCache { path: self.key(&self.path).to_owned() });
         let answered = self.client.shared.queue.call(declare, allowed, None).await?;
         self.declared_in.store(answered.session, Ordering::Relaxed);
         done(answered.outcome)
@@ -192,7 +210,7 @@ impl Subtree {
 
     /// The answer of the cell about a node, or why there is none.
     async fn read<T: Cached>(&self, path: &str) -> Result<Answer<T>, Error> {
-        match self.contains(path).then(|| self.store.get(path)).flatten() {
+        match self.contains(path).then(|| self.store.get(self.key(path))).flatten() {
             Some(hit) => Ok(hit),
             // Boxed, so that a hit need not move the state of a call.
             None => Box::pin(self.miss(path)).await,
@@ -208,11 +226,12 @@ impl Subtree {
             );
             return Err(Error::InvalidArgument { message });
         }
-        if let Some(hit) = self.store.get(&path) {
+        if let Some(hit) = self.store.get(self.key(&path)) {
             return Ok(hit);
         }
         self.misses.fetch_add(1, Ordering::Relaxed);
-        let (registration, client) = self.client.runtime().run(self.register_in_time(&path)).await?;
+        let (registration, client) =
+            self.client.runtime().run(self.register_in_time(self.key(&path))).await?;
         let (bytes, answer) = match T::read(&client, &path).await {
             Ok(found) => (found.bytes().map(|bytes| size_of::<T>() + bytes), Ok(Arc::new(found))),
             Err(error @ (Error::NotFound { .. } | Error::WrongKind { .. })) => (
@@ -222,7 +241,7 @@ impl Subtree {
             Err(error) => return Err(error),
         };
         if let (Some(registration), Some(bytes)) = (registration, bytes) {
-            self.store.keep(&path, registration, answer.clone(), bytes);
+            self.store.keep(self.key(&path), registration, answer.clone(), bytes);
         }
         Ok(answer)
     }

@@ -1,17 +1,21 @@
 //! The client.
 
+pub(crate) mod cells;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{RwLock, broadcast, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use self::cells::Cells;
 use crate::error::Error;
 use crate::node::canonical;
 use crate::session::cache::store::Store;
@@ -39,7 +43,9 @@ const MIN_FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 /// until it has ended.
 #[derive(Clone)]
 pub struct Client {
+    /// The session for calls without a path. Paths are always resolved from the local cell.
     pub(crate) shared: Arc<Shared>,
+    pub(crate) cells: Arc<Cells>,
     deadline: Duration,
 }
 
@@ -59,6 +65,23 @@ pub(crate) struct Shared {
     /// any more.
     pub(crate) unfinished: Arc<RwLock<()>>,
     done: watch::Receiver<()>,
+}
+
+impl Shared {
+    /// The settings for one more session.
+    fn further_settings(&self) -> Settings {
+        let number = self.further.fetch_add(1, Ordering::Relaxed);
+        // Two clients with the same seed would share a session.
+        let seed =
+            self.settings.seed.map(|seed| StdRng::seed_from_u64(seed ^ number.reverse_bits() ^ !0).random());
+        Settings { seed, ..self.settings.clone() }
+    }
+
+    /// Waits for the task of a session whose queue is closed.
+    pub(crate) async fn ended(&self) {
+        // Nothing is ever sent. The task drops the sender when it ends.
+        let _ = timeout(CLOSE_TIMEOUT, self.done.clone().changed()).await;
+    }
 }
 
 impl Drop for Shared {
@@ -88,6 +111,19 @@ pub struct SessionInfo {
 }
 
 impl Client {
+    fn of(shared: Arc<Shared>, deadline: Duration) -> Self {
+        Self { cells: Arc::new(Cells::new(shared.clone())), shared, deadline }
+    }
+
+    pub(crate) fn with_session(&self, shared: Arc<Shared>) -> Self {
+        Self { shared, cells: self.cells.clone(), deadline: self.deadline }
+    }
+
+    /// The deadline of a call that begins now.
+    pub(crate) fn until(&self) -> Instant {
+        Instant::now() + self.deadline
+    }
+
     pub(crate) async fn start(
         runtime: Runtime,
         settings: Settings,
@@ -122,7 +158,7 @@ impl Client {
             unfinished,
             done,
         };
-        let client = Self { shared: Arc::new(shared), deadline };
+        let client = Self::of(Arc::new(shared), deadline);
         client.runtime().spawn(session.run());
         opened.await.unwrap_or_else(|_| Err(Error::closed(false)))?;
         Ok(client)
@@ -144,7 +180,7 @@ impl Client {
             unfinished: Arc::default(),
             done,
         };
-        let client = Self { shared: Arc::new(shared), deadline };
+        let client = Self::of(Arc::new(shared), deadline);
         client.runtime().spawn(sessionless::run(settings, queue, sender));
         client
     }
@@ -156,11 +192,7 @@ impl Client {
     /// # Errors
     /// [`Error::Unavailable`] if no replica opened a session within the deadline.
     pub async fn another_session(&self) -> Result<Self, Error> {
-        let mut settings = Settings { is_further: true, ..self.shared.settings.clone() };
-        let number = self.shared.further.fetch_add(1, Ordering::Relaxed);
-        // Two clients with the same seed would share a session.
-        settings.seed =
-            settings.seed.map(|seed| StdRng::seed_from_u64(seed ^ number.reverse_bits() ^ !0).random());
+        let settings = Settings { is_further: true, ..self.cells.local.further_settings() };
         Self::start(self.runtime().clone(), settings, self.deadline).await
     }
 
@@ -171,7 +203,7 @@ impl Client {
     /// [`Error::InvalidArgument`] for any other deadline.
     pub fn with_deadline(&self, deadline: Duration) -> Result<Self, Error> {
         check_deadline(deadline)?;
-        Ok(Self { shared: self.shared.clone(), deadline })
+        Ok(Self { deadline, ..self.clone() })
     }
 
     /// The deadline for each call.
@@ -208,14 +240,14 @@ impl Client {
     /// whichever is longer.
     pub async fn close(self) {
         let closing = async {
+            // Such work may still need a session in any cell.
             let finished =
-                timeout(self.deadline.max(MIN_FINISH_TIMEOUT), self.shared.unfinished.write()).await;
-            self.shared.queue.close();
+                timeout(self.deadline.max(MIN_FINISH_TIMEOUT), self.cells.local.unfinished.write()).await;
+            let sessions = self.cells.close();
+            sessions.iter().for_each(|session| session.queue.close());
             // Only now, so that no further item is taken.
             drop(finished);
-            let mut done = self.shared.done.clone();
-            // Nothing is ever sent. The task drops the sender when it ends.
-            let _ = timeout(CLOSE_TIMEOUT, done.changed()).await;
+            join_all(sessions.iter().map(|session| session.ended())).await;
         };
         self.runtime().run(closing).await;
     }
@@ -227,11 +259,7 @@ impl Client {
 
     /// The path of the node without the name of the cell.
     pub(crate) fn canonical(&self, path: &str) -> String {
-        canonical(path, &self.shared.view.lock().cell)
-    }
-
-    pub(crate) async fn call(&self, operation: Operation) -> Result<Outcome, Error> {
-        Ok(self.shared.queue.call(operation, self.deadline, None).await?.outcome)
+        canonical(path, &self.cells.local.view.lock().cell)
     }
 
     /// As [`Client::call`], through a handle. The call fails if the handle's session has ended, and as soon as the

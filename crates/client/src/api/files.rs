@@ -62,7 +62,8 @@ pub struct DirectoryPage {
     pub entries: Vec<DirectoryEntry>,
     /// Whether the directory has more children after these.
     pub more: bool,
-    /// The revision at which this page was read. Request the next page at the same revision, within 30 s.
+    /// The revision at which this page was read. Request the next page at the same revision, within 30 s. It is 0 for a
+    /// directory that is spread over several cells, whose pages always show the current state.
     pub revision: u64,
 }
 

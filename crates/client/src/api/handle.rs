@@ -21,8 +21,10 @@ use super::files::{
     Deleted, DirectoryEntry, DirectoryPage, File, Written, deleted, file, page, read_all, stat, written,
 };
 use super::request::{Request, Target};
+use super::routing::Attempt;
 use super::sequencer::Sequencer;
 use super::watch::WatchRequest;
+use crate::cell_map::{in_cell, split_cell};
 use crate::error::Error;
 use crate::node::AclNames;
 use crate::node::{Kind, Stat};
@@ -42,6 +44,7 @@ pub struct OpenRequest {
     create: Option<v1::Creation>,
     creation: v1::Creation,
     lock_delay: Duration,
+    /// The handle of a directory, which belongs to the session of `client`.
     within: Option<Arc<LockState>>,
 }
 
@@ -120,20 +123,14 @@ impl OpenRequest {
         self
     }
 
-    fn operation(&self) -> Op {
+    fn operation(&self, path: String, within: Option<&Arc<LockState>>) -> Op {
         let mut mode = self.mode;
         mode.read |= !mode.write && !mode.change_acl;
         let create =
             self.create.as_ref().map(|create| v1::Creation { must: create.must, ..self.creation.clone() });
         let lock_delay_ms = u32::try_from(self.lock_delay.as_millis()).unwrap_or(u32::MAX);
-        let within = self.within.as_ref().map_or(0, |lock_state| lock_state.handle);
-        Op::OpenNode(v1::OpenNode {
-            path: self.path.clone(),
-            mode: Some(mode),
-            create,
-            lock_delay_ms,
-            within,
-        })
+        let within = within.map_or(0, |lock_state| lock_state.handle);
+        Op::OpenNode(v1::OpenNode { path, mode: Some(mode), create, lock_delay_ms, within })
     }
 
     async fn open(self) -> Result<Handle, Error> {
@@ -142,17 +139,47 @@ impl OpenRequest {
         }
         // In a task of its own, because a caller may stop waiting. The handle is then dropped, and so closed.
         let opening = self.client.runtime().clone().spawn(async move {
-            let (queue, allowed) = (self.client.shared.queue.clone(), self.client.deadline());
-            let answered = queue.call(self.operation(), allowed, self.within.clone()).await?;
-            let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created }) = answered.outcome else {
-                return Err(Error::unexpected("open"));
-            };
-            let path = self.client.canonical(&self.path);
-            let lock_state = Arc::new(LockState::new(answered.session, handle, path, instance));
-            self.client.shared.handles.open(&lock_state);
-            Ok(Handle { client: self.client, lock_state, created })
+            self.client.routed(self.client.until(), |attempt| self.open_at_owner(attempt)).await
         });
         opening.await.unwrap_or_else(|_| Err(Error::closed(true)))
+    }
+
+    async fn open_at_owner(&self, attempt: Arc<Attempt>) -> Result<Handle, Error> {
+        let place = attempt.locate(&self.path)?;
+        let client = attempt.client_in(place.owner).await?;
+        let within = match &self.within {
+            // Only the directory's own cell knows its handle. It cannot be deleted while it contains a mount.
+            Some(directory) if !Arc::ptr_eq(&client.shared, &self.client.shared) => {
+                let read = v1::ReadOnHandle {
+                    handle: directory.handle,
+                    verb: Some(ReadVerb::Stat(v1::GetStat::default())),
+                };
+                match self
+                    .client
+                    .shared
+                    .queue
+                    .call(Op::ReadOnHandle(read), attempt.time_left(), self.within.clone())
+                    .await
+                {
+                    Ok(_) | Err(Error::HandleLacksRight { .. } | Error::InvalidArgument { .. }) => None,
+                    Err(error) => return Err(error),
+                }
+            }
+            within => within.clone(),
+        };
+        let answered = client
+            .shared
+            .queue
+            .call(self.operation(place.sent(), within.as_ref()), attempt.time_left(), within)
+            .await?;
+        let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created }) = answered.outcome else {
+            return Err(Error::unexpected("open"));
+        };
+        let lock_state =
+            Arc::new(LockState::new(answered.session, handle, client.canonical(&self.path), instance));
+        client.shared.handles.open(&lock_state);
+        let names_cell = client.cells.has_others() || client.shared.view.lock().has_map;
+        Ok(Handle { client, lock_state, created, names_cell })
     }
 }
 
@@ -196,16 +223,26 @@ pub struct Handle {
     pub(super) client: Client,
     pub(super) lock_state: Arc<LockState>,
     created: bool,
+    /// Whether its sequencers name their cell. Those of a cell that knows no other keep their short form.
+    names_cell: bool,
 }
 
 impl Handle {
+    /// The path in the sequencers of this handle.
+    pub(super) fn lock_name(&self) -> String {
+        match self.names_cell {
+            true => in_cell(&self.client.shared.view.lock().cell, split_cell(self.path()).1),
+            false => self.path().to_owned(),
+        }
+    }
+
     /// Whether the node was created when the handle was opened.
     #[must_use]
     pub fn created(&self) -> bool {
         self.created
     }
 
-    /// The node's path, without the cell name.
+    /// The node's path. It has a cell name only if it was opened with that of another cell.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.lock_state.path
@@ -229,7 +266,7 @@ impl Handle {
         self.lock_state.session
     }
 
-    /// The client that opened the handle.
+    /// The client that opened the handle, with its session in the cell of the node.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
@@ -275,7 +312,10 @@ impl Handle {
     /// # Errors
     /// The errors common to all calls on a handle: see [`Handle::contents`].
     pub async fn stat(&self) -> Result<Stat, Error> {
-        stat(self.read_call(ReadVerb::Stat(v1::GetStat::default())).await?)
+        match self.read_call(ReadVerb::Stat(v1::GetStat::default())).await {
+            Err(error) if error.wrong_cell().is_some() => Box::pin(self.client.stat(self.path())).await,
+            outcome => stat(outcome?),
+        }
     }
 
     /// Returns the counter's value.
@@ -430,7 +470,14 @@ impl Handle {
     /// # Errors
     /// The errors of [`Handle::contents`].
     pub async fn set_sequencer(&self, sequencer: Option<&Sequencer>) -> Result<(), Error> {
-        let sequencer = sequencer.map(v1::Sequencer::from);
+        let mut sequencer = sequencer.map(v1::Sequencer::from);
+        // The handle's cell must not take a sequencer of the local cell for its own.
+        if let Some(v1::Sequencer { path, .. }) = &mut sequencer
+            && !Arc::ptr_eq(&self.client.shared, &self.client.cells.local)
+            && let (None | Some("local"), within) = split_cell(path)
+        {
+            *path = in_cell(&self.client.cells.local.view.lock().cell, within);
+        }
         let tie = v1::SetSequencer { handle: self.lock_state.handle, sequencer };
         done(self.call(Op::SetSequencer(tie)).await?)
     }

@@ -185,13 +185,13 @@ impl Handle {
     /// [`Error::LockNotHeld`]; the errors of [`Handle::contents`].
     pub async fn get_sequencer(&self) -> Result<Sequencer, Error> {
         match self.read_call(ReadVerb::Sequencer(v1::GetSequencer {})).await? {
-            Outcome::Sequencer(sequencer) => Ok(sequencer.into()),
+            Outcome::Sequencer(sequencer) => Ok(Sequencer { path: self.lock_name(), ..sequencer.into() }),
             _ => Err(Error::unexpected("get the sequencer")),
         }
     }
 
     fn held(&self, generation: u64, shared: bool) -> Sequencer {
-        let (path, instance) = (self.path().to_owned(), self.instance());
+        let (path, instance) = (self.lock_name(), self.instance());
         Sequencer { path, instance, generation, shared }
     }
 

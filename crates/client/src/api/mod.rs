@@ -4,6 +4,10 @@
 
 pub(crate) mod client;
 
+pub(crate) mod routing;
+
+mod routed_calls;
+
 pub(crate) mod builder;
 #[cfg(feature = "tls")]
 pub(crate) mod secure;
@@ -15,6 +19,8 @@ pub(crate) mod counter;
 pub(crate) mod files;
 pub(crate) mod traffic;
 pub(crate) mod status;
+
+mod mounts;
 
 pub(crate) mod admin;
 pub(crate) mod backup;

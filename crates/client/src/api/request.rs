@@ -48,7 +48,23 @@ impl Target<'_> {
         match self {
             Self::Client(client) => client.call(operation).await,
             Self::Handle(client, lock_state) => {
-                client.call_through(lock_state, on_handle(lock_state.handle, operation)).await
+                let listing =
+                    if let Operation::ReadDirectory(read) = &operation { Some(read.clone()) } else { None };
+                match (
+                    client.call_through(lock_state, on_handle(lock_state.handle, operation)).await,
+                    listing,
+                ) {
+                    // The handle is valid, but other cells have children of its directory.
+                    (Err(error), Some(read)) if error.wrong_cell().is_some() => {
+                        client
+                            .call(Operation::ReadDirectory(v1::ReadDirectory {
+                                path: lock_state.path.to_string(),
+                                ..read
+                            }))
+                            .await
+                    }
+                    (outcome, _) => outcome,
+                }
             }
         }
     }

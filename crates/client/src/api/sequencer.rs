@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::done;
 use super::client::Client;
+use crate::cell_map::split_cell;
 use crate::error::Error;
 use crate::node::canonical;
 
@@ -19,7 +20,7 @@ use crate::node::canonical;
 #[serde(into = "String", try_from = "String")]
 #[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Sequencer {
-    /// The path of the locked node.
+    /// The path of the locked node. It begins with `/ls/<cell>` if several cells are in use.
     pub path: String,
     /// The instance of the node. It is greater than that of every earlier node with the same name.
     pub instance: u64,
@@ -105,7 +106,8 @@ pub struct StaleSequencer {
 /// the lock until it sees a newer sequencer. [`Client::check_sequencer`] does detect that.
 #[derive(Debug)]
 pub struct SequencerCheck {
-    newest: HashMap<String, (Sequencer, u64)>,
+    /// For each lock also its last use, and the cell that its short name stands for.
+    newest: HashMap<String, (Sequencer, u64, Option<String>)>,
     /// The locks, in the order in which they were last used.
     by_use: BTreeMap<u64, String>,
     uses: u64,
@@ -136,11 +138,25 @@ impl SequencerCheck {
     }
 
     /// Sets the cell name, so that `/ls/<cell>/a` is treated as the same lock as `/a`. `/ls/local/a` is
-    /// always treated that way.
+    /// always treated that way. Default: the first cell that a sequencer of the lock names.
     #[must_use]
     pub fn of_cell(mut self, cell: impl Into<String>) -> Self {
         self.cell = cell.into();
         self
+    }
+
+    /// Sequencers of one lock may come with and without the name of its cell, and must be compared.
+    fn lock_of(&self, sequencer: &Sequencer) -> (String, Option<String>) {
+        let full = canonical(&sequencer.path, &self.cell);
+        let (named, short) = split_cell(&full);
+        let first = self.newest.get(short).and_then(|(.., cell)| cell.as_deref());
+        let is_other = |cell| {
+            !self.cell.is_empty() || self.newest.contains_key(&full) || first.is_some_and(|it| it != cell)
+        };
+        if named.is_some_and(is_other) {
+            return (full, None);
+        }
+        (short.to_owned(), named.or(first).map(str::to_owned))
     }
 
     /// Accepts a sequencer unless a newer one of the same lock is known, and remembers it.
@@ -149,9 +165,9 @@ impl SequencerCheck {
     /// [`StaleSequencer`] if a newer one is known.
     pub fn admit(&mut self, sequencer: &Sequencer) -> Result<(), StaleSequencer> {
         let age = |sequencer: &Sequencer| (sequencer.instance, sequencer.generation);
-        let lock = canonical(&sequencer.path, &self.cell);
+        let (lock, cell) = self.lock_of(sequencer);
         let before = self.newest.get(&lock);
-        if let Some((newest, used)) = before {
+        if let Some((newest, used, _)) = before {
             if age(sequencer) < age(newest) {
                 return Err(StaleSequencer { stale: sequencer.clone(), newest: newest.clone() });
             }
@@ -163,7 +179,7 @@ impl SequencerCheck {
         }
         self.uses += 1;
         self.by_use.insert(self.uses, lock.clone());
-        self.newest.insert(lock, (sequencer.clone(), self.uses));
+        self.newest.insert(lock, (sequencer.clone(), self.uses, cell));
         Ok(())
     }
 }
@@ -177,6 +193,17 @@ mod tests {
     }
 
     /// Guarantee L-4.
+    #[test]
+    fn a_lock_stays_fenced_when_its_sequencers_begin_to_name_their_cell() {
+        let mut check = SequencerCheck::default();
+        let texts =
+            ["/a#x5.1", "/ls/east/a#x5.2", "/a#x5.1", "/a#x5.3", "/ls/west/a#x1.1", "/ls/east/a#x5.2"];
+        assert_eq!(
+            texts.map(|text| check.admit(&sequencer(text)).is_ok()),
+            [true, true, false, true, true, false]
+        );
+    }
+
     #[test]
     fn a_sequencer_is_a_text() {
         for text in ["/shop/till#x12.3", "/a#s1.2#x7.8", "/#s18446744073709551615.0"] {

@@ -1,19 +1,19 @@
 //! Watches, which report what happens to nodes (guarantees E-1 to E-4).
 
+mod parts;
+
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
-use tokio::time::timeout;
 
+use self::parts::{Merger, Part};
 use super::client::Client;
 use crate::error::Error;
 use crate::session::inbox::{Inbox, WatchCheckpoint};
-use crate::session::queue::TaskRequest;
 use crate::session::watch_events::{EventKind, WatchEvent};
 use crate::session::watches::Interest;
 
@@ -42,7 +42,8 @@ impl WatchRequest {
         self
     }
 
-    /// Reports all events after this revision. Default: all events from now on.
+    /// Reports all events after this revision. Default: all events from now on. Each cell has its own revisions, so a
+    /// watch that spans several cells begins with a gap instead.
     pub fn after_revision(mut self, revision: u64) -> Self {
         self.interest.after = Some(revision);
         self
@@ -55,23 +56,43 @@ impl WatchRequest {
     }
 
     async fn begin(self) -> Result<Watch, Error> {
-        let Self { client, interest, buffer } = self;
-        let inbox = Arc::new(Inbox::new(buffer));
-        let path = interest.path.clone();
-        let number = client.shared.queue.next_watch();
-        client.shared.queue.request(TaskRequest::Watch { number, interest, inbox: inbox.clone() })?;
-        let mut watch = Watch { client, number, inbox, begun_at: 0 };
-        let allowed = watch.client.deadline();
-        let begun = std::future::poll_fn(|context| watch.inbox.poll_begun(context));
-        let begun = watch.client.runtime().run(async { timeout(allowed, begun).await }).await;
-        watch.begun_at = begun.unwrap_or_else(|_| Err(late(&path, allowed)))?;
-        Ok(watch)
+        let until = self.client.until();
+        if !self.client.cells.has_others() {
+            match Part::begin(self.client.clone(), self.interest.clone(), self.buffer, self.client.deadline())
+                .await
+            {
+                Ok(part) => {
+                    let (inbox, begun_at) = (part.inbox.clone(), part.begun_at);
+                    return Ok(Watch {
+                        source: Source::Local { request: self, _part: part },
+                        inbox,
+                        begun_at,
+                    });
+                }
+                Err(error) if error.wrong_cell().is_none() => return Err(error),
+                Err(_) => {}
+            }
+        }
+        let parts = Box::pin(self.begin_parts(until)).await?;
+        let (inbox, begun_at) = (Arc::new(Inbox::new(self.buffer)), parts[0].begun_at);
+        if parts.len() > 1 && self.interest.after.is_some() {
+            inbox.gap(begun_at);
+        }
+        Ok(Watch { source: Source::Merged { _task: self.merge(parts, inbox.clone()) }, inbox, begun_at })
     }
 }
 
-fn late(path: &str, allowed: Duration) -> Error {
-    let message = format!("the watch of {path} did not start within {} s", allowed.as_secs_f64());
-    Error::DeadlineExceeded { message, may_have_been_done: false }
+/// What fills the inbox of a watch.
+#[derive(Debug)]
+enum Source {
+    /// The session itself, for as long as no other cell is involved.
+    Local {
+        request: WatchRequest,
+        _part: Part,
+    },
+    Merged {
+        _task: Merger,
+    },
 }
 
 impl IntoFuture for WatchRequest {
@@ -87,11 +108,12 @@ impl IntoFuture for WatchRequest {
 /// across lost connections, leader changes and expired sessions. A session with a watch is never ended as
 /// idle. Dropping the watch cancels it.
 ///
+/// The events of different cells have no common order. A change of the mounts is reported as a gap.
+///
 /// It is a [`Stream`] that ends only with an error, and then returns this error each time.
 #[derive(Debug)]
 pub struct Watch {
-    client: Client,
-    number: u64,
+    source: Source,
     inbox: Arc<Inbox>,
     begun_at: u64,
 }
@@ -108,7 +130,7 @@ impl Watch {
     /// # Errors
     /// The error that ended the watch: [`Error::PermissionDenied`], [`Error::TooMany`] or [`Error::Closed`].
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
-        let next = std::future::poll_fn(|context| self.inbox.poll(context)).await;
+        let next = std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await;
         next.unwrap_or_else(|| Err(Error::closed(false)))
     }
 
@@ -137,15 +159,17 @@ impl Watch {
 impl Stream for Watch {
     type Item = Result<WatchEvent, Error>;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.inbox.poll(context)
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // This fails only if the client is closed, which has ended the watch.
-        let _ = self.client.shared.queue.request(TaskRequest::Unwatch { number: self.number });
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match (self.inbox.poll(context), &self.source) {
+            (Poll::Ready(Some(Err(error))), Source::Local { request, .. })
+                if error.wrong_cell().is_some() =>
+            {
+                self.inbox.reopen();
+                self.source = Source::Merged { _task: request.clone().merge(Vec::new(), self.inbox.clone()) };
+                self.inbox.poll(context)
+            }
+            (polled, _) => polled,
+        }
     }
 }
 

@@ -81,6 +81,12 @@ impl Inbox {
         self.change(|inner| inner.ended = Some(error));
     }
 
+    /// The watch goes on in other cells, although its first cell has ended it.
+    pub(crate) fn reopen(&self) {
+        self.inner.lock().ended = None;
+        self.interrupted();
+    }
+
     /// How many events wait.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {

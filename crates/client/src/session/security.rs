@@ -19,6 +19,15 @@ pub(crate) struct Security {
 }
 
 impl Security {
+    /// What `https://` alone asks for.
+    pub(crate) fn with_system_roots() -> Self {
+        Self {
+            is_on: true,
+            #[cfg(feature = "tls")]
+            settings: ConnectSettings::default(),
+        }
+    }
+
     /// The transport that makes the connections of `transport` secure, if that is wanted.
     #[cfg(feature = "tls")]
     pub(crate) async fn secure(&self, transport: Arc<dyn Transport>) -> Result<Arc<dyn Transport>, Error> {

@@ -40,6 +40,8 @@ pub(crate) struct Settings {
     pub(crate) grace: Duration,
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
+    /// Whether the transport encrypts.
+    pub(crate) is_secure: bool,
     /// The connections of the sessions that have these settings.
     pub(crate) pool: Arc<Pool>,
     pub(crate) leader_lookups: Arc<LeaderLookups>,

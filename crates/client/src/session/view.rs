@@ -8,6 +8,8 @@ use tonic::transport::Channel;
 pub(crate) struct SessionView {
     pub(crate) session: u64,
     pub(crate) cell: String,
+    /// Whether the cell has announced that it knows other cells.
+    pub(crate) has_map: bool,
     pub(crate) replica: u64,
     pub(crate) address: String,
     pub(crate) lease_until: Option<Instant>,

@@ -34,7 +34,7 @@ impl Taking {
     /// Takes the item. False: the lock was lost before. If the caller does not learn that it has the item, the item
     /// is put back.
     pub(super) async fn finish(self) -> Result<bool, Error> {
-        let unfinished = self.client.shared.unfinished.clone().read_owned().await;
+        let unfinished = self.client.cells.local.unfinished.clone().read_owned().await;
         let (result, taken) = oneshot::channel();
         let (keep, kept) = oneshot::channel();
         self.client.runtime().clone().spawn(async move {

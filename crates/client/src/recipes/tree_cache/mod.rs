@@ -61,6 +61,7 @@ pub struct TreeCacheRequest {
 #[derive(Clone)]
 #[must_use = "dropping it ends the copy"]
 pub struct TreeCache {
+    root: Arc<str>,
     client: Client,
     shared: Arc<Shared>,
     _task: Arc<Task>,
@@ -158,10 +159,11 @@ impl TreeCacheRequest {
             requested: watch::Sender::new(0),
             completed: watch::Sender::new((0, None)),
         });
-        let root = client.canonical(&path).into();
-        let updater = Updater::begin(client.clone(), root, limits, list_every, shared.clone()).await?;
+        let root: Arc<str> = client.canonical(&path).into();
+        let updater =
+            Updater::begin(client.clone(), root.clone(), limits, list_every, shared.clone()).await?;
         let task = Task { running: client.runtime().spawn(updater.run()), shared: shared.clone() };
-        Ok(TreeCache { client, shared, _task: Arc::new(task) })
+        Ok(TreeCache { root, client, shared, _task: Arc::new(task) })
     }
 }
 
@@ -192,7 +194,7 @@ impl TreeCache {
             }
             _ => {}
         }
-        match self.client.session() {
+        match self.client.known_session_for(&self.root).session() {
             None => return TreeState::SessionLost,
             Some(session) if !session.connected || session.state == SessionState::Jeopardy => {
                 return TreeState::Disconnected;

@@ -253,6 +253,7 @@ impl Session {
         *self.view.lock() = SessionView {
             session: opened.session,
             cell: opened.cell,
+            has_map: false,
             replica: opened.replica,
             address: link.address.clone(),
             lease_until: self.lease.until(),

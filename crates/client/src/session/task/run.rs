@@ -160,6 +160,9 @@ impl Session {
         }
         self.learn_members(&reply.members);
         reply.cache.into_iter().for_each(|reply| self.cache.replied(reply, now));
+        if reply.watches.iter().any(|state| state.number == 0) {
+            self.view.lock().has_map = true;
+        }
         self.calls.answered(reply.answers, now, &mut self.budget, &mut self.random);
         self.handle_states(reply.handles, reply.all_handles, now);
         self.watches.replied(reply.events, reply.watches, reply.revision, now);

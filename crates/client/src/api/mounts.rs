@@ -1,0 +1,320 @@
+//! Changes the list of cells, and adds and removes mounts (guarantee M-2).
+//!
+//! A mount changes in two rounds. The first closes it in all its cells, and only the second gives paths to new owners.
+//! A change reads all maps before it writes one, and each write is a compare-and-swap. So a change that completes its
+//! first round makes all outstanding writes of earlier ones fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_wire::v1;
+use bramah_wire::v1::operation::Operation;
+use bramah_wire::v1::outcome::Outcome;
+
+use super::builder::IntoAddresses;
+use super::client::cells::{LOCAL, unavailable, unknown_cell};
+use super::client::{Client, Shared};
+use super::files::{stat, written};
+use crate::cell_map::{CellMap, KnownCell, MAP_PATH, Mount, MountState, in_cell};
+use crate::error::Error;
+use crate::node::AclNames;
+use crate::session::security::split_scheme;
+use crate::session::settings::invalid;
+
+/// A cell whose map is being changed.
+struct Party {
+    session: Arc<Shared>,
+    allowed: Duration,
+    /// As it was read, but with the generation of the last write.
+    before: CellMap,
+    /// What is written next.
+    map: CellMap,
+}
+
+impl Party {
+    async fn call(&self, operation: Operation) -> Result<Outcome, Error> {
+        let answer = self.session.queue.call(operation, self.allowed, None).await;
+        Ok(answer.map_err(|error| error.of_cell(&self.map.name))?.outcome)
+    }
+
+    async fn write_if(&self, generation: u64) -> Result<u64, Error> {
+        let (path, contents) = (MAP_PATH.into(), self.map.text().into());
+        let set = v1::SetContents { path, contents, if_generation: Some(generation), parents: false };
+        Ok(written(self.call(Operation::SetContents(set)).await?)?.generation)
+    }
+
+    async fn dry_run(&self) -> Result<(), Error> {
+        match self.write_if(u64::MAX).await {
+            Ok(_) | Err(Error::GenerationMismatch { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn write(&mut self) -> Result<(), Error> {
+        self.before.generation =
+            self.write_if(self.before.generation).await.map_err(|error| match error {
+                Error::GenerationMismatch { .. } => unavailable(format!(
+                    "another command has changed the map of the cell {}: try again",
+                    self.map.name
+                )),
+                error => error,
+            })?;
+        Ok(())
+    }
+
+    fn state_of(&self, Mount { path, home, cells, .. }: &Mount) -> Option<MountState> {
+        self.map
+            .mounts
+            .iter()
+            .find(|it| (&it.path, &it.home, &it.cells) == (path, home, cells))
+            .map(|it| it.state)
+    }
+
+    /// Replaces the record of a mount, or what an earlier one of its home has left. The cell refuses other overlaps.
+    fn record(&mut self, mount: &Mount, state: Option<MountState>) {
+        self.map.mounts.retain(|it| (&it.path, &it.home) != (&mount.path, &mount.home));
+        self.map.mounts.extend(state.map(|state| Mount { state, ..mount.clone() }));
+    }
+
+    fn introduce(&mut self, cell: &KnownCell) -> Result<(), Error> {
+        match self.map.cell(&cell.name) {
+            Some(known) if known.history != cell.history => {
+                let (here, name) = (&self.map.name, &cell.name);
+                return invalid(format!(
+                    "{here} knows another cell named {name}: repeat `bramah cell add {name}` there"
+                ));
+            }
+            None if cell.name != self.map.name => self.map.cells.push(cell.clone()),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// Returns the list of cells and the mounts of the cell to which this client connected.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] if the replica is too old.
+    pub async fn cell_map(&self) -> Result<CellMap, Error> {
+        self.refresh_map(LOCAL, self.until()).await.map(Arc::unwrap_or_clone)
+    }
+
+    /// Adds a running cell to the list, so that `/ls/<name>/…` reaches it, or updates its addresses and identity.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] unless the client may change the ACL of `/`; [`Error::InvalidArgument`] if the cell
+    /// at these addresses has another name; [`Error::Unavailable`].
+    pub async fn add_cell(
+        &self,
+        name: impl Into<String>,
+        addresses: impl IntoAddresses,
+    ) -> Result<(), Error> {
+        let (name, addresses) = (name.into(), addresses.into_addresses());
+        if addresses.is_empty() {
+            return invalid("no address was given: give the HOST:PORT of the cell's replicas".into());
+        }
+        let (session, map) = self.runtime().run(self.connect_to(&name, &addresses, self.until())).await?;
+        session.queue.close();
+        self.runtime().run(session.ended()).await;
+        if map.history == 0 {
+            return Err(unavailable(format!(
+                "the cell {name} does not work at version 5 yet: upgrade its replicas"
+            )));
+        }
+        let mut local = self.party(LOCAL).await?;
+        local.map.cells.retain(|cell| cell.name != name);
+        local.map.cells.push(entry(&map, &addresses, &session));
+        local.map.cells.sort_by(|one, other| one.name.cmp(&other.name));
+        local.write().await?;
+        self.cell_map().await.map(drop).map_err(unfinished)
+    }
+
+    /// Removes a cell from the list.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`]; [`Error::InvalidArgument`] if it is still in use; [`Error::PermissionDenied`].
+    pub async fn remove_cell(&self, name: &str) -> Result<(), Error> {
+        let mut local = self.party(LOCAL).await?;
+        local.map.cell(name).ok_or_else(|| Error::NotFound { message: unknown_cell(name) })?;
+        local.map.cells.retain(|cell| cell.name != name);
+        local.write().await?;
+        self.cell_map().await.map(drop).map_err(unfinished)
+    }
+
+    /// Gives a directory to another cell, or spreads its children over several cells, which may include this one. The
+    /// directory must be empty or absent in all of them. Repeating the call is safe, and finishes an interrupted one.
+    /// The client's deadline applies to each step.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] if the directory is in use or overlaps a mount, or a cell is unknown;
+    /// [`Error::PermissionDenied`] unless the client may change the ACL of `/` in all cells; [`Error::Unavailable`].
+    pub async fn mount(
+        &self,
+        path: impl AsRef<str>,
+        cells: impl IntoIterator<Item: AsRef<str>>,
+    ) -> Result<(), Error> {
+        let cells: Vec<String> = cells.into_iter().map(|cell| cell.as_ref().to_owned()).collect();
+        let (path, local) = (self.canonical(path.as_ref()), self.party(LOCAL).await?);
+        if cells.is_empty() || path.contains(char::is_control) {
+            return invalid("a mount needs a path without control characters, and at least one cell".into());
+        }
+        let home = local.map.name.clone();
+        let cells = cells.into_iter().map(|cell| if cell == LOCAL { home.clone() } else { cell }).collect();
+        let mount = Mount { path, home, cells, state: MountState::Closed };
+        let is_other =
+            |it: &&Mount| it.path == mount.path && it.home == mount.home && it.cells != mount.cells;
+        if let Some(Mount { path, cells, .. }) = local.map.mounts.iter().find(is_other) {
+            return invalid(format!(
+                "{path} is already mounted on {}: remove that mount first",
+                cells.join(", ")
+            ));
+        }
+        let mut parties = self.parties(local, &mount).await?;
+        for party in parties.iter_mut().filter(|party| party.state_of(&mount) != Some(MountState::Active)) {
+            party.record(&mount, Some(MountState::Closed));
+        }
+        first_round(&mut parties).await?;
+        if let Err(error) = prepare_directories(&parties, &mount).await {
+            return Err(undo(&mut parties, error).await);
+        }
+        for party in parties.iter_mut().rev() {
+            party.record(&mount, Some(MountState::Active));
+            party.write().await.map_err(unfinished)?;
+        }
+        Ok(())
+    }
+
+    /// Takes back a directory that was mounted in this cell, and is empty. Repeating the call is safe, and finishes an
+    /// interrupted one. It also cancels an interrupted [`Client::mount`].
+    ///
+    /// # Errors
+    /// The errors of [`Client::mount`].
+    pub async fn unmount(&self, path: impl AsRef<str>) -> Result<(), Error> {
+        let (path, local) = (self.canonical(path.as_ref()), self.party(LOCAL).await?);
+        let Some(mount) = local.map.mounts.iter().find(|mount| mount.path == path).cloned() else {
+            return Ok(());
+        };
+        if mount.home != local.map.name {
+            return invalid(format!("{path} was mounted in the cell {}: remove it there", mount.home));
+        }
+        let mut parties = self.parties(local, &mount).await?;
+        // A cell that an unfinished mount never reached keeps its own directory.
+        let was_active =
+            |party: &&mut Party| party.state_of(&mount).unwrap_or(mount.state) == MountState::Active;
+        parties
+            .iter_mut()
+            .filter(was_active)
+            .for_each(|party| party.record(&mount, Some(MountState::Closed)));
+        first_round(&mut parties).await?;
+        // The home comes last, because a repetition finds the cells by its record.
+        for party in parties.iter_mut().rev().filter(|party| party.state_of(&mount).is_some()) {
+            party.record(&mount, (party.map.name != mount.home).then_some(MountState::Removed));
+            party.write().await.map_err(unfinished)?;
+        }
+        Ok(())
+    }
+
+    /// Frees the path of a [removed](MountState::Removed) mount for this cell's own use. Restart all clients that have
+    /// used the mount first: they would take this cell's nodes and locks for those of the mount.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`]; [`Error::PermissionDenied`].
+    pub async fn forget_mount(&self, path: impl AsRef<str>) -> Result<(), Error> {
+        let (path, mut local) = (self.canonical(path.as_ref()), self.party(LOCAL).await?);
+        local.map.mounts.retain(|mount| mount.path != path || mount.state != MountState::Removed);
+        if local.map == local.before {
+            return Err(Error::NotFound {
+                message: format!("the cell {} has no removed mount {path}", local.map.name),
+            });
+        }
+        local.write().await?;
+        self.cell_map().await.map(drop).map_err(unfinished)
+    }
+
+    async fn party(&self, cell: &str) -> Result<Party, Error> {
+        let map = Arc::unwrap_or_clone(self.refresh_map(cell, self.until()).await?);
+        let session = self.session_in(cell, self.until()).await?;
+        Ok(Party { session, allowed: self.deadline(), before: map.clone(), map })
+    }
+
+    /// The home and then the other cells of a mount, each with the others in its list.
+    async fn parties(&self, home: Party, mount: &Mount) -> Result<Vec<Party>, Error> {
+        let members = self.with_session(home.session.clone()).status().await?.members;
+        let addresses = members.into_iter().map(|member| member.client_address);
+        let addresses: Vec<_> = addresses.filter(|address| !address.is_empty()).collect();
+        // A proxy hides the members.
+        let addresses = if addresses.is_empty() { &home.session.settings.addresses } else { &addresses };
+        let mut entries = vec![entry(&home.map, addresses, &home.session)];
+        let mut parties = vec![home];
+        for cell in mount.cells.iter().filter(|cell| **cell != mount.home) {
+            let Some(known) = parties[0].map.cell(cell) else { return invalid(unknown_cell(cell)) };
+            entries.push(known.clone());
+            parties.push(self.party(cell).await?);
+        }
+        for party in &mut parties {
+            entries.iter().try_for_each(|cell| party.introduce(cell))?;
+        }
+        Ok(parties)
+    }
+}
+
+fn entry(map: &CellMap, addresses: &[String], session: &Shared) -> KnownCell {
+    let scheme = if session.settings.is_secure { "https://" } else { "" };
+    let addresses = addresses.iter().map(|address| [scheme, split_scheme(address).0].concat()).collect();
+    KnownCell { name: map.name.clone(), history: map.history, addresses }
+}
+
+/// Also writes the maps that stay the same, which stops earlier commands.
+async fn first_round(parties: &mut [Party]) -> Result<(), Error> {
+    for party in &*parties {
+        party.dry_run().await?;
+    }
+    for index in 0..parties.len() {
+        if let Err(error) = parties[index].write().await {
+            return Err(undo(&mut parties[..index], error).await);
+        }
+    }
+    Ok(())
+}
+
+/// Creates the directory in each cell, with the ACL names that it has at home, which its children inherit.
+async fn prepare_directories(parties: &[Party], mount: &Mount) -> Result<(), Error> {
+    let is_closed = |party: &&Party| party.state_of(mount) == Some(MountState::Closed);
+    for party in parties.iter().filter(is_closed) {
+        party
+            .call(Operation::CreateDirectory(v1::CreateDirectory { path: mount.path.clone(), parents: true }))
+            .await?;
+    }
+    let names = stat(
+        parties[0].call(Operation::GetStat(v1::GetStat { path: in_cell("_part", &mount.path) })).await?,
+    )?
+    .acl;
+    for party in &parties[1..] {
+        if is_closed(&party) && names != AclNames::default() {
+            let set = v1::SetAcl {
+                path: mount.path.clone(),
+                names: Some(names.clone().into()),
+                if_generation: None,
+            };
+            party.call(Operation::SetAcl(set)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Takes back the first round after an error. The home comes last, so that its record outlives the others.
+async fn undo(parties: &mut [Party], error: Error) -> Error {
+    for party in parties.iter_mut().rev() {
+        party.map = party.before.clone();
+        if error.may_have_been_done() || party.write().await.is_err() {
+            return unfinished(error);
+        }
+    }
+    error
+}
+
+fn unfinished(error: Error) -> Error {
+    let message = format!("{error}; the change may be unfinished, so repeat it");
+    Error::Unavailable { message, may_have_been_done: true, retry_after: Duration::ZERO }
+}
