@@ -60,6 +60,8 @@ tests:
         values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="other_cell"}'
         values: '1+0x60'
+      - series: 'bramah_mounts{job="bramah", instance="a", state="closed"}'
+        values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="panic"}'
         values: '1+0x60'
       - series: 'bramah_backup_interval_seconds{job="bramah", instance="a"}'
@@ -103,6 +105,8 @@ tests:
           - labels: '{alertname="BramahBackupTooOld"}'
             value: 1
           - labels: '{alertname="BramahArchiveBehind"}'
+            value: 1
+          - labels: '{alertname="BramahMountUnfinished"}'
             value: 1
           - labels: '{alertname="BramahTwoCells"}'
             value: 1

@@ -179,6 +179,24 @@ groups:
           summary: "{{ $labels.instance }} is in contact with another cell of the same name"
           runbook: docs/monitoring.md#bramahtwocells
 
+      - alert: BramahMountUnfinished
+        expr: bramah_mounts{state="closed"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a mount that was only partly added or removed"
+          runbook: docs/monitoring.md#bramahmountunfinished
+
+      - alert: BramahMountUnfinished
+        expr: bramah_mounts{state="closed"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a mount that was only partly added or removed"
+          runbook: docs/monitoring.md#bramahmountunfinished
+
       - alert: BramahTaskPanicked
         expr: bramah_warnings{about="panic"} > 0
         labels:

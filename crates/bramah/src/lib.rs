@@ -67,6 +67,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Service(args) => block_on(command::service::run(&shared, args)),
         Command::Run(args) => block_on(command::run_service::run(&shared, args)),
         Command::Session(args) => block_on(command::session::run(&shared, args)),
+        Command::Cell(args) => block_on(command::cells::cell(&shared, args)),
+        Command::Mount(args) => block_on(command::cells::mount(&shared, args)),
         Command::Tied(args) => command::tied::run(&args),
         Command::Supervise(args) => block_on(command::job::supervise(&args)),
         Command::Listen(args) => block_on(command::job::listen(&args)),

@@ -236,8 +236,12 @@ impl State {
         if let Some(conditions) = conditions {
             self.check_conditions(conditions, &command, caller)?;
         }
+        self.check_ownership(&command, caller.session().ok())?;
         match command {
             Command::Txn(command) => command.apply(self, caller, events),
+            Command::SetContents(set) if set.path.as_str() == crate::MAP_PATH => {
+                self.write_map(set, &caller.principal, events)
+            }
             command => self.carry_out(command, caller, events),
         }
     }

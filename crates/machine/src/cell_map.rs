@@ -96,7 +96,8 @@ impl Mount {
         *path == self.path || path.is_below(&self.path)
     }
 
-    pub(crate) fn overlaps(&self, path: &Path) -> bool {
+    /// Whether the path is in the mount, or above it.
+    pub fn overlaps(&self, path: &Path) -> bool {
         self.contains(path) || self.path.is_below(path)
     }
 
@@ -169,7 +170,8 @@ impl CellMap {
                 self.add_cell(KnownCell { name: name.to_owned(), history, addresses: list(addresses) })
             }
             (false, &["mount", state, home, cells, path]) => {
-                let state = MountState::ALL.into_iter().find(|it| it.name() == state).ok_or_else(malformed)?;
+                let state =
+                    MountState::ALL.into_iter().find(|it| it.name() == state).ok_or_else(malformed)?;
                 let path = Path::parse(path).map_err(|error| error.to_string())?;
                 let mount = Mount { path, home: home.to_owned(), cells: list(cells), state };
                 self.check_place(&mount)?;
@@ -221,7 +223,9 @@ impl CellMap {
     fn check_cells(&self, Mount { path, home, cells, state }: &Mount) -> Result<(), String> {
         let is_distinct = || cells.iter().enumerate().all(|(index, cell)| !cells[..index].contains(cell));
         if cells.len() > MAX_CELLS_PER_MOUNT || !is_distinct() || cells.iter().all(|cell| cell == home) {
-            return Err(format!("a mount needs 1 to {MAX_CELLS_PER_MOUNT} different cells, and not only its home"));
+            return Err(format!(
+                "a mount needs 1 to {MAX_CELLS_PER_MOUNT} different cells, and not only its home"
+            ));
         }
         cells.iter().try_for_each(|cell| check_name(cell))?;
         let is_live = *state != MountState::Removed;

@@ -128,7 +128,8 @@ impl State {
     /// look-up for each directory finds them all.
     fn every_child_is_counted(&self) -> Check {
         let mut counted = 0;
-        let mut children = self.tree.nodes.keys().filter(|path| !path.is_root() && !path.is_internal()).peekable();
+        let mut children =
+            self.tree.nodes.keys().filter(|path| !path.is_root() && !path.is_internal()).peekable();
         while let Some(first) = children.next() {
             let Some(directory) = first.parent() else { continue };
             let mut found = 1;

@@ -33,10 +33,16 @@ mod lock;
 mod declarations;
 pub mod keyspace;
 mod history;
+
+mod cell_map;
 mod state;
 mod caller;
 mod command;
+mod ownership;
+
 mod permissions;
+
+mod map_change;
 pub mod caching;
 mod conditions;
 mod capacity;
@@ -56,6 +62,7 @@ pub use batch::{
     Batch, BatchBuilder, BatchError, LogEntry, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES,
     append_to_run, check_requests, decode_outcomes, decode_requests, encode_outcomes, max_batch_bytes,
 };
+pub use cell_map::{CellMap, KnownCell, MAP_PATH, Mount, MountState, WRONG_CELL};
 pub use command::{
     Acquire, CancelAcquire, CloseHandles, Command, Comparison, ConfirmAnswers, CreateDirectory, Creation,
     DeclareCache, Delete, DeleteTree, EndSession, ExpireSession, Guard, Increment, MAX_CONTENTS_BYTES,
@@ -81,6 +88,7 @@ pub use limits::{
 pub use lock::{Lock, MAX_WAITERS, Waiter};
 pub use node::{File, Kind, Node};
 pub use outcome::{Answer, Outcome, QuotaKind, RangeLimit, Refusal};
+pub use ownership::Extent;
 pub use path::{InvalidPath, MAX_COMPONENT_BYTES, MAX_DEPTH, MAX_PATH_BYTES, Path};
 #[allow(deprecated, reason = "existing programs use it")]
 pub use permissions::Verdicts;

@@ -6,15 +6,20 @@ use std::sync::Arc;
 use crate::cell_map::{CellMap, MAP_PATH, Mount, MountState};
 use crate::node::NewNode;
 use crate::{
-    Answer, Change, Command, Event, HISTORY_VERSION, Kind, MAX_CONTENTS_BYTES, Node, Outcome, Path, Principal, Refusal,
-    SetContents, State,
+    Answer, Change, Command, Event, HISTORY_VERSION, Kind, MAX_CONTENTS_BYTES, Node, Outcome, Path,
+    Principal, Refusal, SetContents, State,
 };
 
 impl CellMap {
     /// The command that replaces the map, if it has this generation. It needs [`HISTORY_VERSION`].
     pub fn write(text: bytes::Bytes, generation: u64) -> Command {
         let path = Path::internal(MAP_PATH);
-        Command::SetContents(SetContents { path, contents: text, if_generation: Some(generation), parents: false })
+        Command::SetContents(SetContents {
+            path,
+            contents: text,
+            if_generation: Some(generation),
+            parents: false,
+        })
     }
 }
 
@@ -37,7 +42,12 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn write_map(&mut self, set: SetContents, principal: &Principal, events: &mut Vec<Event>) -> Outcome {
+    pub(crate) fn write_map(
+        &mut self,
+        set: SetContents,
+        principal: &Principal,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         self.permissions_of_command(principal).permit_administration()?;
         if self.version < HISTORY_VERSION || set.contents.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::invalid("a map needs version 5 of the cell, and has at most 256 KiB"));
@@ -76,7 +86,8 @@ impl State {
                 (before, after) if before == after => {}
                 (Some(MountState::Closed), Some(MountState::Active)) => drop(self.tree.directory_node(path)?),
                 (Some(MountState::Closed | MountState::Removed), None) => {}
-                (_, Some(MountState::Closed)) | (None | Some(MountState::Closed), Some(MountState::Removed)) => {
+                (_, Some(MountState::Closed))
+                | (None | Some(MountState::Closed), Some(MountState::Removed)) => {
                     self.check_vacant(path)?;
                 }
                 _ => return Err(Refusal::invalid(format!("the mount {path} must be closed first"))),
@@ -92,7 +103,9 @@ impl State {
         let mut delays = self.locks.orphaned_delays.by_path.iter();
         let is_delayed = delays.any(|(at, end)| *end > self.time_ms && (at == path || at.is_below(path)));
         match self.node(path).map(|node| (&node.kind, node.ephemeral)) {
-            None | Some((Kind::Directory { children: 0 }, None)) if is_delayed || self.lock(path).is_some() => {
+            None | Some((Kind::Directory { children: 0 }, None))
+                if is_delayed || self.lock(path).is_some() =>
+            {
                 refuse("it has a lock that is held or in its lock-delay")
             }
             None | Some((Kind::Directory { children: 0 }, None)) => Ok(()),

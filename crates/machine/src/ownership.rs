@@ -46,7 +46,8 @@ impl State {
             return Err(wrong_cell(format!("the mounts at {} have changed", path.abridged())));
         }
         let Some(mount) = map.mount_at(path) else {
-            let below = map.live_mounts().find(|mount| extent == Extent::Subtree && mount.path.is_below(path));
+            let below =
+                map.live_mounts().find(|mount| extent == Extent::Subtree && mount.path.is_below(path));
             return below.map_or(Ok(()), |mount| Err(spread(mount)));
         };
         let is_top = mount.path == *path && mount.state != MountState::Removed;
@@ -72,7 +73,11 @@ impl State {
     }
 
     /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
-    pub(crate) fn check_ownership(&self, command: &Command, session: Option<SessionId>) -> Result<(), Refusal> {
+    pub(crate) fn check_ownership(
+        &self,
+        command: &Command,
+        session: Option<SessionId>,
+    ) -> Result<(), Refusal> {
         if self.owns_everything() {
             return Ok(());
         }
@@ -95,8 +100,12 @@ impl State {
                 self.check_use(&open.path, if changes { Use::Change } else { Use::Read })
             }
             Command::Acquire(acquire) => through(acquire.handle, Use::Change),
-            Command::OnHandle(OnHandle { handle, verb: Verb::Delete { .. } }) => through(*handle, Use::Delete),
-            Command::OnHandle(OnHandle { handle, verb: Verb::SetAcl { .. } }) => through(*handle, Use::SetAcl),
+            Command::OnHandle(OnHandle { handle, verb: Verb::Delete { .. } }) => {
+                through(*handle, Use::Delete)
+            }
+            Command::OnHandle(OnHandle { handle, verb: Verb::SetAcl { .. } }) => {
+                through(*handle, Use::SetAcl)
+            }
             Command::OnHandle(OnHandle { handle, .. }) => through(*handle, Use::Change),
             Command::Txn(txn) => self.check_txn_ownership(txn),
             Command::OpenSession(_)
@@ -134,12 +143,15 @@ impl State {
         if planted::is(Bug::ForeignPathAccepted) {
             return Ok(());
         }
-        let is_hit = |mount: &&Mount| mount.path == *path || (usage == Use::Delete && mount.path.is_below(path));
+        let is_hit =
+            |mount: &&Mount| mount.path == *path || (usage == Use::Delete && mount.path.is_below(path));
         let mount = (usage != Use::Change).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
         let Some(mount) = mount else { return self.check_owned(path, Extent::Node) };
         let (top, is_spread) = (mount.path.abridged(), mount.cells.len() > 1);
         match usage {
-            Use::Delete => Err(Refusal::invalid(format!("{top} is a mount; remove the mount before you delete it"))),
+            Use::Delete => {
+                Err(Refusal::invalid(format!("{top} is a mount; remove the mount before you delete it")))
+            }
             // This is how each cell's directory is prepared.
             Use::CreateDirectory | Use::SetAcl if mount.state == MountState::Closed => Ok(()),
             // New children in the other cells would still inherit the old names.
@@ -154,9 +166,11 @@ impl State {
 
 fn uses(txn: &Txn) -> impl Iterator<Item = (&Path, Use)> {
     let guards = txn.guards.iter().filter_map(|guard| match guard {
-        Guard::Exists(path) | Guard::Absent(path) | Guard::Generation(path, _) | Guard::Counter(path, ..) => Some((path, Use::Read)),
-// It names a lock of this cell, and is false if that has moved.
-Guard::Held(_) => None,
+        Guard::Exists(path) | Guard::Absent(path) | Guard::Generation(path, _) | Guard::Counter(path, ..) => {
+            Some((path, Use::Read))
+        }
+        // It names a lock of this cell, and is false if that has moved.
+        Guard::Held(_) => None,
     });
     guards.chain(txn.then.iter().chain(&txn.otherwise).map(|operation| match operation {
         TxnOperation::SetContents(set) => (&set.path, Use::Change),

@@ -165,13 +165,17 @@ impl Path {
     }
 
     /// The name of an [internal](Path::is_internal) file.
-pub(crate) fn internal(text: &str) -> Path { Path { text: Arc::from(text), name_at: name_start(text) } }
+    pub(crate) fn internal(text: &str) -> Path {
+        Path { text: Arc::from(text), name_at: name_start(text) }
+    }
 
-/// Whether this names one of the cell's own records. They are files below `/ls`, which no client can create. They have no
-/// directory, cause no events, and count towards no quota.
-pub fn is_internal(&self) -> bool { self.text.starts_with("/ls/") }
+    /// Whether this names one of the cell's own records. They are files below `/ls`, which no client can create. They have no
+    /// directory, cause no events, and count towards no quota.
+    pub fn is_internal(&self) -> bool {
+        self.text.starts_with("/ls/")
+    }
 
-/// The complete name.
+    /// The complete name.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -393,8 +397,9 @@ impl Visitor<'_> for PathVisitor {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Path, E> {
         match Path::parse(text) {
-Err(InvalidPath::Reserved { .. }) if text != "/ls" => Ok(Path::internal(text)),
-parsed => parsed.map_err(E::custom), }
+            Err(InvalidPath::Reserved { .. }) if text != "/ls" => Ok(Path::internal(text)),
+            parsed => parsed.map_err(E::custom),
+        }
     }
 }
 

@@ -115,8 +115,8 @@ pub enum Bug {
     LossyLeaderStays,
     /// The vote of one follower confirms its read, although the two are no majority.
     MinorityConfirmsRead,
-/// A cell executes commands on paths that a mount gives to another cell.
-ForeignPathAccepted,
+    /// A cell executes commands on paths that a mount gives to another cell.
+    ForeignPathAccepted,
 }
 
 /// All bugs with their names on the command line.
@@ -174,7 +174,8 @@ pub const ALL: [(Bug, &str); 55] = [
     (Bug::VoteWaitsForLookup, "vote-waits-for-lookup"),
     (Bug::StrangerKept, "stranger-kept"),
     (Bug::LossyLeaderStays, "lossy-leader-stays"),
-    (Bug::MinorityConfirmsRead, "minority-confirms-read"), (Bug::ForeignPathAccepted, "foreign-path-accepted"),
+    (Bug::MinorityConfirmsRead, "minority-confirms-read"),
+    (Bug::ForeignPathAccepted, "foreign-path-accepted"),
 ];
 
 #[cfg(feature = "planted")]

@@ -363,10 +363,12 @@ impl State {
             highest_term,
             version: rules.version,
             history,
+            cell_map: Arc::default(),
             work_left: 0,
             compares_left: 0,
         };
         state.follow_root_generation();
+        state.load_cell_map().map_err(|broken| SnapshotError::Impossible { broken })?;
         if planted::is(Bug::WaitersLostInSnapshot) {
             state.forget_all_waiters();
         }
@@ -408,7 +410,8 @@ fn read_tree(
     let revisions = Revisions::at(counts.revision);
     let guarded = nodes.values().filter(|node| node.is_guarded()).count() as u64;
     let quotas = read_quotas(records, counts)?;
-    let quotas = Quotas::over(quotas.into_iter(), nodes.iter().map(|(path, node)| (path, &**node)));
+    let counted = nodes.iter().filter(|(path, _)| !path.is_internal());
+    let quotas = Quotas::over(quotas.into_iter(), counted.map(|(path, node)| (path, &**node)));
     let mut acls = AclFiles::default();
     nodes.iter().for_each(|(path, node)| acls.wrote(path, &node.kind));
     Ok(Tree { nodes, revisions, quotas, instances: counts.instances, first_generation: 1, guarded, acls })

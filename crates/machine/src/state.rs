@@ -52,8 +52,8 @@ pub struct State {
     /// The version of the rules that apply.
     pub(crate) version: u32,
     pub(crate) history: History,
-/// Derived from its file in the tree.
-pub(crate) cell_map: Arc<CellMap>,
+    /// Derived from its file in the tree.
+    pub(crate) cell_map: Arc<CellMap>,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
@@ -82,7 +82,8 @@ impl State {
             time_ms: 0,
             highest_term: 0,
             version: OLDEST_VERSION,
-            history: History::default(), cell_map: Arc::default(),
+            history: History::default(),
+            cell_map: Arc::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
         }
@@ -151,7 +152,7 @@ impl State {
     /// The number of nodes, including the root.
     pub fn node_count(&self) -> usize {
         let following = self.tree.nodes.range(Path::internal("/ls/")..);
-self.tree.nodes.len() - following.take_while(|(path, _)| path.is_internal()).count()
+        self.tree.nodes.len() - following.take_while(|(path, _)| path.is_internal()).count()
     }
 
     /// The number of sessions.

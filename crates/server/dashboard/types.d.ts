@@ -155,6 +155,7 @@ export interface KeyVersion {
 /** What a GET of each route below /v1/ returns. */
 export interface Answers {
   history: { samples: Sample[] };
+  cells: { mounts: { path: string; home: string; cells: string[]; state: string }[] };
   identity: Identity;
   nodes: Stat & { may_write: boolean };
   directories: { entries: Entry[]; more: boolean };

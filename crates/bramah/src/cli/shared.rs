@@ -59,7 +59,7 @@ impl Shared {
 }
 
 /// Parses several addresses at once, because different characters may separate them. The result has commas.
-fn parse_addresses(text: &str) -> Result<String, String> {
+pub(super) fn parse_addresses(text: &str) -> Result<String, String> {
     let items = input::items(text);
     let plain: Result<Vec<String>, String> = items.iter().map(|item| plain_address(item)).collect();
     Ok(plain?.join(","))

@@ -45,6 +45,7 @@ async fn lead(client: &Client, args: &ElectArgs, signals: &mut Signals) -> Resul
         Ok::<_, Failure>((leadership, held))
     };
     let (leadership, _held) = signals.unless_asked_to_end(campaign).await.ok_or_else(asked_to_end)??;
+    let client = &client.session_for(&leadership.sequencer().path).await?;
     let environment = [
         ("BRAMAH_TERM", leadership.term().to_string()),
         ("BRAMAH_SEQUENCER", leadership.sequencer().to_string()),

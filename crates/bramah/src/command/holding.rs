@@ -92,6 +92,7 @@ pub(super) async fn wait_for_former_holders(
     sequencer: &Sequencer,
     wait: Option<Duration>,
 ) -> Result<Option<Handle>, Failure> {
+    let client = &client.session_for(&sequencer.path).await?;
     let began = Instant::now();
     let mut former = former_holders(client, name).await?;
     while !former.is_empty() {

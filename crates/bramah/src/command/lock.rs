@@ -63,6 +63,7 @@ async fn run_under_lock(
         Ok::<_, Failure>((lock, held))
     };
     let (lock, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;
+    let client = &client.session_for(&lock.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || lock.status(), lock.lost());
     let ended = run_holding(client, args, name, lock.sequencer(), lost, signals).await;
     // If this fails, the lock is released with the session.
@@ -92,6 +93,7 @@ async fn run_under_permit(
         Ok((permit, held))
     };
     let (permit, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;
+    let client = &client.session_for(&permit.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || permit.status(), permit.lost());
     let ended = run_holding(client, args, name, permit.sequencer(), lost, signals).await;
     // If this fails, the permit is released with the session.

@@ -22,6 +22,7 @@ pub mod watch;
 pub mod lock;
 pub mod elect;
 pub mod session;
+pub mod cells;
 mod acl_init;
 pub mod acl;
 pub mod token;

@@ -37,7 +37,8 @@ fn read(
         for entry in client.list(&path).await? {
             let child = format!("{}/{}", path.trim_end_matches('/'), entry.name);
             let mut below = Vec::new();
-            if entry.stat.kind == Kind::Directory && entry.stat.children > 0 && depth > 1 {
+            // A mount may look empty in the listing of its parent.
+            if entry.stat.kind == Kind::Directory && !entry.stat.is_hidden() && depth > 1 {
                 below = match read(client, child, depth - 1).await {
                     // The directory was deleted meanwhile, or the caller may not read it.
                     Err(failure) if is_of_one_directory(&failure) => Vec::new(),

@@ -14,6 +14,7 @@ mod logs;
 mod members;
 mod memory;
 mod mistakes;
+mod mounts;
 mod packages;
 mod proxy;
 mod ready;

@@ -332,6 +332,15 @@ impl Follower {
         self.end_watch(&mut self.inbox.state.lock(), number);
     }
 
+    /// Cancels the watches that match, and returns their numbers.
+    pub fn unwatch_if(&self, matches: impl Fn(&Interest) -> bool) -> Vec<u64> {
+        let mut state = self.inbox.state.lock();
+        let numbers: Vec<u64> =
+            state.watches.interests().filter(|it| matches(it)).map(|it| it.number).collect();
+        numbers.iter().for_each(|number| self.end_watch(&mut state, *number));
+        numbers
+    }
+
     fn end_watch(&self, state: &mut State, number: u64) {
         if !state.watches.has(number) {
             return;

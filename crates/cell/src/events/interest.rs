@@ -127,6 +127,10 @@ impl Watches {
         self.by_number.len()
     }
 
+    pub(super) fn interests(&self) -> impl Iterator<Item = &Interest> {
+        self.by_number.values().map(|watch| &watch.interest)
+    }
+
     pub(super) fn has(&self, number: u64) -> bool {
         self.by_number.contains_key(&number)
     }

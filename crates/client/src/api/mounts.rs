@@ -280,16 +280,14 @@ async fn first_round(parties: &mut [Party]) -> Result<(), Error> {
 
 /// Creates the directory in each cell, with the ACL names that it has at home, which its children inherit.
 async fn prepare_directories(parties: &[Party], mount: &Mount) -> Result<(), Error> {
+    let look = || Operation::GetStat(v1::GetStat { path: in_cell("_part", &mount.path) });
     let is_closed = |party: &&Party| party.state_of(mount) == Some(MountState::Closed);
     for party in parties.iter().filter(is_closed) {
         party
             .call(Operation::CreateDirectory(v1::CreateDirectory { path: mount.path.clone(), parents: true }))
             .await?;
     }
-    let names = stat(
-        parties[0].call(Operation::GetStat(v1::GetStat { path: in_cell("_part", &mount.path) })).await?,
-    )?
-    .acl;
+    let names = stat(parties[0].call(look()).await?)?.acl;
     for party in &parties[1..] {
         if is_closed(&party) && names != AclNames::default() {
             let set = v1::SetAcl {

@@ -95,8 +95,10 @@ impl<'a> Collector<'a> {
 
     fn command(&mut self, command: &Command) {
         match command {
-            Command::SetContents(set) if set.path.as_str() == crate::MAP_PATH => { self.attempt(&Path::root(), true, Some(Right::ChangeAcl)); }
-Command::SetContents(set) => self.touch(&set.path, false),
+            Command::SetContents(set) if set.path.as_str() == crate::MAP_PATH => {
+                self.attempt(&Path::root(), true, Some(Right::ChangeAcl));
+            }
+            Command::SetContents(set) => self.touch(&set.path, false),
             Command::CreateDirectory(create) => self.touch(&create.path, false),
             Command::Increment(increment) => self.touch(&increment.path, false),
             Command::ResetCounter(reset) => self.touch(&reset.path, false),

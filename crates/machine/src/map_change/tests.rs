@@ -37,11 +37,15 @@ fn a_cell_refuses_what_it_does_not_own() {
     let mut cell = spread();
     cell.run(increment(&format!("{HERE}/deep"), 1)).unwrap();
     cell.run(set("/dd", "beside")).unwrap();
-    for command in [set(THERE, ""), increment(&format!("{THERE}/deep"), 1), create_directories(THERE), delete(THERE)] {
+    for command in
+        [set(THERE, ""), increment(&format!("{THERE}/deep"), 1), create_directories(THERE), delete(THERE)]
+    {
         assert_refused(&mut cell, command, "belongs to the cell west");
     }
     let session = cell.open_session();
-    assert!(cell.by(session, open_node(THERE, Some(file()))).unwrap_err().to_string().starts_with(WRONG_CELL));
+    assert!(
+        cell.by(session, open_node(THERE, Some(file()))).unwrap_err().to_string().starts_with(WRONG_CELL)
+    );
     let guards = vec![Guard::Exists(path(HERE)), Guard::Absent(path(THERE))];
     let txn = Command::Txn(Txn { guards, then: Vec::new(), otherwise: Vec::new() });
     assert_refused(&mut cell, txn, &format!("{HERE} is in east and {THERE} is in west"));
@@ -54,7 +58,9 @@ fn a_cell_refuses_what_it_does_not_own() {
 fn a_part_is_never_taken_for_the_whole() {
     let state = spread().state;
     let is_served = |at, extent| state.check_owned(&path(at), extent).is_ok();
-    assert!(is_served("/", Extent::Children) && is_served("/d", Extent::Node) && is_served(HERE, Extent::Subtree));
+    assert!(
+        is_served("/", Extent::Children) && is_served("/d", Extent::Node) && is_served(HERE, Extent::Subtree)
+    );
     assert!(!is_served("/", Extent::Subtree) && !is_served("/d", Extent::Children));
     assert!(is_served("/d", Extent::Part(Some(0x151d_71a1))) && !is_served("/d", Extent::Part(Some(1))));
 }
@@ -129,7 +135,10 @@ fn the_map_is_in_snapshots_but_is_no_node() {
     state.write_snapshot(&mut bytes).unwrap();
     let read = State::read_snapshot(&mut &bytes[..]).unwrap();
     assert_eq!((read.cell_map(), read.map_generation()), (state.cell_map(), 2));
-    assert_eq!((read.node_count(), read.nodes().count(), read.usage(&Path::root()).unwrap().nodes), (2, 2, 1));
+    assert_eq!(
+        (read.node_count(), read.nodes().count(), read.usage(&Path::root()).unwrap().nodes),
+        (2, 2, 1)
+    );
 }
 
 #[test]

@@ -108,8 +108,10 @@ impl<'a> Permissions<'a> {
     /// Whether the principal may cache a name. It would hear of each write to a child of a directory, and delay it, so it
     /// must be allowed to read all children, too.
     pub(crate) fn may_cache(&self, path: &Path) -> bool {
-// Another cell would not invalidate it.
-if self.state.check_owned(path, crate::Extent::Children).is_err() { return false; }
+        // Another cell would not invalidate it.
+        if self.state.check_owned(path, crate::Extent::Children).is_err() {
+            return false;
+        }
         if !self.state.uses_acls() {
             return true;
         }

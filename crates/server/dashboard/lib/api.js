@@ -84,7 +84,11 @@ async function get(resource) {
  * @returns {Promise<Answers[Route]>}
  */
 export async function read(route, path = "", query = {}) {
-  return parse(await get(target(route, path, query)));
+  return parse(await get(target(route, path, query)).catch((error) => {
+    // Of a directory that is spread over several cells, a replica can show only its own part.
+    if (!Problem.from(error).message.includes("cell: the children of")) throw error;
+    return get(target(route, `/ls/_part${path}`, query));
+  }));
 }
 
 /** @param {string} path */

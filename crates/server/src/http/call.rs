@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Begun, Cell, Follower, Interest};
-use bramah_machine::{Conditions, HISTORY_VERSION, Path, Permissions, Principal, Session, SessionId, State};
+use bramah_machine::{
+    Conditions, Extent, HISTORY_VERSION, Path, Permissions, Principal, Session, SessionId, State,
+};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
@@ -24,10 +26,12 @@ use crate::audit::Sender;
 use crate::front::calls::{Deduplication, Front, SingleCall, outage_failure};
 use crate::front::connection::Connection;
 use crate::front::opening::{self, Credentials};
+use crate::front::translate::parse_name;
 use crate::identity::authenticator::Identity;
 use crate::metrics::{RequestKind, RequestOutcome};
 
 /// A request that has passed all checks.
+#[derive(Clone)]
 pub(super) struct Call {
     pub(super) context: Arc<Context>,
     pub(super) head: Arc<Parts>,
@@ -46,11 +50,13 @@ const PROMPT: Duration = Duration::from_millis(250);
 
 /// What the replica knew when a request arrived. Changes that it learns of later may have been made after the client gave
 /// up on the request, which must not undo them.
+#[derive(Clone)]
 pub(super) struct Arrival {
     at: Instant,
     pub(super) revision: u64,
     /// The highest number of a command of the session in the header.
     pub(super) highest: u64,
+    pub(super) has_other_cells: bool,
 }
 
 impl Arrival {
@@ -58,8 +64,9 @@ impl Arrival {
         let session = SESSION.read(headers, SessionKey::parse).ok().flatten();
         let highest =
             |state: &State| session.and_then(|key| state.session(key.id)).map_or(0, Session::highest);
-        let (revision, highest) = cell.read(|state| (state.revision(), highest(state)));
-        Arrival { at: Instant::now(), revision, highest }
+        let (revision, highest, has_other_cells) =
+            cell.read(|state| (state.revision(), highest(state), !state.cell_map().cells.is_empty()));
+        Arrival { at: Instant::now(), revision, highest, has_other_cells }
     }
 
     /// Whether the client may have gone on since.
@@ -91,7 +98,13 @@ impl Call {
 
     /// The node that the request is about.
     pub(super) fn node(&self) -> Result<Path> {
-        Path::parse_in_cell(&self.path, self.cell().name()).map_err(Problem::invalid)
+        Ok(parse_name(&self.path, self.cell().name())?.0)
+    }
+
+    /// For handlers that read the state themselves: refuses the request unless this cell has so much of its node.
+    pub(super) fn check_owned(&self, state: &State, extent: Extent) -> Result<()> {
+        let (path, part) = parse_name(&self.path, self.cell().name())?;
+        Ok(state.check_owned(&path, part.unwrap_or(extent))?)
     }
 
     pub(super) fn sender(&self) -> Sender {

@@ -18,6 +18,8 @@ mod context;
 mod fencing;
 mod call;
 mod route;
+
+mod redirect;
 mod api;
 mod openapi;
 mod router;

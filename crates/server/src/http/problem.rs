@@ -80,6 +80,10 @@ impl Problem {
         self.status.is_server_error() || self.code() == Code::Overloaded
     }
 
+    pub(super) fn is_wrong_cell(&self) -> bool {
+        self.failure.message.starts_with(bramah_machine::WRONG_CELL) && !self.failure.may_have_been_done
+    }
+
     pub(super) fn code(&self) -> Code {
         self.failure.code()
     }

@@ -27,7 +27,7 @@ use super::pacing::Turn;
 use super::problem::{Problem, Result};
 use super::response::{JSON, Response, respond, with_header};
 use super::route::{Route, decode_path};
-use super::{body, dashboard, etcd_gateway, health, openapi};
+use super::{body, dashboard, etcd_gateway, health, openapi, redirect};
 use crate::front::connection::Connection;
 use crate::identity::authenticator::{Identity, http_token};
 
@@ -189,7 +189,10 @@ async fn call(
     let mut memory = Connection::of(&head.extensions).memory.empty_charge();
     let body = body::read(&head.headers, body, route.max_body_bytes, &mut memory).await?;
     turn.charge(body.len() as u64);
-    let response = (route.handler)(call, body)?.await?;
+    let response = match call.arrival.has_other_cells {
+        true => Box::pin(redirect::or_handle(route, call, body)).await?,
+        false => (route.handler)(call, body)?.await?,
+    };
     Ok(charged(response, &turn))
 }
 

@@ -15,6 +15,7 @@ mod holders;
 mod http;
 mod listings;
 mod monitoring;
+mod mounts;
 mod outages;
 mod principals;
 mod raw;

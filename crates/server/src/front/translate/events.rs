@@ -1,25 +1,30 @@
 //! Events, and the relation of handles to their locks, as gRPC messages.
 
 use bramah_cell::{Interest, Kinds};
-use bramah_machine::{Change, Event, Handle, HandleId, Path, Place, SessionId, State};
+use bramah_machine::{Change, Event, Extent, Handle, HandleId, Place, SessionId, State};
 use bramah_wire::v1;
 use bramah_wire::v1::event::Kind;
 use bramah_wire::v1::handle_state::Place as WirePlace;
 
 use super::failures::invalid;
+use super::names::parse_name;
 use super::outcomes::kind;
 
 /// Translates what a watch asks for.
-pub(crate) fn interest(watch: &v1::Watch, cell: &str) -> Result<Interest, v1::Failure> {
+pub(crate) fn interest(watch: &v1::Watch, cell: &str) -> Result<(Interest, Extent), v1::Failure> {
     if watch.number == 0 {
         return Err(invalid("watch numbers start at 1"));
     }
-    let path = Path::parse_in_cell(&watch.path, cell).map_err(|error| invalid(&error.to_string()))?;
+    let (path, part) = parse_name(&watch.path, cell)?;
+    let extent = part.unwrap_or(if watch.subtree { Extent::Subtree } else { Extent::Node });
     let kinds = match watch.kinds.is_empty() {
         true => Kinds::OF_THE_NODE,
         false => kinds(watch)?,
     };
-    Ok(Interest { number: watch.number, path, subtree: watch.subtree, kinds, after: watch.after_revision })
+    Ok((
+        Interest { number: watch.number, path, subtree: watch.subtree, kinds, after: watch.after_revision },
+        extent,
+    ))
 }
 
 fn kinds(watch: &v1::Watch) -> Result<Kinds, v1::Failure> {

@@ -2,6 +2,8 @@
 //! events to messages.
 
 mod failures;
+
+mod names;
 mod operations;
 mod outcomes;
 mod events;
@@ -10,7 +12,7 @@ mod reads;
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_machine::{Command, Identity, Principal, State};
+use bramah_machine::{Command, HISTORY_VERSION, Identity, Principal, State};
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
 use bramah_wire::v1;
 use sha2::{Digest, Sha256};
@@ -18,8 +20,9 @@ use tokio::time::Instant;
 
 pub(crate) use events::{changed_handle, event, handle_states, interest};
 pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused};
+pub(crate) use names::parse_name;
 pub(crate) use operations::{Read, Work, work};
-pub(crate) use outcomes::{outcome, sequencer, stat};
+pub(crate) use outcomes::{named_sequencer, outcome, sequencer, stat};
 pub(crate) use reads::{Caller, read};
 
 /// Translates an operation for this cell, unless some of its members could not read the command.
@@ -27,6 +30,13 @@ pub(crate) fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<
     let work = work(operation, cell.name())?;
     if let Work::Write(Command::DeclareCache(_)) = work {
         cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
+    }
+    if let Work::Write(Command::SetContents(set)) = &work
+        && set.path.is_internal()
+        && cell.read(State::version) < HISTORY_VERSION
+    {
+        let why = "several cells need version 5, which this cell does not use yet; upgrade all its replicas";
+        return Err(failure(v1::failure::Code::Unavailable, why.to_owned()));
     }
     Ok(work)
 }

@@ -1,10 +1,10 @@
 //! Translates the operations of callers: to a command or a read.
 
 use bramah_machine::{
-    AclNames, Acquire, CancelAcquire, CloseHandles, Command, Comparison, CreateDirectory, Creation,
-    DeclareCache, Delete, DeleteTree, Guard, HandleId, Increment, MAX_HANDLES_PER_SESSION, MAX_TXN_PARTS,
-    Mode, NodeKind, OnHandle, OpenNode, Path, Quota, Release, ResetCounter, Sequencer, SessionId, SetAcl,
-    SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
+    AclNames, Acquire, CancelAcquire, CellMap, CloseHandles, Command, Comparison, CreateDirectory, Creation,
+    DeclareCache, Delete, DeleteTree, Extent, Guard, HandleId, Increment, MAP_PATH, MAX_HANDLES_PER_SESSION,
+    MAX_TXN_PARTS, Mode, NodeKind, OnHandle, OpenNode, Path, Quota, Release, ResetCounter, Sequencer,
+    SessionId, SetAcl, SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
 use bramah_wire::v1;
 use bramah_wire::v1::counter_compares::Comparison as WireComparison;
@@ -15,6 +15,7 @@ use bramah_wire::v1::read_on_handle::Verb as WireRead;
 use bramah_wire::v1::txn_operation::Operation as Part;
 
 use super::failures::invalid;
+use super::names::parse_name;
 
 /// Default number of entries on a page.
 const DEFAULT_PAGE: usize = 1_000;
@@ -38,7 +39,9 @@ pub(crate) enum Work {
 #[derive(Debug)]
 pub(crate) enum Read {
     /// Of a node, by name.
-    Node(Path, NodeRead),
+    Node(Path, Extent, NodeRead),
+    /// The map of the cell, which has this name.
+    Map(String),
     /// Of the node on which a handle is open.
     OnHandle(HandleId, NodeRead),
     /// The sequencer of the lock that this handle holds.
@@ -47,6 +50,7 @@ pub(crate) enum Read {
     Check(Sequencer),
     Locks {
         below: Path,
+        extent: Extent,
         after: Option<Path>,
         limit: usize,
         /// Only those for which somebody waits.
@@ -80,6 +84,16 @@ pub(crate) enum NodeRead {
     },
 }
 
+impl NodeRead {
+    /// The metadata of a directory counts its children.
+    pub(super) fn extent(&self) -> Extent {
+        match self {
+            NodeRead::Contents | NodeRead::Counter => Extent::Node,
+            NodeRead::Stat | NodeRead::Directory { .. } => Extent::Children,
+        }
+    }
+}
+
 type Translated<T> = Result<T, v1::Failure>;
 
 /// Translates an operation, or says what is wrong with it. `cell` is the name of this cell.
@@ -101,16 +115,30 @@ struct Names<'a> {
 
 impl Names<'_> {
     fn path(&self, text: &str) -> Translated<Path> {
-        Path::parse_in_cell(text, self.cell).map_err(|error| invalid(&error.to_string()))
+        parse_name(text, self.cell).map(|(path, _)| path)
+    }
+
+    fn node(&self, text: &str, read: NodeRead) -> Translated<Read> {
+        let (path, part) = parse_name(text, self.cell)?;
+        Ok(Read::Node(path, part.unwrap_or(read.extent()), read))
+    }
+
+    /// The state machine does not know the name of its cell, and takes it from the map.
+    fn write_map(&self, o: v1::SetContents) -> Translated<Command> {
+        match o.if_generation.filter(|_| o.contents.starts_with(format!("self {} ", self.cell).as_bytes())) {
+            Some(generation) => Ok(CellMap::write(o.contents, generation)),
+            None => Err(invalid("change the map of a cell with `bramah cell` and `bramah mount`")),
+        }
     }
 
     /// Translates a read; returns any other operation unchanged.
     fn read(&self, operation: Operation) -> Translated<Result<Read, Operation>> {
         Ok(Ok(match operation {
-            Operation::GetContents(o) => Read::Node(self.path(&o.path)?, NodeRead::Contents),
-            Operation::GetStat(o) => Read::Node(self.path(&o.path)?, NodeRead::Stat),
-            Operation::GetCounter(o) => Read::Node(self.path(&o.path)?, NodeRead::Counter),
-            Operation::ReadDirectory(o) => Read::Node(self.path(&o.path)?, listing(o)),
+            Operation::GetContents(o) if o.path == MAP_PATH => Read::Map(self.cell.to_owned()),
+            Operation::GetContents(o) => self.node(&o.path, NodeRead::Contents)?,
+            Operation::GetStat(o) => self.node(&o.path, NodeRead::Stat)?,
+            Operation::GetCounter(o) => self.node(&o.path, NodeRead::Counter)?,
+            Operation::ReadDirectory(mut o) => self.node(&std::mem::take(&mut o.path), listing(o))?,
             Operation::ReadOnHandle(o) => read_on_handle(o)?,
             Operation::CheckSequencer(o) => Read::Check(self.sequencer(o.sequencer)?),
             Operation::ListLocks(o) => self.locks(&o)?,
@@ -123,13 +151,15 @@ impl Names<'_> {
     }
 
     fn locks(&self, list: &v1::ListLocks) -> Translated<Read> {
-        let below = if list.below.is_empty() { Path::root() } else { self.path(&list.below)? };
+        let (below, part) = parse_name(if list.below.is_empty() { "/" } else { &list.below }, self.cell)?;
+        let extent = part.unwrap_or(Extent::Children);
         let after = if list.after.is_empty() { None } else { Some(self.path(&list.after)?) };
-        Ok(Read::Locks { below, after, limit: list_limit(list.limit), waited_for: list.waited_for })
+        Ok(Read::Locks { below, extent, after, limit: list_limit(list.limit), waited_for: list.waited_for })
     }
 
     fn command(&self, operation: Operation) -> Translated<Command> {
         Ok(match operation {
+            Operation::SetContents(o) if o.path == MAP_PATH => self.write_map(o)?,
             Operation::SetContents(o) => Command::SetContents(self.set_contents(o)?),
             Operation::CreateDirectory(o) => Command::CreateDirectory(self.create_directory(&o)?),
             Operation::Delete(o) => Command::Delete(self.delete(&o)?),

@@ -1,6 +1,6 @@
 //! Translates the outcomes of commands.
 
-use bramah_machine::{AclNames, Answer, HandleId, NodeKind, Outcome, Refusal, Sequencer, Stat};
+use bramah_machine::{AclNames, Answer, HandleId, NodeKind, Outcome, Refusal, Sequencer, Stat, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::handle_state::Place;
@@ -96,4 +96,13 @@ fn acl(names: &AclNames) -> v1::AclNames {
 pub(crate) fn sequencer(sequencer: Sequencer) -> v1::Sequencer {
     let Sequencer { path, instance, generation, shared } = sequencer;
     v1::Sequencer { path: path.as_str().to_owned(), instance, generation, shared }
+}
+
+/// A sequencer that names its cell, if the cell knows others.
+pub(crate) fn named_sequencer(held: Sequencer, state: &State, cell: &str) -> v1::Sequencer {
+    let short = sequencer(held);
+    if state.cell_map().cells.is_empty() {
+        return short;
+    }
+    v1::Sequencer { path: format!("/ls/{cell}{}", short.path.trim_end_matches('/')), ..short }
 }

@@ -1,7 +1,7 @@
 //! Reads the state with the permissions of the caller, which decide what it sees (guarantee A-2).
 
 use bramah_machine::{
-    DirectoryEntry, HandleId, Lock, Path, Permissions, Place, Principal, Readable, Refusal, Session,
+    DirectoryEntry, Extent, HandleId, Lock, Path, Permissions, Place, Principal, Readable, Refusal, Session,
     SessionId, State,
 };
 use bramah_wire::v1;
@@ -54,12 +54,15 @@ struct StateReader<'a> {
 impl StateReader<'_> {
     fn read(&self, read: &Read) -> Result<Reply, v1::Failure> {
         match read {
-            Read::Node(path, node_read) => {
+            Read::Map(cell) => Ok(self.map(cell)),
+            Read::Node(path, extent, node_read) => {
+                self.state.check_owned(path, *extent).map_err(refuse)?;
                 self.node(&self.permissions.read(path).map_err(refuse)?, node_read)
             }
             Read::OnHandle(handle, node_read) => {
-                let node = self.permissions.read_through(self.caller.session()?, *handle);
-                self.node(&node.map_err(refuse)?, node_read)
+                let node = self.permissions.read_through(self.caller.session()?, *handle).map_err(refuse)?;
+                self.state.check_owned(node.path(), node_read.extent()).map_err(refuse)?;
+                self.node(&node, node_read)
             }
             Read::SequencerOf(handle) => {
                 let held = self.permissions.sequencer_through(self.caller.session()?, *handle);
@@ -69,13 +72,34 @@ impl StateReader<'_> {
                 let checked = self.permissions.check_sequencer(sequencer);
                 checked.map(|()| Reply::Done(v1::Done {})).map_err(refuse)
             }
-            Read::Locks { below, after, limit, waited_for } => {
+            Read::Locks { below, extent, after, limit, waited_for } => {
+                self.state.check_owned(below, *extent).map_err(refuse)?;
                 let found = self.permissions.locks_below(below, after.as_ref());
                 Ok(self.locks(found.filter(|lock| !waited_for || lock.waiters().next().is_some()), *limit))
             }
             Read::Sessions { after, limit } => Ok(self.sessions(*after, *limit)),
-            Read::Quota(path) => self.permissions.read(path).and_then(|node| quota(&node)).map_err(refuse),
+            Read::Quota(path) => {
+                // Each cell has its own quota for its part of a spread directory.
+                let is_spread =
+                    self.state.cell_map().mount_at(path).is_some_and(|mount| mount.cells.len() > 1);
+                self.state
+                    .check_owned(path, if is_spread { Extent::Part(None) } else { Extent::Node })
+                    .map_err(refuse)?;
+                self.permissions.read(path).and_then(|node| quota(&node)).map_err(refuse)
+            }
         }
+    }
+
+    /// Every client needs the map, so no ACL hides it.
+    fn map(&self, cell: &str) -> Reply {
+        let text = format!("self {cell} {:x}\n{}", self.state.history().id, self.state.cell_map().entries());
+        let stat = v1::Stat {
+            kind: v1::Kind::File.into(),
+            content_generation: self.state.map_generation(),
+            length: text.len() as u64,
+            ..v1::Stat::default()
+        };
+        Reply::Contents(v1::FileContents { contents: text.into(), stat: Some(stat) })
     }
 
     fn node(&self, node: &Readable<'_>, node_read: &NodeRead) -> Result<Reply, v1::Failure> {

@@ -355,6 +355,12 @@ impl Session {
             self.cell.note_confirmed(self.id, message.confirmed);
             self.process_keep_alive();
         }
+        if message.open.is_some() || message.keep_alive || !message.watches.is_empty() {
+            let news = self.notifier.follow_map();
+            if !news.is_empty() {
+                self.send(Outgoing::Notifications(news));
+            }
+        }
         // Watches come first, so that they report the changes that these calls make.
         if !message.watches.is_empty() || !message.unwatches.is_empty() {
             self.send(Outgoing::Notifications(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bramah_cell::{Cell, Follower, Told};
-use bramah_machine::{Principal, SessionId, State};
+use bramah_machine::{CellMap, Principal, SessionId, State, WRONG_CELL};
 use bramah_wire::limits::MAX_WATCHES_PER_SESSION;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -36,6 +36,8 @@ pub(super) struct Notifier {
     turn: Arc<Semaphore>,
     /// What [`Notifier::seen_if_new`] has returned last, unless the watches have changed since.
     last_seen: AtomicU64,
+    /// The map with which the watches were last checked; `None` until the cell has one.
+    map: Option<Arc<CellMap>>,
 }
 
 impl Notifier {
@@ -49,7 +51,7 @@ impl Notifier {
         let follower = cell.follow(session);
         let caller = Caller { principal, session: Some(session) };
         let turn = Arc::new(Semaphore::new(MAX_UNSENT_BATCHES));
-        Notifier { cell, caller, backlog, follower, turn, last_seen: AtomicU64::new(0) }
+        Notifier { cell, caller, backlog, follower, turn, last_seen: AtomicU64::new(0), map: None }
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -76,6 +78,35 @@ impl Notifier {
         (is_new && revision > 0).then_some(Notification::UpTo(revision))
     }
 
+    /// If the map of the cell has changed, this announces it, and ends the watches that could now miss events.
+    pub(super) fn follow_map(&mut self) -> Vec<Notification> {
+        let is_new = |map: &&Arc<CellMap>| {
+            !map.name.is_empty() && self.map.as_ref().is_none_or(|old| !Arc::ptr_eq(old, map))
+        };
+        let Some(new) = self.cell.read(|state| Some(state.cell_map()).filter(is_new).cloned()) else {
+            return Vec::new();
+        };
+        let old = self.map.replace(Arc::clone(&new)).unwrap_or_default();
+        let all = old.mounts.iter().chain(&new.mounts);
+        let changed: Vec<_> = all.filter(|it| old.mounts.contains(it) != new.mounts.contains(it)).collect();
+        let ended = self.follower.unwatch_if(|watch| {
+            changed
+                .iter()
+                .any(|it| if watch.subtree { it.overlaps(&watch.path) } else { it.contains(&watch.path) })
+        });
+        let why = translate::invalid(&format!("{WRONG_CELL}a mount has changed; start the watch again"));
+        let ended = ended.into_iter().map(|number| v1::WatchState {
+            number,
+            failure: Some(why.clone()),
+            ..Default::default()
+        });
+        // No watch has the number 0, so older clients ignore this.
+        let announcement = (!new.cells.is_empty()).then(v1::WatchState::default);
+        let states: Vec<_> = ended.chain(announcement).map(Notification::Watch).collect();
+        self.backlog.watch_states.fetch_add(states.len(), Ordering::Relaxed);
+        states
+    }
+
     /// Ends and starts watches, and returns the state of each new one.
     pub(super) fn change_watches(&self, ended: &[u64], begun: &[v1::Watch]) -> Vec<Notification> {
         self.last_seen.store(0, Ordering::Relaxed);
@@ -94,9 +125,11 @@ impl Notifier {
     }
 
     fn begin(&self, watch: &v1::Watch) -> Result<v1::WatchState, v1::Failure> {
-        let interest = translate::interest(watch, self.cell.name())?;
-        let permitted =
-            |state: &State| state.permissions(&self.caller.principal).read(&interest.path).map(drop);
+        let (interest, extent) = translate::interest(watch, self.cell.name())?;
+        let permitted = |state: &State| {
+            state.check_owned(&interest.path, extent)?;
+            state.permissions(&self.caller.principal).read(&interest.path).map(drop)
+        };
         self.cell.read(permitted).map_err(|refusal| translate::refused(&refusal))?;
         let begun = self.follower.watch(interest);
         let begun = begun.map_err(|error| translate::failure(Code::TooMany, error.to_string()))?;
@@ -109,7 +142,9 @@ impl Notifier {
         // The semaphore is never closed.
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let told = self.follower.next(EVENTS_AT_ONCE).await;
-        self.notifications(told, turn.ok())
+        let mut notifications = self.notifications(told, turn.ok());
+        notifications.extend(self.follow_map());
+        notifications
     }
 
     /// The state of this replica already contains all these changes (guarantee E-2).

@@ -29,6 +29,8 @@ pub(super) fn routes() -> Vec<Route> {
             .named("list_members", "List the members that this replica knows"),
         Route::new("POST /v1/members", change_members)
             .named("change_members", "Change the membership; safe to retry"),
+        Route::new("GET /v1/cells", cells)
+            .named("cells", "List the other cells and the mounts that this replica knows"),
         Route::new("GET /v1/backup", backup)
             .named("backup", "Download a backup, for `bramah snapshot restore`"),
     ]
@@ -46,6 +48,29 @@ struct HistoryOptions {
 struct History {
     /// The samples, oldest first. None is older than the start of the responding replica.
     samples: Vec<Sample>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Cells {
+    cells: Vec<OtherCell>,
+    mounts: Vec<Mount>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct OtherCell {
+    name: String,
+    addresses: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Mount {
+    path: String,
+    /// The cell in which the mount was added.
+    home: String,
+    /// The cells that store the children of the directory.
+    cells: Vec<String>,
+    /// `active`, `closed` or `removed`.
+    state: &'static str,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -93,6 +118,18 @@ async fn status(call: Call, _: Empty, (): ()) -> Result<Json<CellStatus>> {
 
 async fn history(call: Call, options: HistoryOptions, (): ()) -> Result<Json<History>> {
     Ok(Json(History { samples: call.context.overview.samples_after(options.after_ms) }))
+}
+
+async fn cells(call: Call, _: Empty, (): ()) -> Result<Json<Cells>> {
+    let map = call.cell().read(|state| state.cell_map().clone());
+    let cells = map.cells.iter().cloned().map(|it| OtherCell { name: it.name, addresses: it.addresses });
+    let mounts = map.mounts.iter().cloned().map(|it| Mount {
+        path: it.path.to_string(),
+        home: it.home,
+        cells: it.cells,
+        state: it.state.name(),
+    });
+    Ok(Json(Cells { cells: cells.collect(), mounts: mounts.collect() }))
 }
 
 async fn list_members(call: Call, _: Empty, (): ()) -> Result<Json<Members>> {

@@ -1,7 +1,7 @@
 //! Elections, in the same files as those of the client library and of `bramah elect`.
 
 use bramah_cell::{Interest, Kinds};
-use bramah_machine::{MAX_CONTENTS_BYTES, Path, Principal, Refusal, SessionId, State};
+use bramah_machine::{Extent, MAX_CONTENTS_BYTES, Path, Principal, Refusal, SessionId, State};
 use bramah_wire::election;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -129,7 +129,11 @@ async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Ele
     let barrier = || call.counted(RequestKind::Read, call.barrier());
     barrier().await?;
     loop {
-        let leader = leader(&call.cell().view(), call.principal(), &path)?;
+        let leader = {
+            let state = call.cell().view();
+            call.check_owned(&state, Extent::Node)?;
+            leader(&state, call.principal(), &path)?
+        };
         if leader.as_ref().map_or(0, |leader| leader.term) != options.term || Instant::now() >= until {
             return Ok(Json(Election { leader }));
         }

@@ -160,7 +160,7 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
             continue;
         }
         match handle.place {
-            Place::Holding { .. } => return held(&handles, &handle, options),
+            Place::Holding { .. } => return held(call, &handles, &handle, options),
             Place::Apart if gave_up => {
                 // A handle that stays open does no harm, and the next request uses it.
                 let _ = handles.close_if_unchanged(id).await;
@@ -238,19 +238,31 @@ fn usable(handles: &Handles<'_>, id: HandleId) -> Result<Handle> {
     }
 }
 
-fn held(handles: &Handles<'_>, handle: &Handle, options: &AcquireOptions) -> Result<v1::Sequencer> {
+fn held(
+    call: &Call,
+    handles: &Handles<'_>,
+    handle: &Handle,
+    options: &AcquireOptions,
+) -> Result<v1::Sequencer> {
     let sequencer = handles.state.sequencer_of(handle).filter(|sequencer| sequencer.shared == options.shared);
-    sequencer.map(translate::sequencer).ok_or_else(|| {
-        Problem::new(
-            Code::LockInUse,
-            format!("the session holds the lock of {} in the other mode; release it first", handle.path),
-        )
-    })
+    sequencer.map(|held| translate::named_sequencer(held, &handles.state, call.cell().name())).ok_or_else(
+        || {
+            Problem::new(
+                Code::LockInUse,
+                format!("the session holds the lock of {} in the other mode; release it first", handle.path),
+            )
+        },
+    )
 }
 
 pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Result<Json<Released>> {
     let mut handles = Handles::of(&call, call.node()?, Purpose::Lock, Duration::ZERO).await?;
-    let meant = options.sequencer.as_deref().map(parse_sequencer).transpose()?;
+    let mut meant = options.sequencer.as_deref().map(parse_sequencer).transpose()?;
+    if let Some(meant) = &mut meant
+        && let Ok((path, _)) = translate::parse_name(&meant.path, call.cell().name())
+    {
+        meant.path = path.to_string();
+    }
     let found = handles.look().await?;
     let held = found.iter().find_map(|(_, handle)| handles.state.sequencer_of(handle));
     if meant.is_some() && meant != held.clone().map(translate::sequencer) {

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bramah_machine::{Path, Permissions, Principal, Right, State};
+use bramah_machine::{Extent, Path, Permissions, Principal, Right, State};
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
@@ -228,11 +228,13 @@ async fn list(
     if contents && at_revision != 0 {
         return Err(Problem::invalid("`revision` cannot be used with `contents`"));
     } else if contents {
-        let (cell, principal, directory) = (call.cell().clone(), call.principal().clone(), call.node()?);
+        let (own, directory) = (call.clone(), call.node()?);
         let limit = if limit == 0 { MAX_PAGE } else { limit };
         return call
             .read_many(move |_, _| {
-                with_contents(&cell.view(), &principal, &directory, &after, limit).map(Json)
+                let state = own.cell().view();
+                own.check_owned(&state, Extent::Children)?;
+                with_contents(&state, own.principal(), &directory, &after, limit).map(Json)
             })
             .await;
     }
@@ -309,9 +311,12 @@ fn entry(
 
 async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<Json<Tree>> {
     let (top, depth) = (call.node()?, depth.map_or(u32::MAX, NonZeroU32::get));
-    let reading = call.read_many(move |permissions, revision| {
-        let mut tree = Tree { nodes: Vec::new(), more: false, revision };
-        tree.add_below(permissions, &top, depth).map(|()| tree)
+    let own = call.clone();
+    let reading = call.read_many(move |_, _| {
+        let state = own.cell().view();
+        own.check_owned(&state, if depth == 1 { Extent::Children } else { Extent::Subtree })?;
+        let mut tree = Tree { nodes: Vec::new(), more: false, revision: state.revision() };
+        tree.add_below(&state.permissions(own.principal()), &top, depth).map(|()| tree)
     });
     reading.await.map(Json)
 }

@@ -195,7 +195,9 @@ async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Json<Lease>> {
     let valid = held.filter(|sequencer| state.check_sequencer(sequencer).is_ok());
     Ok(Json(Lease {
         lease_ms,
-        locks: valid.map(|sequencer| translate::sequencer(sequencer).to_string()).collect(),
+        locks: valid
+            .map(|held| translate::named_sequencer(held, &state, call.cell().name()).to_string())
+            .collect(),
     }))
 }
 

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bramah_cell::{Follower, Interest, Kinds, Told};
-use bramah_machine::{Path, State};
+use bramah_machine::{Extent, Path, State};
 use bramah_wire::v1;
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
@@ -110,6 +110,7 @@ impl Position {
 struct Watch {
     call: Call,
     path: Path,
+    extent: Extent,
     follower: Follower,
     /// The client has asked for events that this replica does not have.
     begins_with_gap: bool,
@@ -126,7 +127,8 @@ async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
     let asked = LAST_EVENT_ID.read(call.headers(), parse)?.flatten().or(options.after.map(Position::after));
     call.barrier().await?;
     let newest = call.cell().read(State::revision);
-    permit(&call, &path)?;
+    let extent = if options.recursive { Extent::Subtree } else { Extent::Node };
+    permit(&call, &path, extent)?;
     // A revision of the future comes from another cell, or from before a restore.
     let from = asked.filter(|position| position.revision <= newest);
     let of_locks = Kinds::LOCK_ACQUIRED | Kinds::LOCK_WANTED | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
@@ -137,10 +139,11 @@ async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
     let taken = Position::after(begun.revision);
     let sent = from.map_or(taken, |from| from.max(taken));
     let (begins_with_gap, next_progress) = (begun.gap || from != asked, Instant::now() + PROGRESS_EVERY);
-    Ok(Watch { call, path, follower, begins_with_gap, taken, sent, next_progress })
+    Ok(Watch { call, path, extent, follower, begins_with_gap, taken, sent, next_progress })
 }
 
-fn permit(call: &Call, path: &Path) -> Result<()> {
+fn permit(call: &Call, path: &Path, extent: Extent) -> Result<()> {
+    call.cell().read(|state| call.check_owned(state, extent))?;
     Ok(call.cell().read(|state| state.permissions(call.principal()).read(path).map(drop))?)
 }
 
@@ -164,7 +167,7 @@ impl Watch {
     async fn progress(&mut self) -> Result<String> {
         let call = &self.call;
         call.unless_interrupted(async { Ok(call.barrier().await?) }).await?;
-        permit(&self.call, &self.path)?;
+        permit(&self.call, &self.path, self.extent)?;
         self.next_progress = Instant::now() + PROGRESS_EVERY;
         Ok(self.notice("progress", self.follower.seen()))
     }

@@ -1,0 +1,22 @@
+//! Names as clients write them: within this cell, in another one, or for this cell's part of a mount.
+
+use bramah_machine::{Extent, InvalidPath, Path, WRONG_CELL};
+use bramah_wire::v1;
+
+use super::failures::invalid;
+
+/// Parses a name for the cell `cell`. Also returns the extent that `/ls/_part` or `/ls/_part.<digest>` asks for.
+pub(crate) fn parse_name(text: &str, cell: &str) -> Result<(Path, Option<Extent>), v1::Failure> {
+    let parsed = match Path::parse_in_cell(text, cell) {
+        Err(ref error @ InvalidPath::OtherCell { ref cell, .. }) => {
+            let digest = cell.strip_prefix("_part.").and_then(|digest| u64::from_str_radix(digest, 16).ok());
+            if digest.is_none() && cell != "_part" {
+                let prefix = if cell.starts_with('_') { "" } else { WRONG_CELL };
+                return Err(invalid(&format!("{prefix}{error}")));
+            }
+            Path::parse_in_cell(text, cell).map(|path| (path, Some(Extent::Part(digest))))
+        }
+        parsed => parsed.map(|path| (path, None)),
+    };
+    parsed.map_err(|error| invalid(&error.to_string()))
+}
