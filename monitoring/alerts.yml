@@ -188,15 +188,6 @@ groups:
           summary: "{{ $labels.instance }} has a mount that was only partly added or removed"
           runbook: docs/monitoring.md#bramahmountunfinished
 
-      - alert: BramahMountUnfinished
-        expr: bramah_mounts{state="closed"} > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }} has a mount that was only partly added or removed"
-          runbook: docs/monitoring.md#bramahmountunfinished
-
       - alert: BramahTaskPanicked
         expr: bramah_warnings{about="panic"} > 0
         labels:

@@ -5,6 +5,7 @@ mod client_tls;
 mod shared;
 mod jobs;
 mod log;
+mod cells;
 mod cert;
 mod etcd;
 mod installing;
@@ -18,6 +19,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use cells::*;
 pub use cert::*;
 pub use client_tls::*;
 pub use etcd::*;
@@ -126,6 +128,12 @@ pub enum Command {
     /// Show and end sessions
     #[command(subcommand)]
     Session(SessionCommand),
+    /// Manage the list of other cells, which /ls/CELL/… reaches
+    #[command(subcommand)]
+    Cell(CellCommand),
+    /// Give directories to other cells, or spread them over several cells
+    #[command(subcommand)]
+    Mount(MountCommand),
     /// Run a command that exits when another process does
     #[command(hide = true)]
     Tied(TiedArgs),

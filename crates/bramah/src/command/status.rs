@@ -26,7 +26,12 @@ pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
     }
     let survey = Survey::of(replies);
     let Some(best) = survey.best() else { return Ok(()) };
-    let view = View { best, survey: &survey };
+    let leader = survey
+        .replicas
+        .iter()
+        .find(|it| it.reply.is_ok() && it.number.is_some() && it.number == survey.leader);
+    let mounts = super::cells::live_mounts(shared, leader.map(|it| &*it.address)).await;
+    let view = View { best, survey: &survey, mounts };
     Printer { json: shared.is_json() }.answer(view.text(args.digest), view.as_json())?;
     if args.check { view.check() } else { Ok(()) }
 }
@@ -36,6 +41,7 @@ struct View<'a> {
     /// The status of the replica with the newest state.
     best: &'a ReplicaStatus,
     survey: &'a Survey,
+    mounts: Option<Vec<bramah_client::Mount>>,
 }
 
 pub(super) fn nobody<T>(addresses: &[String], replies: &[(String, Result<T, Error>)]) -> Failure {
@@ -112,9 +118,10 @@ impl View<'_> {
         let problems: String = self.survey.problems.iter().map(problem).collect();
         let upgrade = upgrade(replicas, best).map_or_else(String::new, |upgrade| format!("{upgrade}\n"));
         let backups = backups(replicas);
+        let mounts: String = self.mounts.iter().flatten().map(super::cells::status_line).collect();
         let keyspace = best.keyspace.as_ref().and_then(keyspace).unwrap_or_default();
         format!(
-            "cell {}: {leader}; {counted}; version {}\n{keyspace}{problems}{upgrade}{backups}{}{}",
+            "cell {}: {leader}; {counted}; version {}\n{keyspace}{mounts}{problems}{upgrade}{backups}{}{}",
             best.cell,
             best.cell_version,
             table.trim_fmt(),
@@ -173,6 +180,7 @@ impl View<'_> {
             "cell_version": best.cell_version,
             "history": (best.history != 0).then(|| format!("{:016x}", best.history)),
             "leader": self.survey.leader,
+            "mounts": self.mounts,
             "revision": best.revision,
             "nodes": best.nodes,
             "sessions": best.sessions,
@@ -351,7 +359,7 @@ mod tests {
     }
 
     fn view(survey: &Survey) -> View<'_> {
-        View { best: survey.best().expect("a replica answers"), survey }
+        View { best: survey.best().expect("a replica answers"), survey, mounts: None }
     }
 
     fn broken_link() -> PeerLink {

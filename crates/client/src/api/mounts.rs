@@ -283,9 +283,15 @@ async fn prepare_directories(parties: &[Party], mount: &Mount) -> Result<(), Err
     let look = || Operation::GetStat(v1::GetStat { path: in_cell("_part", &mount.path) });
     let is_closed = |party: &&Party| party.state_of(mount) == Some(MountState::Closed);
     for party in parties.iter().filter(is_closed) {
-        party
-            .call(Operation::CreateDirectory(v1::CreateDirectory { path: mount.path.clone(), parents: true }))
-            .await?;
+        // An administrator may lack the right to write a directory that exists.
+        if let Err(Error::NotFound { .. }) = party.call(look()).await {
+            party
+                .call(Operation::CreateDirectory(v1::CreateDirectory {
+                    path: mount.path.clone(),
+                    parents: true,
+                }))
+                .await?;
+        }
     }
     let names = stat(parties[0].call(look()).await?)?.acl;
     for party in &parties[1..] {

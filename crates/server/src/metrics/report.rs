@@ -22,6 +22,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_disk(&mut text, &status, &counts);
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
+    write_mounts(&mut text, sources);
     write_clients(&mut text, sources, &counts);
     write_caches(&mut text, &counts);
     write_limits(&mut text, sources);
@@ -222,6 +223,18 @@ fn write_contents(text: &mut MetricsText, status: &Status, counts: &Counts) {
         ("lock_waiters", "Number of handles waiting for a lock", counts.lock_waiters),
     ] {
         text.single(name, Kind::Gauge, help, value);
+    }
+}
+
+fn write_mounts(text: &mut MetricsText, sources: &Sources<'_>) {
+    let map = sources.cell.read(|state| state.cell_map().clone());
+    text.begin("mounts", Kind::Gauge, "Number of mounts in which the cell takes part, by state");
+    for state in bramah_machine::MountState::ALL {
+        text.sample(
+            "mounts",
+            &[("state", state.name())],
+            map.mounts.iter().filter(|it| it.state == state).count(),
+        );
     }
 }
 

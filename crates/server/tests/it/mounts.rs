@@ -303,7 +303,7 @@ async fn a_dead_cell_stops_no_other_and_its_successor_must_be_named() {
     let client = east.newcomer().await;
     client.set("/d/b", "").await.unwrap();
     let mut watch = east.newcomer().await.watch("/d/f").await.unwrap();
-    let _ = west.replica.server.stop().await;
+    west.replica.server.stop().await;
     let hasty = client.with_deadline(Duration::from_millis(300)).unwrap();
     assert_refused(hasty.get("/d/b").await, "cell west");
     hasty.list("/d").await.unwrap_err();

@@ -347,7 +347,7 @@ impl Session {
     }
 
     /// Processes a message. Returns whether the client wants to end the session.
-    fn process(&self, message: v1::SessionRequest) -> bool {
+    fn process(&mut self, message: v1::SessionRequest) -> bool {
         if let Some(request) = message.cache {
             self.cache.link(&self.cell, self.id, &self.out, &self.backlog).send(request);
         }
