@@ -8,6 +8,10 @@ tests:
   - name: everything is wrong
     interval: 1m
     input_series:
+      - series: 'bramah_mirror_age_seconds{job="bramah", instance="a", source="east"}'
+        values: '0+60x60'
+      - series: 'bramah_mirrors{job="bramah", instance="a", source="east", state="stopped"}'
+        values: '1+0x60'
       - series: 'up{job="bramah", instance="c"}'
         values: '0+0x60'
       - series: 'bramah_raft_has_leader{job="bramah", instance="a"}'
@@ -107,6 +111,10 @@ tests:
           - labels: '{alertname="BramahArchiveBehind"}'
             value: 1
           - labels: '{alertname="BramahMountUnfinished"}'
+            value: 1
+          - labels: '{alertname="BramahMirrorBehind"}'
+            value: 1
+          - labels: '{alertname="BramahMirrorStopped"}'
             value: 1
           - labels: '{alertname="BramahTwoCells"}'
             value: 1
@@ -226,6 +234,10 @@ tests:
         values: '0+60x60'
       - series: 'bramah_archive_lag_seconds{job="bramah", instance="a"}'
         values: '6+0x60'
+      - series: 'bramah_mirror_age_seconds{job="bramah", instance="a", source="east"}'
+        values: '1+0x60'
+      - series: 'bramah_mirrors{job="bramah", instance="a", source="east", state="stopped"}'
+        values: '0+0x60'
       - series: 'bramah_supported_version{job="bramah", instance="a"}'
         values: '2+0x60'
       - series: 'bramah_cell_version{job="bramah", instance="a"}'

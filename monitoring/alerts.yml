@@ -170,6 +170,24 @@ groups:
           summary: "The log archive is {{ $value | humanizeDuration }} behind, as {{ $labels.instance }} sees it"
           runbook: docs/monitoring.md#bramaharchivebehind
 
+      - alert: BramahMirrorBehind
+        expr: bramah_mirror_age_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A mirror of the cell {{ $labels.source }} is {{ $value | humanizeDuration }} old, as {{ $labels.instance }} sees it"
+          runbook: docs/monitoring.md#bramahmirrorbehind
+
+      - alert: BramahMirrorStopped
+        expr: bramah_mirrors{state="stopped"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A mirror of the cell {{ $labels.source }} has stopped, as {{ $labels.instance }} sees it"
+          runbook: docs/monitoring.md#bramahmirrorstopped
+
       - alert: BramahTwoCells
         expr: bramah_warnings{about="other_cell"} > 0
         for: 1m

@@ -76,6 +76,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Token(args) => block_on(command::token::run(&shared, args)),
         Command::Cert(args) => command::cert::run(&shared, args),
         Command::Member(args) => block_on(command::member::run(&shared, args)),
+        Command::Mirror(args) => block_on(command::mirror::run(&shared, args)),
         Command::Snapshot(args) => block_on(command::snapshot::run(&shared, args)),
         Command::Etcd(args) => block_on(command::etcd::run(&shared, args)),
         Command::Status(args) => block_on(command::status::run(&shared, args)),

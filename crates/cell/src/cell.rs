@@ -117,6 +117,11 @@ impl Cell {
         self.inner.replica.view()
     }
 
+    /// Subscribes to the index of the last applied log entry, by which mirrors learn that the state has changed.
+    pub fn applied_index(&self) -> watch::Receiver<u64> {
+        self.inner.replica.machine.applied_index()
+    }
+
     /// Runs a long read of the current state outside the async tasks. The read runs to completion even if the
     /// caller stops waiting.
     ///

@@ -4,6 +4,7 @@ use crate::acl::Principal;
 use crate::caller::Caller;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Effects};
+use crate::mirror::MirrorCommand;
 use crate::permissions::check_sender;
 use crate::state::WORK_PER_ENTRY;
 use crate::{
@@ -82,7 +83,9 @@ impl State {
             Command::Keyspace(call) => Some(&**call),
             _ => None,
         });
-        self.keyspace.may_take_long(calls, batch.time_ms.max(self.time_ms))
+        let mut of_mirrors = batch.requests.iter().filter_map(|request| MirrorCommand::of(&request.command));
+        of_mirrors.any(|command| command.may_take_long())
+            || self.keyspace.may_take_long(calls, batch.time_ms.max(self.time_ms))
     }
 
     /// Applies a request as if it were alone in a log entry.
@@ -115,6 +118,10 @@ impl State {
                 identity: Identity::Known { principal, key: None },
                 command: Command::Keyspace(call),
             } => self.call_keyspace(*call, &principal, is_revoked, effects),
+            request if MirrorCommand::is_in(&request.command) => match is_revoked {
+                true => Err(Refusal::invalid(crate::TOKEN_REVOKED)),
+                false => self.apply_to_mirror(request, events, effects),
+            },
             request => self.answer(request, conditions, events),
         };
         self.locks.merge_wanted(events);

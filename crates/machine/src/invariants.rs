@@ -246,7 +246,9 @@ impl State {
         })?;
         for (path, node) in self.nodes() {
             let Some(count) = node.ephemeral else { continue };
-            let found = open.get(&node.instance).copied().unwrap_or(0);
+            // A mirror counts as a handle.
+            let found = open.get(&node.instance).copied().unwrap_or(0)
+                + u64::from(self.mirrors.at(path, false).is_some());
             ensure(count == found, || format!("{path} records {count} open handles, but has {found}"))?;
             let stays = planted::is(Bug::EphemeralStays);
             let kept = claimed_children(node) > 0 || self.is_delayed(node.instance);

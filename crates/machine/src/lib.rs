@@ -24,6 +24,7 @@ mod keys;
 mod session;
 mod node;
 mod acl_files;
+mod mirror_table;
 mod quota;
 mod event;
 mod tree;
@@ -43,6 +44,7 @@ mod ownership;
 mod permissions;
 
 mod map_change;
+pub mod mirror;
 pub mod caching;
 mod conditions;
 mod capacity;

@@ -99,6 +99,9 @@ impl State {
     /// Refuses a path unless it can change its owner without anything being lost.
     fn check_vacant(&self, path: &Path) -> Result<(), Refusal> {
         let refuse = |why| Err(Refusal::invalid(format!("{path} cannot be mounted or unmounted: {why}")));
+        if self.mirrors.at(path, true).is_some() {
+            return refuse("it overlaps a mirror");
+        }
         self.tree.ancestors(path, true)?;
         let mut delays = self.locks.orphaned_delays.by_path.iter();
         let is_delayed = delays.any(|(at, end)| *end > self.time_ms && (at == path || at.is_below(path)));

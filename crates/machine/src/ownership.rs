@@ -69,7 +69,7 @@ impl State {
 
     /// Whether the cell may change all of its tree.
     fn owns_everything(&self) -> bool {
-        self.cell_map.mounts.is_empty()
+        self.cell_map.mounts.is_empty() && self.mirrors.is_empty()
     }
 
     /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
@@ -140,6 +140,14 @@ impl State {
     }
 
     fn check_use(&self, path: &Path, usage: Use) -> Result<(), Refusal> {
+        match usage {
+            Use::Read => {}
+            // A quota may limit a mirror as a whole.
+            Use::SetQuota => {
+                path.parent().map_or(Ok(()), |parent| self.mirrors.check_writable(&parent, false))?
+            }
+            _ => self.mirrors.check_writable(path, usage == Use::Delete)?,
+        }
         if planted::is(Bug::ForeignPathAccepted) {
             return Ok(());
         }

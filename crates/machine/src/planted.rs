@@ -117,10 +117,12 @@ pub enum Bug {
     MinorityConfirmsRead,
     /// A cell executes commands on paths that a mount gives to another cell.
     ForeignPathAccepted,
+    /// A mirror shows half of a difference before it gets the rest.
+    MirrorStepTorn,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 55] = [
+pub const ALL: [(Bug, &str); 56] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -176,6 +178,7 @@ pub const ALL: [(Bug, &str); 55] = [
     (Bug::LossyLeaderStays, "lossy-leader-stays"),
     (Bug::MinorityConfirmsRead, "minority-confirms-read"),
     (Bug::ForeignPathAccepted, "foreign-path-accepted"),
+    (Bug::MirrorStepTorn, "mirror-step-torn"),
 ];
 
 #[cfg(feature = "planted")]

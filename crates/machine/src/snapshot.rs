@@ -364,11 +364,13 @@ impl State {
             version: rules.version,
             history,
             cell_map: Arc::default(),
+            mirrors: Default::default(),
             work_left: 0,
             compares_left: 0,
         };
         state.follow_root_generation();
         state.load_cell_map().map_err(|broken| SnapshotError::Impossible { broken })?;
+        state.load_mirrors().map_err(|broken| SnapshotError::Impossible { broken })?;
         if planted::is(Bug::WaitersLostInSnapshot) {
             state.forget_all_waiters();
         }

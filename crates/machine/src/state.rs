@@ -16,6 +16,7 @@ use crate::handle::Handles;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Keyspace};
 use crate::lock::Locks;
+use crate::mirror_table::Mirrors;
 use crate::session::Sessions;
 use crate::tree::Tree;
 use crate::{
@@ -54,6 +55,8 @@ pub struct State {
     pub(crate) history: History,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
+    /// Derived from their files in the tree.
+    pub(crate) mirrors: Mirrors,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
@@ -84,6 +87,7 @@ impl State {
             version: OLDEST_VERSION,
             history: History::default(),
             cell_map: Arc::default(),
+            mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
         }

@@ -132,7 +132,8 @@ impl Tree {
         Err(Refusal::AlreadyExists { path: path.clone() })
     }
 
-    fn insert(
+    /// Adds a node without checking quotas, as a mirror does.
+    pub(crate) fn insert(
         &mut self,
         parent: &Path,
         path: Path,

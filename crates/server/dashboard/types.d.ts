@@ -152,10 +152,21 @@ export interface KeyVersion {
   lease: string | null;
 }
 
+export interface Mirror {
+  target: { path?: string; prefix?: string };
+  cell: string;
+  source: Mirror["target"];
+  state: "copying" | "following" | "interrupted" | "stopped";
+  revision: number | null;
+  age_ms: number;
+  trouble: string;
+}
+
 /** What a GET of each route below /v1/ returns. */
 export interface Answers {
   history: { samples: Sample[] };
   cells: { mounts: { path: string; home: string; cells: string[]; state: string }[] };
+  mirrors: { mirrors: Mirror[] };
   identity: Identity;
   nodes: Stat & { may_write: boolean };
   directories: { entries: Entry[]; more: boolean };

@@ -57,6 +57,8 @@ impl InPlace {
         options.sources.warnings = Warnings::default();
         // A status contains figures of the real process, with which a simulation would not be repeatable.
         options.records_history = false;
+        // For mirrors.
+        options.dialer.transport = Arc::clone(&transport);
         let cell = Cell::start(cell_config(&config), world).await?;
         let listener = listen(transport.as_ref(), &config.clients_listen).await?;
         let reports = options.sources.backups.clone();

@@ -25,6 +25,7 @@ use crate::front::status::StatusSources;
 use crate::http::HttpOptions;
 use crate::identity::authenticator::Policy;
 use crate::identity::token_keys::TokenKeys;
+use crate::mirrors::Dialer;
 use crate::options::ServerOptions;
 use crate::port::{self, ServeOptions};
 use crate::threads::spawn;
@@ -323,6 +324,7 @@ pub(crate) fn serve_options(
             client_rate: options.http_client_rate,
         },
         etcd: options.etcd.clone(),
+        dialer: Dialer::new(options),
         records_history: true,
     })
 }

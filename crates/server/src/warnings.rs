@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::audit::AuditLog;
 use crate::backups::{self, BackupReports};
 use crate::identity::certificates::CertificateInfo;
+use crate::mirror_status;
 use crate::options::PortTls;
 use crate::panics;
 
@@ -29,8 +30,8 @@ const PANIC: &str = "panic";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 7] =
-    [PLAIN_TEXT, ANONYMOUS, CERTIFICATE, backups::TOPIC, AUDIT_LOG, OTHER_CELL, PANIC];
+pub(crate) const TOPICS: [&str; 8] =
+    [PLAIN_TEXT, ANONYMOUS, CERTIFICATE, backups::TOPIC, AUDIT_LOG, OTHER_CELL, PANIC, mirror_status::TOPIC];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
 const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
@@ -71,6 +72,13 @@ impl Warnings {
     pub(crate) async fn now(&self, cell: &Cell) -> Vec<Warning> {
         let mut all = self.of_process().await;
         all.extend(self.backups.warnings(cell).into_iter().map(|text| warning(backups::TOPIC, text)));
+        if cell.leadership().borrow().here {
+            all.extend(
+                cell.read(mirror_status::warnings)
+                    .into_iter()
+                    .map(|text| warning(mirror_status::TOPIC, text)),
+            );
+        }
         if self.admits_strangers && cell.read(|state| state.keyspace_is_open()) {
             let text = "callers without a certificate may read and change everything: set `require_identity`, or set up ACLs";
             all.push(warning(ANONYMOUS, text.to_owned()));

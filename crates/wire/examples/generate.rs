@@ -5,12 +5,13 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const PROTOS: [&str; 7] = [
+const PROTOS: [&str; 8] = [
     "bramah/v1/bramah.proto",
     "bramah/v1/peer.proto",
     "bramah/backup/v1/backup.proto",
     "bramah/leader/v1/leader.proto",
     "bramah/leases/v1/leases.proto",
+    "bramah/mirrors/v1/mirrors.proto",
     "bramah/sessions/v1/sessions.proto",
     "grpc/health/v1/health.proto",
 ];

@@ -48,6 +48,12 @@ pub mod sessions {
     include!("generated/bramah.sessions.v1.rs");
 }
 
+/// Mirrors of other cells, generated from `proto/bramah/mirrors/v1`.
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod mirrors {
+    include!("generated/bramah.mirrors.v1.rs");
+}
+
 /// The gRPC health protocol, for health checks of instances and replicas.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod grpc_health {

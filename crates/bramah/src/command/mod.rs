@@ -28,6 +28,7 @@ pub mod acl;
 pub mod token;
 pub mod service;
 pub mod run_service;
+pub mod mirror;
 pub mod status;
 pub mod ready;
 pub mod top;

@@ -32,7 +32,9 @@ pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
         .find(|it| it.reply.is_ok() && it.number.is_some() && it.number == survey.leader);
     let mounts = super::cells::live_mounts(shared, leader.map(|it| &*it.address)).await;
     let view = View { best, survey: &survey, mounts };
-    Printer { json: shared.is_json() }.answer(view.text(args.digest), view.as_json())?;
+    let (mut text, mut json) = (view.text(args.digest), view.as_json());
+    super::mirror::add_to_status(shared, leader.map(|it| &*it.address), &mut text, &mut json).await;
+    Printer { json: shared.is_json() }.answer(text, json)?;
     if args.check { view.check() } else { Ok(()) }
 }
 

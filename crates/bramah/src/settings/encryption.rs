@@ -32,6 +32,7 @@ pub(super) fn options(values: &Values) -> Result<ServerOptions, SettingError> {
     options.accept_plain_text = values.parse("tls.accept_plain_text", value::switch)?;
     options.require_tls = values.parse("require_tls", value::switch)?;
     options.token_keys = path("token_keys");
+    options.mirror_credentials = path("mirror_credentials");
     Ok(options)
 }
 

@@ -323,6 +323,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "Folder with additional token keys, one per file, in the same format as `token_key_file`. Keys can be added and removed while the replica runs",
     },
     Setting {
+        key: "mirror_credentials",
+        kind: Kind::Path,
+        default: Default::Derived("anonymous"),
+        help: "Folder with the credentials with which mirrors read other cells: CELL/token, CELL/ca.pem and CELL/client.pem. The files can change while the replica runs",
+    },
+    Setting {
         key: "tls.cert",
         kind: Kind::Path,
         default: Default::Derived("connections are in plain text"),

@@ -26,6 +26,7 @@ pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod health;
 pub(crate) mod members;
+pub(crate) mod mirrors;
 pub(crate) mod other_sessions;
 
 pub(crate) mod sequencer;

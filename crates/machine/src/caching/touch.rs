@@ -1,6 +1,7 @@
 //! Which nodes a command touches, and which cached paths that may change.
 
 use crate::acl::{ACL_DIRECTORY, Right};
+use crate::mirror::MirrorCommand;
 use crate::{
     Acquire, CancelAcquire, Command, HandleId, Identity, Kind, OnHandle, Path, Release, Request, SessionId,
     State, TxnOperation, Verb,
@@ -94,6 +95,9 @@ impl<'a> Collector<'a> {
     }
 
     fn command(&mut self, command: &Command) {
+        if let Some(command) = MirrorCommand::of(command) {
+            return command.touched().iter().for_each(|path| self.attempt(path, true, None));
+        }
         match command {
             Command::SetContents(set) if set.path.as_str() == crate::MAP_PATH => {
                 self.attempt(&Path::root(), true, Some(Right::ChangeAcl));

@@ -6,12 +6,14 @@ use super::access::{Access, Token};
 use super::auth::AuthChange;
 use super::error::Error;
 use super::leases::{LEASE_BYTES, MAX_TTL};
+use super::mirrored::prefixes;
 use super::records::{Record, Totals};
 use super::store::Store;
 use super::txn::{Applied, Context, Reply, Step, Txn};
 use super::version::{KeyEvent, Version};
 use super::{Alarm, Import, Keyspace};
 use crate::acl::Principal;
+use crate::mirror_table::Mirrors;
 use crate::planted::{self, Bug};
 
 /// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
@@ -120,6 +122,7 @@ pub(crate) struct Surroundings<'a> {
     /// The token that proves the principal was revoked.
     pub(crate) is_revoked: bool,
     pub(crate) acls_allow: bool,
+    pub(crate) mirrors: &'a Mirrors,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,
@@ -179,6 +182,7 @@ impl Keyspace {
         match operation {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
             _ if around.is_revoked => Err(Error::InvalidToken),
+            _ if self.changes_mirror(operation, around.mirrors) => Err(Error::PermissionDenied),
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),
@@ -189,6 +193,17 @@ impl Keyspace {
             Operation::Compact(_) => caller()?.permit_administration(),
             Operation::Grant { .. } => caller().map(drop),
             Operation::Revoke(id) => caller()?.permit_using_lease(*id),
+        }
+    }
+
+    fn changes_mirror(&self, operation: &Operation, mirrors: &Mirrors) -> bool {
+        match operation {
+            _ if mirrors.is_empty() => false,
+            Operation::Step(step) => step.writes_to(mirrors),
+            Operation::Txn(txn) => txn.steps().any(|step| step.writes_to(mirrors)),
+            Operation::Revoke(id) => self.has_mirrored_keys(*id, mirrors),
+            Operation::Import(..) => prefixes(mirrors).next().is_some(),
+            _ => false,
         }
     }
 

@@ -15,6 +15,7 @@ mod access;
 mod senders;
 mod txn;
 mod records;
+mod mirrored;
 mod call;
 mod effort;
 #[cfg(test)]

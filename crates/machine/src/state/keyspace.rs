@@ -70,6 +70,7 @@ impl State {
             principal,
             is_revoked,
             acls_allow: self.acls_open_keyspace(principal),
+            mirrors: &self.mirrors,
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),

@@ -10,6 +10,7 @@ const LONGEST_TITLE = 70;
 const TOPICS = {
   certificate: "a problem with certificates",
   backup: "a problem with backups",
+  mirror: "a mirror that is not being updated",
   audit_log: "a problem with the audit log",
   other_cell: "found another cell with this name",
   panic: "had an internal error",

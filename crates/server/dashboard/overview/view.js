@@ -12,6 +12,7 @@ import { Charts } from "./charts.js";
 import { Counters } from "./counters.js";
 import { cellFacts } from "./facts.js";
 import { Mounts } from "./mounts.js";
+import { Mirrors } from "./mirrors.js";
 import { replicaList } from "./replicas.js";
 import { LONGEST_SPAN_MS, timeline } from "./timeline.js";
 import { verdict } from "./verdict.js";
@@ -58,6 +59,7 @@ export function Overview({ cell }) {
     ${cell.data && html`
       ${live(cell, (status) => [replicaList(status, past), cellFacts(status)])}
       <${Mounts} />
+      <${Mirrors} />
       <div class="activity">
         ${live(history, () => html`<${Charts} timeline=${past} />`)}
         <div>

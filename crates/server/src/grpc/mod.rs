@@ -8,6 +8,8 @@ mod renewals;
 mod session;
 mod backups;
 mod other_sessions;
+mod mirrors;
 mod service;
 
+pub(crate) use mirrors::MirrorService;
 pub(crate) use service::routes;

@@ -37,6 +37,7 @@ pub(super) static ASSETS: &[(&str, &str)] = assets![
     "overview/counters.js",
     "overview/facts.js",
     "overview/findings.js",
+    "overview/mirrors.js",
     "overview/mounts.js",
     "overview/replica.js",
     "overview/replicas.js",

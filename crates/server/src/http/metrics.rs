@@ -56,6 +56,7 @@ impl Metrics {
             keyspace_watches: etcd.watch_count(),
             etcd_calls: &etcd.counts,
             failed_proposals: etcd.failed_proposals(),
+            now_ms: front.sources.clock.now_ms(),
             memory: &front.admission.memory,
             certificate_ends: &front.sources.warnings.certificate_ends(),
         };

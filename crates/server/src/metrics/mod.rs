@@ -8,6 +8,7 @@ mod keyspace;
 mod etcd_calls;
 mod sources;
 mod etcd_names;
+mod mirrors;
 mod report;
 
 pub(crate) use etcd_calls::{CountedCall, EtcdCalls};

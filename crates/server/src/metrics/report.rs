@@ -23,6 +23,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
     write_mounts(&mut text, sources);
+    super::mirrors::write(&mut text, &sources.cell.view(), sources.now_ms);
     write_clients(&mut text, sources, &counts);
     write_caches(&mut text, &counts);
     write_limits(&mut text, sources);

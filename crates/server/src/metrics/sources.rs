@@ -17,6 +17,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) keyspace_watches: usize,
     pub(crate) etcd_calls: &'a EtcdCalls,
     pub(crate) failed_proposals: u64,
+    /// The time of day, for the age of mirrors.
+    pub(crate) now_ms: u64,
     pub(crate) memory: &'a Budget,
     /// The files with certificates, and when each stops working.
     pub(crate) certificate_ends: &'a [(String, u64)],

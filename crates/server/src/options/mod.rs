@@ -4,5 +4,6 @@ mod etcd;
 mod server;
 mod encryption;
 
+pub(crate) use encryption::is_loopback;
 pub use etcd::EtcdOptions;
 pub use server::{PortTls, ServerOptions};

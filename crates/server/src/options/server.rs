@@ -30,6 +30,8 @@ pub struct ServerOptions {
     pub require_tls: bool,
     /// A folder with additional token verification keys, one per file. It may change while the replica runs.
     pub token_keys: Option<PathBuf>,
+    /// A folder with the tokens and certificates for the sources of mirrors, in a subfolder for each cell.
+    pub mirror_credentials: Option<PathBuf>,
     /// The backup schedule, which runs while this replica is the leader. Use the same schedule on all replicas. The
     /// status reports the time of the last backup and any failure.
     pub backups: Option<BackupSchedule>,

@@ -24,6 +24,7 @@ use crate::grpc;
 use crate::http::{Context, HttpOptions, Router};
 use crate::identity::authenticator::{Authenticator, Policy};
 use crate::metrics::Traffic;
+use crate::mirrors::{Dialer, Mirrors};
 use crate::options::EtcdOptions;
 use crate::overview::Overview;
 
@@ -37,6 +38,7 @@ pub(crate) struct ServeOptions {
     pub(crate) observer: Observer,
     pub(crate) http: HttpOptions,
     pub(crate) etcd: EtcdOptions,
+    pub(crate) dialer: Dialer,
     /// Whether to ask the other members for their status every second.
     pub(crate) records_history: bool,
 }
@@ -57,6 +59,7 @@ pub(crate) async fn serve(
         observer,
         http,
         etcd,
+        dialer,
         records_history,
     } = options;
     let stop = watch::Sender::new(false);
@@ -96,8 +99,9 @@ pub(crate) async fn serve(
         is_crowded,
         http,
     ));
+    let mirrors = grpc::MirrorService::server(Mirrors::start(Arc::clone(&front), dialer));
     let protocols = Protocols::new(
-        Services::new(grpc::routes(&front), etcd, router, trusted_proxies),
+        Services::new(grpc::routes(&front).add_service(mirrors), etcd, router, trusted_proxies),
         Arc::clone(&front),
     );
     let (mut incoming, mut connections) = (incoming.take_until(Box::pin(stopping)), JoinSet::new());

@@ -33,6 +33,7 @@ const CALL_BYTES: usize = 4 << 10;
 const HEADER_BYTES: usize = 128;
 
 const SESSION: &str = "/bramah.v1.Bramah/Session";
+const MIRROR: &str = "/bramah.mirrors.v1.Mirrors/Follow";
 
 /// What the port for clients serves.
 pub(super) struct Services {
@@ -66,8 +67,8 @@ impl Services {
         let is_grpc = is_grpc(request.version(), request.headers());
         let path = request.uri().path();
         let method = if is_grpc { Method::at(path) } else { Method::in_gateway(path) };
-        let is_session = is_grpc && path == SESSION;
-        let is_stream = is_session || matches!(method, Some(Method::Watch | Method::LeaseKeepAlive));
+        let is_stream = (is_grpc && matches!(path, SESSION | MIRROR))
+            || matches!(method, Some(Method::Watch | Method::LeaseKeepAlive));
         let memory = connection.memory.clone();
         let mut call = if is_stream { memory.lasting_charge() } else { memory.empty_charge() };
         let charges = call.resize(CALL_BYTES + head_bytes(&request)).map(|()| {

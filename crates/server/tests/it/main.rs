@@ -14,6 +14,7 @@ mod hidden;
 mod holders;
 mod http;
 mod listings;
+mod mirrors;
 mod monitoring;
 mod mounts;
 mod outages;

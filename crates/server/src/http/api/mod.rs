@@ -16,6 +16,7 @@ mod prometheus;
 mod watch;
 mod keyspace;
 mod cell;
+mod mirrors;
 mod identity;
 #[cfg(test)]
 mod fuzz;
@@ -40,6 +41,7 @@ pub(super) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         watch::routes(),
         keyspace::routes(),
         cell::routes(),
+        mirrors::routes(),
         identity::routes(),
     ];
     topics.into_iter().flatten().collect()

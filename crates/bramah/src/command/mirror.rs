@@ -1,0 +1,178 @@
+//! `bramah mirror`: manages read-only copies of data in other cells.
+
+use std::time::Duration;
+
+use bramah_client::{Client, Code, MirrorState, MirrorStatus, Mirrored, Promotion};
+use serde_json::{Value, json};
+
+use super::connect::{client, status_builder};
+use super::lock::since;
+use super::table;
+use crate::cli::{MirrorCommand, MirrorName, Shared};
+use crate::input;
+use crate::numbers::with_noun;
+use crate::output::{Failure, Printer};
+
+/// How long `bramah status` waits for the mirrors.
+const STATUS_LIMIT: Duration = Duration::from_secs(2);
+
+/// Runs the command.
+pub async fn run(shared: &Shared, command: MirrorCommand) -> Result<(), Failure> {
+    let client = client(shared).await?;
+    let answer = answer(&client, command).await;
+    client.close().await;
+    let (text, json) = answer?;
+    Printer { json: shared.is_json() }.answer(text, json)
+}
+
+/// Adds the mirrors to the output of `bramah status`. In JSON they are null if the leader does not tell them.
+pub(super) async fn add_to_status(
+    shared: &Shared,
+    leader: Option<&str>,
+    text: &mut String,
+    json: &mut Value,
+) {
+    let asking = async {
+        let builder = status_builder(shared).addresses(leader?).deadline(shared.timeout.min(STATUS_LIMIT));
+        builder.without_session().await.ok()?.mirrors().await.ok()
+    };
+    let mirrors = asking.await;
+    json["mirrors"] = json!(mirrors);
+    if let Some(mirrors) = mirrors.filter(|mirrors| !mirrors.is_empty()) {
+        *text += &format!("\n\n{}", list(&mirrors));
+    }
+}
+
+async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Value), Failure> {
+    let named = |MirrorName { target, keys }| scope(target, keys);
+    let status = match command {
+        MirrorCommand::Add { source, target, from, keys } => {
+            let (cell, source) = source_of(source, from, keys)?;
+            let target = target.map_or_else(|| Ok(source.clone()), |target| scope(target, keys))?;
+            first_copy(client, client.add_mirror(&cell, &source, &target).await?).await?
+        }
+        MirrorCommand::Resync(mirror) => {
+            first_copy(client, client.resync_mirror(&named(mirror)?).await?).await?
+        }
+        MirrorCommand::Wait { mirror, revision } => {
+            client.wait_for_mirror(&named(mirror)?, revision.unwrap_or(0)).await?
+        }
+        MirrorCommand::List => {
+            let mirrors = client.mirrors().await?;
+            return Ok((list(&mirrors), json!({ "mirrors": mirrors })));
+        }
+        MirrorCommand::Promote { mirror, dry_run } => {
+            let promotion = match dry_run {
+                true => client.preview_promotion(&named(mirror)?).await?,
+                false => client.promote_mirror(&named(mirror)?).await?,
+            };
+            return Ok((promoted(&promotion, dry_run), json!(promotion)));
+        }
+        MirrorCommand::Remove(mirror) => {
+            let target = named(mirror)?;
+            let deleted = client.remove_mirror(&target).await?;
+            let text =
+                format!("removed the mirror at {target} with {}", with_noun(deleted, nouns(&target).0));
+            return Ok((text, json!({ "target": target, "deleted": deleted })));
+        }
+    };
+    Ok((describe(&status), json!(status)))
+}
+
+fn scope(text: String, keys: bool) -> Result<Mirrored, Failure> {
+    if keys {
+        Ok(Mirrored::keys(text))
+    } else {
+        input::node(&text).map(Mirrored::Tree).map_err(Failure::usage)
+    }
+}
+
+/// The source cell, and the scope within it.
+fn source_of(text: String, from: Option<String>, keys: bool) -> Result<(String, Mirrored), Failure> {
+    let qualified =
+        text.strip_prefix("/ls/").filter(|_| !keys).map(|rest| rest.split_once('/').unwrap_or((rest, "")));
+    match (qualified.filter(|(cell, _)| !cell.is_empty()), from.as_deref().map(input::bare)) {
+        (Some((cell, _)), Some(from)) if from != cell => {
+            Err(Failure::usage(format!("the source is in the cell {cell}, but --from names {from}")))
+        }
+        (Some((cell, path)), _) => Ok((cell.to_owned(), scope(format!("/{path}"), false)?)),
+        (None, Some(cell)) => Ok((cell.to_owned(), scope(text, keys)?)),
+        (None, None) => Err(Failure::usage(format!("{text:?} does not name the source cell"))
+            .with_next("write /ls/CELL/PATH")),
+    }
+}
+
+/// A large copy may take longer than the timeout, and goes on in the background.
+async fn first_copy(client: &Client, added: MirrorStatus) -> Result<MirrorStatus, Failure> {
+    match client.wait_for_mirror(&added.target, 0).await {
+        Err(error) if error.code() == Code::DeadlineExceeded => Err(Failure::from(error).with_next(
+            "the mirror exists and keeps trying; see `bramah mirror list`, or use `bramah mirror wait`",
+        )),
+        reached => Ok(reached?),
+    }
+}
+
+fn source(MirrorStatus { cell, source, .. }: &MirrorStatus) -> String {
+    match source {
+        Mirrored::Tree(path) => format!("/ls/{cell}{}", path.trim_end_matches('/')),
+        keys => format!("{keys} of {cell}"),
+    }
+}
+
+fn describe(mirror: &MirrorStatus) -> String {
+    format!("{} mirrors {} at revision {}", mirror.target, source(mirror), mirror.revision.unwrap_or(0))
+}
+
+/// A table, and below it why mirrors are not being updated.
+fn list(mirrors: &[MirrorStatus]) -> String {
+    let mut table = table::new(["mirror", "source", "state", "revision", "age"]);
+    let mut troubles = String::new();
+    for mirror in mirrors {
+        let state = match mirror.state {
+            MirrorState::Copying => "copying",
+            MirrorState::Following => "following",
+            MirrorState::Stopped => "stopped",
+            _ => "interrupted",
+        };
+        let revision = mirror.revision.map_or("-".to_owned(), |revision| revision.to_string());
+        table.add_row([
+            mirror.target.to_string(),
+            source(mirror),
+            state.to_owned(),
+            revision,
+            since(mirror.age_ms),
+        ]);
+        if !mirror.trouble.is_empty() {
+            troubles += &format!("\n{}: {}", mirror.target, mirror.trouble);
+        }
+    }
+    table.trim_fmt() + &troubles
+}
+
+fn nouns(target: &Mirrored) -> (&'static str, &'static str) {
+    if matches!(target, Mirrored::Tree(_)) { ("node", "ephemeral node") } else { ("key", "leased key") }
+}
+
+fn promoted(Promotion { mirror, deleted, differences, differing, .. }: &Promotion, dry_run: bool) -> String {
+    let MirrorStatus { target, cell, .. } = mirror;
+    let (is, deletes) = if dry_run { ("would become", "would delete") } else { ("is now", "deleted") };
+    let revision =
+        mirror.revision.map_or("no current copy".to_owned(), |revision| format!("revision {revision}"));
+    let mut lines = vec![format!("{target} {is} writable, with {revision} of {}", source(mirror))];
+    lines.push(match differences {
+        None => format!(
+            "{cell} could not be compared: writes that it acknowledged in the last {} may be missing",
+            since(mirror.age_ms.next_multiple_of(1_000))
+        ),
+        Some(0) => format!("nothing is missing, but {cell} still accepts writes, which will not arrive here"),
+        Some(count) => {
+            format!("{cell} still accepts writes, and differs in {}:", with_noun(*count, nouns(target).0))
+        }
+    });
+    lines.extend(differing.iter().map(|name| format!("  {}", name.escape_debug())));
+    lines.extend((*differences > Some(differing.len() as u64)).then(|| "  and more".to_owned()));
+    lines.extend(
+        (*deleted > 0).then(|| format!("{deletes} {} of {cell}", with_noun(*deleted, nouns(target).1))),
+    );
+    lines.join("\n")
+}

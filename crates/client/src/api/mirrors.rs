@@ -1,0 +1,320 @@
+//! Mirrors: read-only copies of data in other cells.
+
+use std::fmt;
+use std::time::Duration;
+
+use bramah_wire::mirrors::change_request::Verb;
+use bramah_wire::mirrors::mirror_status::State;
+use bramah_wire::mirrors::mirrors_client::MirrorsClient;
+use bramah_wire::mirrors::{self as wire, ChangeReply, ChangeRequest, ListRequest, WaitRequest};
+use bramah_wire::transport::channel;
+use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
+use bytes::Bytes;
+use prost::Message;
+use serde::{Serialize, Serializer};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::client::Client;
+use crate::error::{Error, with_causes};
+use crate::session::calls::{deadline_for_cell, is_transient};
+use crate::session::link::{self, TIMEOUTS};
+
+/// How much longer than the replica the client waits, so that the answer can arrive.
+const ANSWER_MARGIN: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// What a mirror copies, or where it keeps the copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum Mirrored {
+    /// A node and everything below it.
+    #[serde(rename = "path")]
+    Tree(String),
+    /// The keys of the etcd API that have a prefix.
+    #[serde(rename = "prefix", serialize_with = "as_text")]
+    Keys(Bytes),
+}
+
+fn as_text<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&String::from_utf8_lossy(bytes))
+}
+
+impl Mirrored {
+    /// A node and everything below it.
+    pub fn tree(path: impl Into<String>) -> Self {
+        Self::Tree(path.into())
+    }
+
+    /// The keys with a prefix.
+    pub fn keys(prefix: impl Into<Bytes>) -> Self {
+        Self::Keys(prefix.into())
+    }
+
+    fn to_wire(&self) -> wire::Scope {
+        match self {
+            Self::Tree(path) => wire::Scope { name: path.clone().into(), keys: false },
+            Self::Keys(prefix) => wire::Scope { name: prefix.clone(), keys: true },
+        }
+    }
+
+    fn from_wire(scope: Option<wire::Scope>) -> Self {
+        let wire::Scope { name, keys } = scope.unwrap_or_default();
+        if keys { Self::Keys(name) } else { Self::tree(String::from_utf8_lossy(&name)) }
+    }
+}
+
+impl fmt::Display for Mirrored {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tree(path) => formatter.write_str(path),
+            Self::Keys(prefix) => write!(formatter, "prefix {:?}", String::from_utf8_lossy(prefix)),
+        }
+    }
+}
+
+/// Whether a mirror is being updated. It can be read in every state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MirrorState {
+    /// It waits for its first copy.
+    Copying,
+    /// It receives the changes of its source.
+    Following,
+    /// It is not being updated, and continues by itself when the cause is gone.
+    Interrupted,
+    /// Its source was restored. It stays as it is until it is promoted, resynced or removed.
+    Stopped,
+}
+
+/// A mirror, and how current it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MirrorStatus {
+    /// Where the copy is.
+    pub target: Mirrored,
+    /// The name of the source cell.
+    pub cell: String,
+    /// What is copied.
+    pub source: Mirrored,
+    /// Whether it is being updated.
+    pub state: MirrorState,
+    /// The revision of the source that it shows. `None` before the first copy.
+    pub revision: Option<u64>,
+    /// It has all writes that the source had acknowledged this long ago.
+    pub age_ms: u64,
+    /// Why it is not being updated, or empty.
+    pub trouble: String,
+}
+
+impl MirrorStatus {
+    fn from_wire(status: wire::MirrorStatus) -> Self {
+        let state = match status.state() {
+            State::Copying => MirrorState::Copying,
+            State::Following => MirrorState::Following,
+            State::Interrupted => MirrorState::Interrupted,
+            State::Stopped => MirrorState::Stopped,
+        };
+        let wire::MirrorStatus { target, source, revision, age_ms, trouble, .. } = status;
+        let wire::Source { cell, scope } = source.unwrap_or_default();
+        let (target, source) = (Mirrored::from_wire(target), Mirrored::from_wire(scope));
+        Self { target, cell, source, state, revision, age_ms, trouble }
+    }
+}
+
+/// What a promoted mirror may lack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Promotion {
+    /// The last status of the mirror. Writes after its revision are missing.
+    pub mirror: MirrorStatus,
+    /// The number of deleted ephemeral nodes or leased keys, whose owners are clients of the source.
+    pub deleted: u64,
+    /// How many nodes or keys differed from the source. `None` if it could not be compared.
+    pub differences: Option<u64>,
+    /// The names of the first 100 of them.
+    pub differing: Vec<String>,
+}
+
+/// Mirrors in the client's own cell. Changing them needs the right to change the members.
+impl Client {
+    /// Keeps a copy of `source` in the cell `cell` at `target`, which must be absent or empty. This does not wait for
+    /// the first copy. Adding the same mirror again succeeds.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if the cell or the source is unknown. [`Error::InvalidArgument`] for an overlap or a cycle.
+    /// [`Error::QuotaExceeded`] if the source does not fit. [`Error::Unavailable`] if it does not answer.
+    pub async fn add_mirror(
+        &self,
+        cell: &str,
+        source: &Mirrored,
+        target: &Mirrored,
+    ) -> Result<MirrorStatus, Error> {
+        let source = wire::Source { cell: cell.to_owned(), scope: Some(source.to_wire()) };
+        Ok(self.change_mirror(Verb::Add, target, Some(source)).await?.mirror)
+    }
+
+    /// The mirrors that the caller may read.
+    ///
+    /// # Errors
+    /// If no replica answers before the deadline.
+    pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
+        let request = |deadline_ms| ListRequest { deadline_ms };
+        let list =
+            self.ask_mirrors(Repeat::Read, request, |mut to, request| async move { to.list(request).await });
+        Ok(list.await?.mirrors.into_iter().map(MirrorStatus::from_wire).collect())
+    }
+
+    /// Waits until the mirror that contains `target` has this revision of its source, or with 0, its first copy. Later
+    /// reads in this cell see the write that returned the revision.
+    ///
+    /// # Errors
+    /// [`Error::DeadlineExceeded`] if the mirror stays behind, and [`Error::InvalidArgument`] if it has stopped.
+    /// [`Error::NotFound`] if there is none.
+    pub async fn wait_for_mirror(&self, target: &Mirrored, revision: u64) -> Result<MirrorStatus, Error> {
+        let request = |deadline_ms| WaitRequest { deadline_ms, target: Some(target.to_wire()), revision };
+        let reached =
+            self.ask_mirrors(Repeat::Read, request, |mut to, request| async move { to.wait(request).await });
+        reached.await.map(MirrorStatus::from_wire)
+    }
+
+    /// Ends a mirror, and makes its data writable.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is none. [`Error::InvalidArgument`] if it has no copy yet.
+    pub async fn promote_mirror(&self, target: &Mirrored) -> Result<Promotion, Error> {
+        self.change_mirror(Verb::Promote, target, None).await
+    }
+
+    /// Tells what [`Client::promote_mirror`] would return, and changes nothing.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such mirror.
+    pub async fn preview_promotion(&self, target: &Mirrored) -> Result<Promotion, Error> {
+        self.change_mirror(Verb::PreviewPromotion, target, None).await
+    }
+
+    /// Lets a stopped mirror follow its restored source. Data that only the mirror has is lost.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such mirror. [`Error::InvalidArgument`] if it has not stopped.
+    pub async fn resync_mirror(&self, target: &Mirrored) -> Result<MirrorStatus, Error> {
+        Ok(self.change_mirror(Verb::Resync, target, None).await?.mirror)
+    }
+
+    /// Deletes a mirror with its data, and returns the number of deleted nodes or keys.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is none.
+    pub async fn remove_mirror(&self, target: &Mirrored) -> Result<u64, Error> {
+        Ok(self.change_mirror(Verb::Remove, target, None).await?.deleted)
+    }
+
+    async fn change_mirror(
+        &self,
+        verb: Verb,
+        target: &Mirrored,
+        source: Option<wire::Source>,
+    ) -> Result<Promotion, Error> {
+        let request =
+            ChangeRequest { deadline_ms: 0, verb: verb.into(), target: Some(target.to_wire()), source };
+        let repeat = match verb {
+            Verb::PreviewPromotion => Repeat::Read,
+            Verb::Add => Repeat::Always,
+            _ => Repeat::IfNotDone,
+        };
+        let request = |deadline_ms| ChangeRequest { deadline_ms, ..request.clone() };
+        let ChangeReply { mirror, deleted, differences, differing } = self
+            .ask_mirrors(repeat, request, |mut to, request| async move { to.change(request).await })
+            .await?;
+        let differing = differing.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
+        Ok(Promotion {
+            mirror: MirrorStatus::from_wire(mirror.unwrap_or_default()),
+            deleted,
+            differences,
+            differing,
+        })
+    }
+
+    /// Asks over the connection of the session, and then one replica after another, until the deadline.
+    async fn ask_mirrors<Q, A, F: Future<Output = Result<Response<A>, Status>>>(
+        &self,
+        repeat: Repeat,
+        request: impl Fn(u32) -> Q,
+        call: impl Fn(MirrorsClient<Channel>, Request<Q>) -> F,
+    ) -> Result<A, Error> {
+        let asking = async {
+            let (deadline, mut is_uncertain, mut turn) = (Instant::now() + self.deadline(), false, 0);
+            let mut answered = None;
+            loop {
+                let failure = match self.channel_for(turn, deadline).await {
+                    Ok(channel) => {
+                        let request = request(deadline_for_cell(deadline - Instant::now()));
+                        let request = self.shared.settings.token.sign(request).await;
+                        let request = request.map_err(|message| Error::InvalidArgument { message })?;
+                        let reply =
+                            timeout_at(deadline + ANSWER_MARGIN, call(MirrorsClient::new(channel), request));
+                        match reply.await.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
+                            Ok(reply) => return Ok(reply.into_inner()),
+                            Err(status) => answered.insert(failure_of(&status, repeat)).clone(),
+                        }
+                    }
+                    Err(why) => answered.clone().unwrap_or_else(|| failure(Code::Unavailable, why)),
+                };
+                is_uncertain |= failure.may_have_been_done;
+                let may_repeat =
+                    is_transient(failure.code()) && !(is_uncertain && repeat == Repeat::IfNotDone);
+                if !may_repeat
+                    || failure.code() == Code::DeadlineExceeded
+                    || Instant::now() + 2 * RETRY_PAUSE >= deadline
+                {
+                    return Err(Error::from_failure(failure, is_uncertain));
+                }
+                sleep(RETRY_PAUSE).await;
+                turn += 1;
+            }
+        };
+        self.runtime().run(asking).await
+    }
+
+    async fn channel_for(&self, turn: usize, deadline: Instant) -> Result<Channel, String> {
+        if let Some(own) = self.shared.view.lock().channel.clone().filter(|_| turn == 0) {
+            return Ok(own);
+        }
+        let settings = &self.shared.settings;
+        let address = &settings.addresses[turn % settings.addresses.len()];
+        match timeout_at(deadline, channel(settings.transport.clone(), address, TIMEOUTS)).await {
+            Ok(made) => made.map_err(|error| format!("{address}: {}", with_causes(&error))),
+            Err(_) => Err(format!("{address}: could not connect in time")),
+        }
+    }
+}
+
+/// When a call may be sent again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    Read,
+    Always,
+    IfNotDone,
+}
+
+fn failure(code: Code, message: String) -> v1::Failure {
+    v1::Failure { code: code.into(), message, ..v1::Failure::default() }
+}
+
+fn failure_of(status: &Status, repeat: Repeat) -> v1::Failure {
+    match v1::Failure::decode(status.details()) {
+        Ok(failure) if !status.details().is_empty() => failure,
+        _ if status.code() == tonic::Code::Unimplemented => {
+            let why = "this address does not know mirrors; connect to a replica with a current binary";
+            failure(Code::InvalidArgument, why.to_owned())
+        }
+        _ => v1::Failure {
+            may_have_been_done: repeat != Repeat::Read,
+            ..failure(Code::Unavailable, link::describe(status))
+        },
+    }
+}

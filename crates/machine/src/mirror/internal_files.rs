@@ -1,0 +1,72 @@
+//! The records of mirrors, and the pieces of a difference that is too large for one request.
+//!
+//! They are [internal](Path::is_internal) files, so snapshots, backups and digests contain them like any node.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::item::append;
+use crate::mirror_table::Mirror;
+use crate::node::NewNode;
+use crate::{Kind, Node, Path, State};
+
+const RECORDS: &str = "/ls/mirrors/";
+
+fn record_path(id: u64) -> Path {
+    Path::internal(&format!("{RECORDS}{id}"))
+}
+
+fn piece_path(id: u64, index: u32) -> Path {
+    Path::internal(&format!("/ls/pieces/{id}/{index}"))
+}
+
+impl State {
+    /// Builds the index of a state that was read from a snapshot.
+    pub(crate) fn load_mirrors(&mut self) -> Result<(), String> {
+        let following = self.tree.nodes.range(Path::internal(RECORDS)..).map(|(path, _)| path);
+        for path in following.take_while(|path| path.as_str().starts_with(RECORDS)) {
+            let read =
+                self.tree.contents(path).ok().and_then(|file| postcard::from_bytes(&file.contents).ok());
+            let mirror: Mirror = read.ok_or_else(|| format!("{path} is not the record of a mirror"))?;
+            self.mirrors.0.insert(mirror.id, Arc::new(mirror));
+        }
+        Ok(())
+    }
+
+    fn write_internal(&mut self, path: Path, contents: Bytes) {
+        let node = Node::new(Kind::File(contents.into()), 1, 0, NewNode::default());
+        self.tree.nodes.insert(path, Arc::new(node));
+    }
+
+    /// Records a mirror. Its pieces were meant for the previous record, and are dropped.
+    pub(super) fn save_mirror(&mut self, mirror: Mirror) {
+        let mut encoded = Vec::new();
+        append(&mirror, &mut encoded);
+        self.drop_pieces(mirror.id);
+        self.write_internal(record_path(mirror.id), encoded.into());
+        self.mirrors.0.insert(mirror.id, Arc::new(mirror));
+    }
+
+    pub(super) fn forget_mirror(&mut self, id: u64) {
+        self.drop_pieces(id);
+        self.tree.nodes.remove(&record_path(id));
+        self.mirrors.0.remove(&id);
+    }
+
+    pub(super) fn piece(&self, id: u64, index: u32) -> Option<Bytes> {
+        self.tree.contents(&piece_path(id, index)).ok().map(|file| file.contents)
+    }
+
+    /// The caller has checked that the piece before it exists.
+    pub(super) fn save_piece(&mut self, id: u64, index: u32, bytes: Bytes) {
+        self.write_internal(piece_path(id, index), bytes);
+    }
+
+    fn drop_pieces(&mut self, id: u64) {
+        let mut index = 0;
+        while self.tree.nodes.remove(&piece_path(id, index)).is_some() {
+            index += 1;
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Nodes and keys in the form in which mirrors copy them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{MAX_STEP_BYTES, MAX_STEP_ITEMS};
+use crate::keyspace::{KeyRange, Version};
+use crate::mirror_table::{Scope, Upstream};
+use crate::{AclNames, Kind, Node, Path, Refusal, State};
+
+/// A node or key, or its deletion. The encoding is part of the durable format, and of the protocol between cells.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// What follows the path or the prefix of the scope. A directory therefore sorts before its contents.
+    pub(super) name: Bytes,
+    /// `None` for a deletion.
+    pub(super) content: Option<Content>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Content {
+    pub(super) value: Value,
+    /// Whether it ends with a session or a lease at the source.
+    pub(super) is_ephemeral: bool,
+    pub(super) acl: Option<Arc<AclNames>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Value {
+    Directory,
+    Bytes(Bytes),
+    Counter(i64),
+}
+
+impl Content {
+    pub(super) fn of(node: &Node) -> Content {
+        let value = match &node.kind {
+            Kind::Directory { .. } => Value::Directory,
+            Kind::File(file) => Value::Bytes(file.contents().clone()),
+            Kind::Counter(value) => Value::Counter(*value),
+        };
+        let is_ephemeral = node.ephemeral.is_some() && value != Value::Directory;
+        Content { value, is_ephemeral, acl: node.is_guarded().then(|| Arc::clone(&node.acl)) }
+    }
+}
+
+impl Item {
+    pub(super) fn of_node(top: &Path, path: &Path, node: Option<&Node>) -> Item {
+        let name = if path == top { "" } else { &path.as_str()[top.as_str().trim_end_matches('/').len()..] };
+        Item { name: Bytes::copy_from_slice(name.as_bytes()), content: node.map(Content::of) }
+    }
+
+    pub(super) fn of_key(prefix: &[u8], version: &Version) -> Item {
+        let value = Value::Bytes(version.value.clone());
+        let content = Content { value, is_ephemeral: version.lease != 0, acl: None };
+        Item { name: version.key.slice(prefix.len()..), content: (!version.is_deletion()).then_some(content) }
+    }
+
+    /// Its path or key in a mirror.
+    pub fn name_in(&self, target: &Scope) -> Bytes {
+        [target.as_bytes(), &self.name].concat().into()
+    }
+
+    pub(super) fn path_in(&self, top: &Path) -> Result<Path, Refusal> {
+        let name = str::from_utf8(&self.name).ok().filter(|name| name.is_empty() || name.starts_with('/'));
+        let path = Path::parse(&format!("{top}{}", name.ok_or_else(malformed)?));
+        path.map_err(|_| Refusal::invalid(format!("a name at the source is too long or too deep for {top}")))
+    }
+
+    /// The size of its contents, as quotas count it.
+    pub(super) fn content_bytes(&self) -> u64 {
+        match self.content.as_ref().map(|content| &content.value) {
+            None | Some(Value::Directory) => 0,
+            Some(Value::Bytes(bytes)) => bytes.len() as u64,
+            Some(Value::Counter(_)) => 8,
+        }
+    }
+
+    pub(super) fn is_ephemeral(&self) -> bool {
+        self.content.as_ref().is_some_and(|content| content.is_ephemeral)
+    }
+
+    pub(super) fn is_guarded(&self) -> bool {
+        self.content.as_ref().is_some_and(|content| content.acl.is_some())
+    }
+
+    /// Appends the encoding that [`Difference::add_encoded`] reads.
+    pub fn encode(&self, to: &mut Vec<u8>) {
+        append(self, to);
+    }
+}
+
+/// What leads from one state of a source to a later one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Difference {
+    /// The changes, in the order of their names.
+    pub items: Vec<Item>,
+    /// What the source mirrors itself.
+    pub upstream: Upstream,
+    decoded_bytes: usize,
+}
+
+impl Difference {
+    pub(super) fn new(mut items: Vec<Item>, upstream: Upstream) -> Difference {
+        items.sort_by(|one, other| one.name.cmp(&other.name));
+        Difference { items, upstream, decoded_bytes: 0 }
+    }
+
+    /// Decodes and adds items.
+    ///
+    /// # Errors
+    /// If they are malformed, out of order, or too many for one step.
+    pub fn add_encoded(&mut self, mut encoded: &[u8]) -> Result<(), Refusal> {
+        self.decoded_bytes += encoded.len();
+        while !encoded.is_empty() {
+            check_size(self.items.len() as u64 + 1, self.decoded_bytes as u64)?;
+            let (item, rest): (Item, _) = postcard::take_from_bytes(encoded).map_err(|_| malformed())?;
+            if self.items.last().is_some_and(|last| last.name >= item.name) {
+                return Err(malformed());
+            }
+            self.items.push(item);
+            encoded = rest;
+        }
+        Ok(())
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        let mut encoded = Vec::new();
+        append(&self.upstream, &mut encoded);
+        self.items.iter().for_each(|item| item.encode(&mut encoded));
+        encoded.into()
+    }
+
+    pub(super) fn decode(encoded: &[u8]) -> Result<Difference, Refusal> {
+        let (upstream, items) = postcard::take_from_bytes(encoded).map_err(|_| malformed())?;
+        let mut difference = Difference::new(Vec::new(), upstream);
+        difference.add_encoded(items).map(|()| difference)
+    }
+}
+
+impl State {
+    /// A node and all nodes below it.
+    pub(super) fn subtree<'a>(&'a self, top: &'a Path) -> impl Iterator<Item = (&'a Path, &'a Node)> {
+        let below = self.tree.nodes.range(top.child_bound("")..).take_while(|(path, _)| path.is_below(top));
+        let all = self.tree.nodes.get_key_value(top).into_iter().chain(below);
+        all.filter(|(path, _)| !path.is_internal()).map(|(path, node)| (path, &**node))
+    }
+
+    /// Everything in a scope.
+    pub(super) fn items<'a>(&'a self, scope: &'a Scope) -> Vec<Item> {
+        match scope {
+            Scope::Tree(top) => {
+                self.subtree(top).map(|(path, node)| Item::of_node(top, path, Some(node))).collect()
+            }
+            Scope::Keys(prefix) => {
+                let (store, range) = (self.keyspace.store(), range_of(prefix));
+                store.scan(&range, store.revision()).flatten().map(|key| Item::of_key(prefix, key)).collect()
+            }
+        }
+    }
+}
+
+/// The keys with a prefix. etcd writes the range of all keys with a start of one zero byte.
+pub(super) fn range_of(prefix: &Bytes) -> KeyRange {
+    let start = if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix.clone() };
+    KeyRange { start, ..KeyRange::prefix(prefix.clone()) }
+}
+
+pub(super) fn check_size(items: u64, bytes: u64) -> Result<(), Refusal> {
+    if items <= MAX_STEP_ITEMS as u64 && bytes <= MAX_STEP_BYTES as u64 {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!(
+        "a mirror copies at most {MAX_STEP_ITEMS} nodes or keys and {} MiB in one step; mirror smaller parts",
+        MAX_STEP_BYTES >> 20
+    )))
+}
+
+pub(super) fn append(value: &impl Serialize, to: &mut Vec<u8>) {
+    postcard::to_io(value, to).expect("these types can be encoded, and a vector has room");
+}
+
+pub(super) fn malformed() -> Refusal {
+    Refusal::invalid("the data for the mirror is malformed")
+}

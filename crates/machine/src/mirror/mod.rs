@@ -1,0 +1,58 @@
+//! Mirrors: read-only copies of a subtree or a prefix of keys in another cell (docs/mirrors.md).
+//!
+//! At the source, a [`Cursor`] yields the [`Difference`] between two states. At the target, a [`MirrorCommand`] applies
+//! it in one step. A mirror that has no cursor at its source yet sends [checksums](crate::State::mirror_checksums).
+
+mod item;
+mod checksums;
+mod source;
+mod internal_files;
+mod nodes;
+mod command;
+mod step;
+mod administration;
+#[cfg(test)]
+mod tests;
+
+pub use crate::mirror_table::{Mirror, Scope, Upstream};
+pub use checksums::MAX_BUCKETS;
+pub use command::{Action, MirrorCommand, Position};
+pub use item::{Difference, Item};
+pub use source::{Cursor, SourceError, Summary};
+
+use crate::{Principal, State};
+
+/// Maximum number of mirrors in a cell, and of those that one mirror depends on.
+pub const MAX_MIRRORS: usize = 64;
+/// Maximum length of the path or the prefix of a mirror and its source, in bytes.
+pub const MAX_SCOPE_BYTES: usize = 1024;
+/// Maximum number of nodes or keys that one step changes. All other commands wait for it.
+pub const MAX_STEP_ITEMS: usize = 1_000_000;
+/// Maximum size of the encoded items of one step.
+pub const MAX_STEP_BYTES: usize = 512 << 20;
+
+impl State {
+    /// The mirrors of this cell.
+    pub fn mirrors(&self) -> impl Iterator<Item = &Mirror> {
+        self.mirrors.iter()
+    }
+
+    /// The mirror with this id.
+    pub fn mirror(&self, id: u64) -> Option<&Mirror> {
+        self.mirrors.0.get(&id).map(|mirror| &**mirror)
+    }
+
+    /// The mirrors that a principal may know of.
+    pub fn mirrors_for<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = &'a Mirror> {
+        self.mirrors().filter(|mirror| self.may_know_mirror(principal, &mirror.target))
+    }
+
+    /// The mirror that contains a scope, if the principal may know of it.
+    pub fn mirror_around(&self, principal: &Principal, scope: &Scope) -> Option<&Mirror> {
+        self.mirrors().find(|mirror| mirror.target.contains(scope) && self.may_know_mirror(principal, scope))
+    }
+
+    fn may_know_mirror(&self, principal: &Principal, scope: &Scope) -> bool {
+        self.may_read_scope(principal, scope) || self.permit_managing_mirror(principal, scope).is_ok()
+    }
+}

@@ -1,0 +1,405 @@
+//! Mirrors between two states, without a network.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::keyspace::{self, Call, Effects, KeyRange, Operation, Origin, Put, Step};
+use crate::testing::*;
+use crate::{
+    AclNames, Answer, Batch, Command, DeleteTree, Identity, MAX_CONTENTS_BYTES, Mode, OpenNode, Outcome,
+    Quota, Refusal, Request, SetAcl, SetContents, SetQuota, Txn, TxnOperation,
+};
+
+const ID: u64 = 7;
+
+fn tree(top: &str) -> Scope {
+    Scope::Tree(path(top))
+}
+
+fn keys(prefix: &'static str) -> Scope {
+    Scope::Keys(prefix.into())
+}
+
+fn cell(history: u64) -> Cell {
+    let mut cell = Cell::newest();
+    cell.state.history.id = history;
+    cell
+}
+
+fn write(name: &str, contents: impl Into<Bytes>) -> Command {
+    Command::SetContents(SetContents {
+        path: path(name),
+        contents: contents.into(),
+        if_generation: None,
+        parents: true,
+    })
+}
+
+fn delete_tree(name: &str) -> Command {
+    Command::DeleteTree(DeleteTree { path: path(name) })
+}
+
+fn readers(name: &str, acl: &str) -> Command {
+    let names = AclNames { read: acl.into(), ..AclNames::default() };
+    Command::SetAcl(SetAcl { path: path(name), names, if_generation: None })
+}
+
+fn quota(name: &str, bytes: u64) -> Command {
+    Command::SetQuota(SetQuota { path: path(name), quota: Quota { nodes: None, bytes: Some(bytes) } })
+}
+
+fn addition(id: u64, from: &Cell, source: Scope, target: Scope) -> Command {
+    let summary = from.state.mirror_summary(&Principal::superuser(), &source).unwrap();
+    MirrorCommand::new(id, target, Action::Add { cell: "east".into(), source, summary, now_ms: 0 }).into()
+}
+
+#[track_caller]
+fn assert_refused(cell: &mut Cell, command: impl Into<Command>, part: &str) {
+    let text = cell.refused(command.into()).to_string();
+    assert!(text.contains(part), "{text}");
+}
+
+fn call(cell: &mut Cell, operation: Operation) -> Result<(), keyspace::Error> {
+    cell.moment.time_ms += 1;
+    let (time_ms, mut effects) = (cell.moment.time_ms, Effects { sender: Some(1), ..Effects::default() });
+    let origin = Origin { sender: 1, number: time_ms, settled: time_ms - 1 };
+    let command = Command::Keyspace(Box::new(Call { origin, token: None, operation }));
+    let requests = vec![Request { identity: Identity::Anonymous, command }];
+    cell.state.apply_with_effects(Batch { time_ms, requests }, 1, &mut Vec::new(), &mut effects);
+    effects.replies.remove(0).1.map(drop)
+}
+
+fn put(key: &'static str, lease: i64) -> Operation {
+    let (key, value) = (key.into(), Some(key.into()));
+    Operation::Step(Step::Put(Put { key, value, lease: Some(lease), returns_previous: false }))
+}
+
+fn delete_keys(start: &'static str, end: &'static str) -> Operation {
+    let range = KeyRange { start: start.into(), end: end.into() };
+    Operation::Step(Step::Delete(keyspace::Delete { range, returns_previous: false }))
+}
+
+/// West has a mirror of east.
+struct Pair {
+    east: Cell,
+    west: Cell,
+    cursor: Option<Cursor>,
+}
+
+impl Pair {
+    fn new(source: Scope, target: Scope) -> Pair {
+        let (mut east, mut west) = (cell(1), cell(2));
+        east.run(write("/s/a", "1")).unwrap();
+        west.run(addition(ID, &east, source, target)).unwrap();
+        let mut pair = Pair { east, west, cursor: None };
+        pair.sync();
+        pair
+    }
+
+    fn of_trees() -> Pair {
+        Pair::new(tree("/s"), tree("/in/m"))
+    }
+
+    fn mirror(&self) -> Mirror {
+        self.west.state.mirrors().next().unwrap().clone()
+    }
+
+    fn steps(&mut self) -> Vec<MirrorCommand> {
+        let (mirror, east, west) = (self.mirror(), &self.east.state, &self.west.state);
+        let difference =
+            self.cursor.as_mut().map(|cursor| cursor.advance(east).unwrap()).unwrap_or_else(|| {
+                let sums = west.mirror_checksums(&mirror.target);
+                let compared =
+                    Cursor::compare(east, Principal::superuser(), mirror.source.clone(), &sums).unwrap();
+                self.cursor = Some(compared.0);
+                west.mirror_changes(&mirror.target, &compared.1, compared.2)
+            });
+        mirror.step(&difference, east.revision_of(&mirror.source), 0)
+    }
+
+    fn sync(&mut self) {
+        self.steps().into_iter().for_each(|command| drop(self.west.run(command.into()).unwrap()));
+        let Mirror { source, target, .. } = self.mirror();
+        let all = |cell: &Cell, scope| Difference::new(cell.state.items(scope), Vec::new());
+        assert_eq!(all(&self.west, &target), all(&self.east, &source));
+    }
+
+    fn act(&mut self, action: Action) -> Outcome {
+        self.west.run(self.mirror().command(action).into())
+    }
+}
+
+#[test]
+fn each_step_reaches_a_state_of_the_source_with_one_revision() {
+    for (mut seed, source) in [(1_u64, "/s"), (2, "/")] {
+        let mut below = |bound: u64| {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (seed >> 33) % bound
+        };
+        let mut pair = Pair::new(tree(source), tree("/in/m"));
+        pair.west.run(readers("/in", "local")).unwrap();
+        let mut session = pair.east.open_session();
+        for round in 0..2_000 {
+            let name: String =
+                (0..=below(4)).map(|_| ["/s", "/s", "/s-", "/s0"][below(4) as usize]).collect();
+            let ephemeral = crate::Creation { ephemeral: true, ..file() };
+            // Many of these are refused.
+            let _ = match below(8) {
+                0 | 1 => pair.east.run(write(&name, round.to_string())),
+                2 => pair.east.run(increment(&name, 1)),
+                3 => pair.east.run(create_directories(&name)),
+                4 => pair.east.run(readers(&name, ["", "ops"][below(2) as usize])),
+                5 => pair.east.by(session, open_node(&name, Some(ephemeral))),
+                _ => pair.east.run(delete_tree(&name)),
+            };
+            if below(30) == 0 {
+                pair.east.die(session);
+                (session, pair.cursor) = (pair.east.open_session(), None);
+            }
+            if below(6) == 0 {
+                let before = pair.west.state.revision();
+                pair.sync();
+                assert!(pair.west.state.revision() <= before + 1);
+            }
+        }
+    }
+}
+
+#[test]
+fn pieces_are_invisible_and_survive_a_snapshot() {
+    let mut pair = Pair::of_trees();
+    (0..5).for_each(|n| drop(pair.east.run(write(&format!("/s/{n}"), vec![n; MAX_CONTENTS_BYTES]))));
+    let seen = |state: &State| {
+        (state.revision(), state.node_count(), state.items(&tree("/")), state.usage(&path("/")))
+    };
+    let (before, mut steps) = (seen(&pair.west.state), pair.steps());
+    let last = steps.pop().unwrap();
+    assert_refused(&mut pair.west, steps[1].clone(), "in the meantime");
+    for piece in steps {
+        assert_refused(&mut pair.west, last.clone(), "in the meantime");
+        let encoded = Request { identity: Identity::Anonymous, command: piece.into() }.encode().unwrap();
+        pair.west.run(Request::decode(&encoded).unwrap().command).unwrap();
+    }
+    let mut snapshot = Vec::new();
+    pair.west.state.write_snapshot(&mut snapshot).unwrap();
+    pair.west.state = State::read_snapshot(&mut &snapshot[..]).unwrap();
+    assert_eq!(seen(&pair.west.state), before);
+    pair.west.run(last.into()).unwrap();
+    assert_eq!(pair.west.state.tree.nodes.len(), before.1 + 5 + 1, "only the record is left");
+    pair.sync();
+}
+
+#[test]
+fn pieces_of_two_leaders_do_not_mix() {
+    let mut pair = Pair::of_trees();
+    let [first, second] = [1, 2].map(|byte| {
+        pair.east.run(write("/s/a", vec![byte; MAX_CONTENTS_BYTES])).unwrap();
+        pair.steps()
+    });
+    pair.west.run(second[0].clone().into()).unwrap();
+    pair.west.run(first[0].clone().into()).unwrap();
+    assert_refused(&mut pair.west, second[1].clone(), "in the meantime");
+}
+
+#[test]
+fn a_step_must_begin_where_the_mirror_is_and_lead_forward() {
+    let mut pair = Pair::of_trees();
+    let nothing = |mirror: Mirror, revision| mirror.step(&Difference::default(), revision, 0).remove(0);
+    let old = pair.mirror();
+    pair.east.run(write("/s/a", "2")).unwrap();
+    pair.sync();
+    let now = pair.mirror();
+    let others = [old, Mirror { history: 9, ..now.clone() }, Mirror { id: 9, ..now.clone() }];
+    for step in others.map(|mirror| nothing(mirror, 9)).into_iter().chain([nothing(now.clone(), 1)]) {
+        assert_refused(&mut pair.west, step, "in the meantime");
+    }
+    pair.act(Action::Report { at: now.position(), trouble: "restored".into(), stops: true }).unwrap();
+    assert_refused(&mut pair.west, nothing(now, 9), "in the meantime");
+    (pair.east, pair.cursor) = (cell(3), None);
+    pair.act(Action::Resync { id: 8, history: 3 }).unwrap();
+    pair.sync();
+}
+
+#[test]
+fn catching_up_sends_little_and_changes_only_what_differs() {
+    let mut pair = Pair::of_trees();
+    (0..300).for_each(|n| drop(pair.east.run(write(&format!("/s/{n}"), "x"))));
+    pair.sync();
+    pair.east.run(write("/s/7", "y")).unwrap();
+    pair.east.run(delete("/s/8")).unwrap();
+    let sums = pair.west.state.mirror_checksums(&tree("/in/m"));
+    let (_, _, sent) = Cursor::compare(&pair.east.state, Principal::anonymous(), tree("/s"), &sums).unwrap();
+    assert!(sent.items.len() < 20, "{}", sent.items.len());
+    (pair.cursor, pair.west.events) = (None, Vec::new());
+    pair.sync();
+    assert_eq!(
+        Vec::from_iter(pair.west.events.iter().map(|event| event.path.as_str())),
+        ["/in/m/8", "/in/m/7"]
+    );
+}
+
+#[test]
+fn nodes_are_read_only_until_the_promotion_which_deletes_ephemeral_ones() {
+    let mut pair = Pair::of_trees();
+    let (owner, reader) = (pair.east.open_session(), pair.west.open_session());
+    pair.east.open_ephemeral(owner, "/s/e");
+    pair.sync();
+    let then = vec![TxnOperation::DeleteTree(DeleteTree { path: path("/in/m/a") })];
+    for command in [
+        write("/in/m/a", "2"),
+        increment("/in/m/n", 1),
+        create_directory("/in/m/d"),
+        delete("/in/m/a"),
+        delete_tree("/in"),
+        readers("/in/m", "ops"),
+        quota("/in/m/a", 1),
+        open_node("/in/m/a", None),
+        Command::Txn(Txn { guards: Vec::new(), then, otherwise: Vec::new() }),
+    ] {
+        let text = pair.west.by(reader, command).unwrap_err().to_string();
+        assert!(text.contains("mirror"), "{text}");
+    }
+    let mode = Mode { read: true, write: false, change_acl: false };
+    let open = OpenNode { path: path("/in/m/e"), mode, create: None, lock_delay_ms: 0, within: None };
+    let handle = opened(pair.west.by(reader, Command::OpenNode(open)));
+    pair.west.share(reader, handle).unwrap_err();
+    pair.west.close(reader, handle).unwrap();
+    pair.west.run(write("/in/m2", "beside")).unwrap();
+    pair.sync();
+    assert_eq!(pair.act(Action::Promote), counted(1, pair.east.state.revision()));
+    assert!(pair.west.state.node(&path("/in/m/e")).is_none());
+    assert!(matches!(pair.west.run(write("/in/m/a", "2")), Ok(Answer::Written { created: false, .. })));
+}
+
+#[test]
+fn the_place_of_a_mirror_is_kept_before_its_first_copy() {
+    let (east, mut west) = (cell(1), cell(2));
+    west.run(create_directory("/m")).unwrap();
+    west.run(addition(1, &east, tree("/"), tree("/in/m"))).unwrap();
+    let session = west.open_session();
+    let (old, above) = (west.open(session, "/m"), west.open(session, "/in"));
+    west.run(addition(2, &east, tree("/"), tree("/m"))).unwrap();
+    assert!(matches!(west.acquire(session, old), Err(Refusal::NodeDeleted { .. })));
+    assert_refused(&mut west, delete("/in"), "contains a mirror");
+    let verb = crate::Verb::Delete { if_generation: None };
+    west.by(session, Command::OnHandle(crate::OnHandle { handle: above, verb })).unwrap_err();
+    assert_refused(&mut west, MirrorCommand::new(1, tree("/in/m"), Action::Promote), "no copy yet");
+}
+
+#[test]
+fn overlaps_and_cycles_are_refused() {
+    let Pair { mut east, mut west, .. } = Pair::of_trees();
+    west.run(write("/used/a", "1")).unwrap();
+    for (target, why) in
+        [("/in", "overlaps"), ("/in/m/x", "overlaps"), ("/used", "exists"), ("/acl", "configuration")]
+    {
+        assert_refused(&mut west, addition(1, &east, tree("/s"), tree(target)), why);
+    }
+    west.run(addition(1, &east, tree("/s"), tree("/in/m"))).unwrap();
+    assert_eq!(west.state.mirrors().count(), 1);
+    let mut north = cell(3);
+    north.run(addition(1, &west, tree("/in"), tree("/n"))).unwrap();
+    assert_refused(&mut east, addition(1, &west, tree("/in/m"), tree("/s/back")), "cycle");
+    assert_refused(&mut east, addition(1, &north, tree("/n"), tree("/s/back")), "cycle");
+    east.run(addition(1, &west, tree("/used"), tree("/s/back"))).unwrap();
+}
+
+#[test]
+fn a_cycle_that_two_cells_close_at_once_takes_no_step() {
+    let mut pair = Pair::of_trees();
+    pair.east.run(addition(1, &cell(2), tree("/in"), tree("/s/back"))).unwrap();
+    let step = pair.steps().remove(0);
+    assert_refused(&mut pair.west, step, "cycle");
+}
+
+#[test]
+fn quotas_count_whole_steps() {
+    let mut pair = Pair::of_trees();
+    pair.west.run(quota("/in/m", 10)).unwrap();
+    pair.east.run(write("/s/z", "123456789")).unwrap();
+    pair.sync();
+    pair.east.run(write("/s/a", "123456789")).unwrap();
+    pair.east.run(write("/s/z", "1")).unwrap();
+    pair.sync();
+    pair.east.run(write("/s/z", "12")).unwrap();
+    let step = pair.steps().remove(0);
+    assert_refused(&mut pair.west, step, "quota");
+    pair.west.run(quota("/", 20)).unwrap();
+    call(&mut pair.east, put("k", 0)).unwrap();
+    assert_refused(&mut pair.west, addition(1, &pair.east, tree("/s"), tree("/new/m")), "quota");
+    assert_refused(&mut pair.west, addition(1, &pair.east, keys(""), keys("")), "quota");
+}
+
+#[test]
+fn acls_apply_on_both_sides() {
+    let (mut pair, nobody) = (Pair::of_trees(), Principal::anonymous());
+    let (mut cursor, ..) = Cursor::compare(&pair.east.state, nobody.clone(), tree("/s"), &[0]).unwrap();
+    pair.east.run(readers("/s/a", "ops")).unwrap();
+    assert!(matches!(cursor.advance(&pair.east.state), Err(SourceError::Denied(..))));
+    for scope in [tree("/s"), keys("")] {
+        assert!(matches!(pair.east.state.mirror_summary(&nobody, &scope), Err(SourceError::Denied(..))));
+    }
+    let step = pair.steps().remove(0);
+    assert_refused(&mut pair.west, step.clone(), "acl init");
+    assert_refused(&mut pair.west, addition(1, &pair.east, keys(""), keys("")), "everybody may read");
+    pair.west.run(write("/acl/admins", "ann")).unwrap();
+    let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
+    pair.west.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
+    pair.west.run(step.into()).unwrap();
+    assert!(pair.west.state.permissions(&nobody).read(&path("/in/m/a")).is_err());
+    assert!(matches!(pair.act(Action::Remove), Err(Refusal::NotPermitted { .. })));
+    pair.east.run(readers("/s", "ops")).unwrap();
+    pair.sync();
+    assert_eq!(pair.west.state.mirrors_for(&nobody).count(), 0);
+}
+
+#[test]
+fn keys_are_copied_to_another_prefix_and_are_read_only() {
+    let mut pair = Pair::new(keys("s/"), keys("m/"));
+    // Another lease has the id that the mirror would take.
+    call(&mut pair.west, Operation::Grant { id: 0x6d69_7272_6f72, ttl: 5 }).unwrap();
+    let brief = [put("s/brief", 0), delete_keys("s/brief", "")];
+    let lasting =
+        [Operation::Grant { id: 5, ttl: 60 }, put("s/a", 0), put("s/b", 0), put("s/l", 5), put("t", 0)];
+    brief.into_iter().chain(lasting).for_each(|operation| call(&mut pair.east, operation).unwrap());
+    pair.sync();
+    let store = pair.west.state.keyspace().store();
+    assert_eq!((store.revision(), store.key_count()), (2, 3));
+    let lease = store.get(b"m/l").unwrap().lease;
+    for refused in [put("m/x", 0), delete_keys("m/a", ""), delete_keys("a", "z"), Operation::Revoke(lease)] {
+        assert_eq!(call(&mut pair.west, refused), Err(keyspace::Error::PermissionDenied));
+    }
+    pair.west.moment.time_ms += 100_000;
+    for allowed in
+        [put("m0", 0), delete_keys("a", "m/"), Operation::Upkeep { ends_leases: true, compacts_to: None }]
+    {
+        call(&mut pair.west, allowed).unwrap();
+    }
+    pair.sync();
+    for operation in [delete_keys("s/b", ""), put("t", 0), Operation::Compact(9)] {
+        call(&mut pair.east, operation).unwrap();
+    }
+    assert_eq!(pair.cursor.take().unwrap().advance(&pair.east.state), Err(SourceError::Compacted));
+    pair.sync();
+    assert_eq!(pair.act(Action::Promote), counted(1, 9));
+    call(&mut pair.west, put("m/x", 0)).unwrap();
+    assert_refused(&mut pair.west, addition(1, &pair.east, keys("s/"), keys("m/")), "has keys");
+}
+
+/// Whatever a source sends, it changes only the mirror, and completely or not at all.
+#[test]
+fn fuzz_differences() {
+    let pairs =
+        [Pair::of_trees(), Pair::new(keys(""), keys("m"))].map(|pair| (pair.mirror(), pair.west.state));
+    let pairs = std::panic::AssertUnwindSafe(pairs);
+    bramah_fuzz::fuzz!("mirror", |bytes: &[u8]| {
+        let decoded = bramah_fuzz::within_bytes((2 << 20) + 200 * bytes.len(), || Difference::decode(bytes));
+        let Ok(difference) = decoded else { return };
+        for (mirror, state) in &*pairs {
+            let mut west = Cell { state: state.clone(), ..Cell::new() };
+            let outcome = west.run(mirror.step(&difference, 9, 0).remove(0).into());
+            assert!(outcome.is_ok() || west.state.digest() == state.digest());
+            assert!(west.events.iter().all(|event| mirror.target.contains(&Scope::Tree(event.path.clone()))));
+        }
+    });
+}

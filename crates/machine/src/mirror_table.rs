@@ -1,0 +1,115 @@
+//! The mirrors of a cell. Each is stored in an [internal](Path::is_internal) file, and indexed here.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{Path, Refusal};
+
+/// A part of a cell's data.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "a cell has these two kinds of data")]
+pub enum Scope {
+    /// A node and everything below it.
+    Tree(Path),
+    /// The keys of the keyspace with a prefix.
+    Keys(Bytes),
+}
+
+impl Scope {
+    /// Whether all of `other` is in this scope.
+    pub fn contains(&self, other: &Scope) -> bool {
+        match (self, other) {
+            (Scope::Tree(top), Scope::Tree(path)) => path == top || path.is_below(top),
+            (Scope::Keys(prefix), Scope::Keys(key)) => key.starts_with(prefix),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn overlaps(&self, other: &Scope) -> bool {
+        self.contains(other) || other.contains(self)
+    }
+
+    /// The path or the prefix.
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            Scope::Tree(top) => top.as_str().as_bytes(),
+            Scope::Keys(prefix) => prefix,
+        }
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Scope::Tree(top) => top.fmt(formatter),
+            Scope::Keys(prefix) => write!(formatter, "the prefix {:?}", String::from_utf8_lossy(prefix)),
+        }
+    }
+}
+
+/// Scopes of other cells, each with the id of its cell's history.
+pub type Upstream = Vec<(u64, Scope)>;
+
+/// A read-only copy of data in another cell. The order of the fields is part of the durable format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Mirror {
+    /// A random number, which distinguishes this mirror from earlier ones at its place.
+    pub id: u64,
+    /// Where the copy is.
+    pub target: Scope,
+    /// The name of the source cell.
+    pub cell: String,
+    /// What is copied.
+    pub source: Scope,
+    /// The id of the source's history.
+    pub history: u64,
+    /// The source revision that the copy shows. `None` before the first step in this history.
+    pub revision: Option<u64>,
+    /// The copy has all writes that the source had acknowledged at this time of day, by a clock of this cell. Before
+    /// the first step, when the mirror was added. For display only.
+    pub current_ms: u64,
+    /// What the source itself mirrors, directly or not.
+    pub upstream: Upstream,
+    /// Why the mirror does not advance; empty if it does.
+    pub trouble: String,
+    /// Whether it takes no more steps, because the source has lost its history.
+    pub is_stopped: bool,
+}
+
+/// All mirrors, by id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mirrors(pub(crate) OrdMap<u64, Arc<Mirror>>);
+
+impl Mirrors {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Mirror> {
+        self.0.values().map(|mirror| &**mirror)
+    }
+
+    /// The mirror that a node belongs to. With `subtree`, also one below the node.
+    pub(crate) fn at(&self, path: &Path, subtree: bool) -> Option<&Mirror> {
+        let is_hit = |top: &Path| path == top || path.is_below(top) || (subtree && top.is_below(path));
+        self.iter().find(|mirror| matches!(&mirror.target, Scope::Tree(top) if is_hit(top)))
+    }
+
+    /// Refuses to change a node of a mirror. With `subtree`, also a directory above one.
+    pub(crate) fn check_writable(&self, path: &Path, subtree: bool) -> Result<(), Refusal> {
+        let Some(Mirror { target, cell, .. }) = self.at(path, subtree) else { return Ok(()) };
+        Err(Refusal::invalid(match target {
+            Scope::Tree(top) if top.is_below(path) => {
+                format!("{} contains a mirror; remove the mirror first", path.abridged())
+            }
+            _ => {
+                format!("{} is in a read-only mirror; change or lock it in the cell {cell}", path.abridged())
+            }
+        }))
+    }
+}

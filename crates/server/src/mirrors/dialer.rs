@@ -1,0 +1,140 @@
+//! Connects to the source of a mirror, with the credentials that this replica has for that cell.
+
+use std::io::{ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_machine::{State, text_lines};
+use bramah_wire::limits::{MAX_REPLY_BYTES, MAX_TOKEN_BYTES};
+use bramah_wire::mirrors::mirrors_client::MirrorsClient;
+use bramah_wire::tls::{CertificateFiles, ConnectSettings, TlsTransport};
+use bramah_wire::transport::{Tcp, Timeouts, Transport, channel};
+use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
+use tonic::Request;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+
+use super::messages::{is_transient, root_cause, unavailable};
+use crate::front::translate::{failure, invalid};
+use crate::options::{ServerOptions, is_loopback};
+
+const TIMEOUTS: Timeouts = Timeouts {
+    connect: Duration::from_secs(2),
+    keep_alive_interval: Duration::from_secs(2),
+    keep_alive_timeout: Duration::from_secs(4),
+};
+
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    pub(crate) transport: Arc<dyn Transport>,
+    /// The setting `mirror_credentials`.
+    credentials: Option<PathBuf>,
+    /// Trusted for a source that has none in its credentials.
+    own_authorities: Option<PathBuf>,
+    requires_tls: bool,
+}
+
+/// A connection to one replica of a source.
+pub(super) struct Link {
+    pub(super) client: MirrorsClient<Channel>,
+    authorization: Option<AsciiMetadataValue>,
+}
+
+type Secured = (Arc<dyn Transport>, Option<AsciiMetadataValue>);
+
+impl Link {
+    pub(super) fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(authorization) = self.authorization.clone() {
+            request.metadata_mut().insert("authorization", authorization);
+        }
+        request
+    }
+}
+
+impl Dialer {
+    pub(crate) fn new(options: &ServerOptions) -> Dialer {
+        Dialer {
+            transport: Arc::new(Tcp),
+            credentials: options.mirror_credentials.clone(),
+            own_authorities: options.clients_tls.as_ref().and_then(|tls| tls.authorities.clone()),
+            requires_tls: options.require_tls,
+        }
+    }
+
+    pub(super) async fn connect(&self, cell: &str, address: &str) -> Result<Link, Failure> {
+        let (address, wants_tls) =
+            address.strip_prefix("https://").map_or((address, false), |rest| (rest, true));
+        let wants_tls = wants_tls || (self.requires_tls && !is_loopback(address));
+        let folder = self.credentials.as_ref().filter(|_| cell != "..").map(|all| all.join(cell));
+        let dialer = self.clone();
+        let (transport, authorization) = match folder.is_some() || wants_tls {
+            true => tokio::task::spawn_blocking(move || secure(dialer, folder.as_deref(), wants_tls))
+                .await
+                .map_err(|error| unavailable(error.to_string()))??,
+            false => (dialer.transport, None),
+        };
+        let channel =
+            channel(transport, address, TIMEOUTS).await.map_err(|error| unavailable(root_cause(&error)))?;
+        Ok(Link {
+            client: MirrorsClient::new(channel).max_decoding_message_size(MAX_REPLY_BYTES),
+            authorization,
+        })
+    }
+}
+
+/// Reads the files for each connection, so that they can be renewed while the replica runs.
+fn secure(dialer: Dialer, folder: Option<&Path>, wants_tls: bool) -> Result<Secured, Failure> {
+    // A file that cannot be examined must cause an error, and not a connection in plain text.
+    let exists =
+        |file: &PathBuf| !file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    let file = |name: &str| folder.map(|folder| folder.join(name)).filter(exists);
+    let authorization = file("token").as_deref().map(read_token).transpose()?;
+    let with_key =
+        |own: PathBuf| CertificateFiles { key: file("client.key").unwrap_or(own.clone()), certificates: own };
+    let (authorities, certificate) = (file("ca.pem"), file("client.pem").map(with_key));
+    if !wants_tls && authorities.is_none() && certificate.is_none() {
+        return Ok((dialer.transport, authorization));
+    }
+    let authorities = authorities.or(dialer.own_authorities);
+    let settings = ConnectSettings { authorities, certificate, name: None, plain_text: false };
+    let transport = TlsTransport::new(dialer.transport, Some(&settings), None)
+        .map_err(|error| invalid(&error.to_string()))?;
+    Ok((Arc::new(transport), authorization))
+}
+
+fn read_token(file: &Path) -> Result<AsciiMetadataValue, Failure> {
+    let mut text = Vec::new();
+    let read = std::fs::File::open(file)
+        .and_then(|file| file.take(4 * MAX_TOKEN_BYTES as u64).read_to_end(&mut text));
+    read.map_err(|error| invalid(&format!("cannot read {}: {error}", file.display())))?;
+    let token = text_lines(&text).concat();
+    let value = format!("Bearer {}", token.trim()).parse().ok().filter(|_| !token.trim().is_empty());
+    value.ok_or_else(|| invalid(&format!("{} does not contain a token", file.display())))
+}
+
+/// The client addresses of a cell, of which there is at least one.
+pub(super) fn addresses_of(state: &State, cell: &str) -> Result<Vec<String>, Failure> {
+    let unknown = || format!("the cell {cell} is not in the list of cells; add it with `bramah cell add`");
+    let known = state.cell_map().cell(cell).map(|known| known.addresses.clone());
+    known.filter(|all| !all.is_empty()).ok_or_else(|| failure(Code::NotFound, unknown()))
+}
+
+/// Says which replica of which cell a failure comes from.
+pub(super) fn at_source(cell: &str, address: &str, failure: Failure) -> Failure {
+    let (code, advice) = match failure.code() {
+        // It is not the operator's own token that was refused.
+        Code::PermissionDenied | Code::Unauthenticated => {
+            (Code::PermissionDenied, "; check this cell's `mirror_credentials`")
+        }
+        code => (code, ""),
+    };
+    self::failure(code, format!("the cell {cell} at {address}: {}{advice}", failure.message))
+}
+
+/// Of the failures of two replicas, the one that an operator should see.
+pub(super) fn more_telling(earlier: Option<Failure>, later: Failure) -> Failure {
+    earlier.filter(|earlier| !is_transient(earlier)).unwrap_or(later)
+}

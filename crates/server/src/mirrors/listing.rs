@@ -1,0 +1,75 @@
+//! Shows mirrors to their readers, and lets these wait for a revision of the source.
+
+use bramah_machine::Principal;
+use bramah_machine::mirror::{Mirror, Scope};
+use bramah_wire::mirrors::{self as wire, MirrorStatus};
+use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
+use tokio::time::{Instant, sleep_until};
+
+use super::messages::{self, unavailable};
+use crate::front::calls::Front;
+use crate::front::translate::{failure, invalid};
+use crate::identity::authenticator::Identity;
+
+impl Front {
+    pub(crate) async fn list_mirrors(
+        &self,
+        caller: &Identity,
+        deadline: Instant,
+    ) -> Result<Vec<MirrorStatus>, Failure> {
+        self.read_barrier_for(caller, deadline).await?;
+        let view = self.cell.view();
+        let mut visible: Vec<_> = view.mirrors_for(&caller.principal).collect();
+        visible.sort_by_key(|mirror| &mirror.target);
+        Ok(visible.into_iter().map(|mirror| self.mirror_status(mirror)).collect())
+    }
+
+    /// Waits until the mirror that contains `within` has a revision of its source.
+    pub(crate) async fn wait_for_mirror(
+        &self,
+        caller: &Identity,
+        within: Option<wire::Scope>,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<MirrorStatus, Failure> {
+        let (within, mut applied) = (messages::scope(within, self.cell.name())?, self.cell.applied_index());
+        self.read_barrier_for(caller, deadline).await?;
+        loop {
+            applied.mark_unchanged();
+            let mirror = self.mirror_around(&caller.principal, &within)?;
+            if mirror.revision >= Some(revision) {
+                return Ok(self.mirror_status(&mirror));
+            }
+            if mirror.is_stopped {
+                return Err(invalid(&behind(&mirror, revision)));
+            }
+            tokio::select! {
+                biased;
+                () = sleep_until(deadline) => return Err(failure(Code::DeadlineExceeded, behind(&mirror, revision))),
+                () = self.stopped() => return Err(unavailable("this replica is stopping; ask another one")),
+                outage = self.until_outage(|outage| outage.is_lasting) => return Err(unavailable(outage.to_string())),
+                Ok(()) = applied.changed() => {}
+            }
+        }
+    }
+
+    fn mirror_around(&self, principal: &Principal, within: &Scope) -> Result<Mirror, Failure> {
+        let found = self.cell.read(|state| state.mirror_around(principal, within).cloned());
+        found.ok_or_else(|| no_mirror(within))
+    }
+
+    pub(super) fn mirror_status(&self, mirror: &Mirror) -> MirrorStatus {
+        messages::status(mirror, self.sources.clock.now_ms())
+    }
+}
+
+pub(super) fn no_mirror(target: &Scope) -> Failure {
+    failure(Code::NotFound, format!("there is no mirror at {target}; `bramah mirror list` shows the mirrors"))
+}
+
+fn behind(Mirror { cell, revision, trouble, .. }: &Mirror, wanted: u64) -> String {
+    let has =
+        revision.map_or("no copy yet".to_owned(), |has| format!("revision {has}, and not yet {wanted}"));
+    format!("the mirror of the cell {cell} has {has}{}{trouble}", if trouble.is_empty() { "" } else { ": " })
+}

@@ -1,0 +1,126 @@
+//! Translates between the protocol for mirrors and the types of the state.
+
+use std::error::Error;
+
+use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, Scope, SourceError};
+use bramah_machine::{Path, QuotaKind, Refusal};
+use bramah_wire::mirrors as wire;
+use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
+use bytes::Bytes;
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tonic::Status;
+
+use crate::front::translate::{self, failure, invalid};
+use crate::mirror_status::{age_ms, state_of};
+
+/// Reads a scope of the cell with this name.
+pub(super) fn scope(scope: Option<wire::Scope>, cell: &str) -> Result<Scope, Failure> {
+    let wire::Scope { name, keys } = scope.ok_or_else(|| invalid("the request names no path or prefix"))?;
+    if keys {
+        return Ok(Scope::Keys(name));
+    }
+    let text = str::from_utf8(&name).map_err(|_| invalid("a path must be UTF-8"))?;
+    Path::parse_in_cell(text, cell).map(Scope::Tree).map_err(|error| invalid(&error.to_string()))
+}
+
+pub(super) fn source(source: Option<wire::Source>) -> Result<(String, Scope), Failure> {
+    let source = source.ok_or_else(|| invalid("the request names no source"))?;
+    let scope = scope(source.scope, &source.cell)?;
+    if scope.as_bytes().len().max(source.cell.len()) > MAX_SCOPE_BYTES {
+        return Err(invalid(&format!(
+            "the path or prefix of a source can have at most {MAX_SCOPE_BYTES} bytes"
+        )));
+    }
+    Ok((source.cell, scope))
+}
+
+fn wire_scope(scope: &Scope) -> wire::Scope {
+    wire::Scope { name: Bytes::copy_from_slice(scope.as_bytes()), keys: matches!(scope, Scope::Keys(_)) }
+}
+
+pub(super) fn wire_source(cell: &str, scope: &Scope) -> wire::Source {
+    wire::Source { cell: cell.to_owned(), scope: Some(wire_scope(scope)) }
+}
+
+pub(super) fn status(mirror: &Mirror, now_ms: u64) -> wire::MirrorStatus {
+    wire::MirrorStatus {
+        target: Some(wire_scope(&mirror.target)),
+        source: Some(wire_source(&mirror.cell, &mirror.source)),
+        state: state_of(mirror, now_ms).into(),
+        revision: mirror.revision,
+        age_ms: age_ms(mirror, now_ms),
+        trouble: mirror.trouble.clone(),
+    }
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Failure> {
+    postcard::to_stdvec(value).map(Bytes::from).map_err(|error| failure(Code::Internal, error.to_string()))
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+    postcard::from_bytes(bytes).map_err(|error| invalid(&format!("the answer is malformed: {error}")))
+}
+
+pub(super) fn refused(refusal: &Refusal) -> Failure {
+    let Refusal::QuotaExceeded { path, directory, what, allowed, .. } = refusal else {
+        return translate::refused(refusal);
+    };
+    let limited = if path.is_root() { "the keyspace" } else { directory.as_str() };
+    let unit = if *what == QuotaKind::Nodes { "nodes" } else { "bytes" };
+    let memory =
+        if directory.is_root() && *what == QuotaKind::Bytes { " or the memory of the replicas" } else { "" };
+    let why = format!(
+        "the source does not fit into the quota of {limited}, {allowed} {unit}; raise the quota of {directory}{memory}, \
+         or mirror less"
+    );
+    failure(Code::QuotaExceeded, why)
+}
+
+pub(super) fn unservable(error: &SourceError) -> Failure {
+    let code = match error {
+        SourceError::Denied(..) => Code::PermissionDenied,
+        SourceError::Compacted | SourceError::Importing => Code::Unavailable,
+        _ => Code::InvalidArgument,
+    };
+    failure(code, error.to_string())
+}
+
+pub(super) fn unavailable(why: impl Into<String>) -> Failure {
+    failure(Code::Unavailable, why.into())
+}
+
+/// Whether another attempt may succeed without an operator.
+pub(super) fn is_transient(failure: &Failure) -> bool {
+    matches!(failure.code(), Code::Unavailable | Code::Overloaded | Code::DeadlineExceeded)
+}
+
+/// A status with the whole failure in its details.
+pub(crate) fn to_status(failure: Failure) -> Status {
+    let code = match failure.code() {
+        Code::Unauthenticated => tonic::Code::Unauthenticated,
+        Code::PermissionDenied => tonic::Code::PermissionDenied,
+        Code::NotFound => tonic::Code::NotFound,
+        Code::DeadlineExceeded => tonic::Code::DeadlineExceeded,
+        _ if is_transient(&failure) => tonic::Code::Unavailable,
+        _ => tonic::Code::FailedPrecondition,
+    };
+    let details = failure.encode_to_vec().into();
+    Status::with_details(code, failure.message, details)
+}
+
+pub(super) fn from_status(status: Status) -> Failure {
+    match Failure::decode(status.details()) {
+        Ok(failure) if !status.details().is_empty() => failure,
+        _ if status.code() == tonic::Code::Unimplemented => {
+            unavailable("it does not serve mirrors; check that this is the client port of a current Bramah")
+        }
+        _ => unavailable(status.source().map_or_else(|| status.message().to_owned(), root_cause)),
+    }
+}
+
+pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
+    std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error).to_string()
+}

@@ -1,0 +1,75 @@
+//! Mirrors (docs/mirrors.md). `source` serves them to other cells. The leader of a cell that has mirrors runs `follow`.
+
+mod messages;
+mod dialer;
+mod pull;
+mod follow;
+mod source;
+mod listing;
+mod manage;
+
+use std::sync::Arc;
+
+use bramah_cell::Requests;
+use bramah_machine::mirror::MirrorCommand;
+use bramah_machine::{Answer, Request};
+use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
+
+pub(crate) use dialer::Dialer;
+pub(crate) use messages::to_status;
+
+use crate::front::calls::Front;
+use crate::front::translate;
+use crate::identity::authenticator::Identity;
+
+/// How many mirrors may follow this replica. Each keeps a version of the tree in memory.
+const MAX_STREAMS: usize = 256;
+/// How many of them may catch up at the same time. Each has a list of all that it lacks.
+const MAX_CATCHING_UP: usize = 4;
+
+/// The part of a replica that deals with mirrors.
+pub(crate) struct Mirrors {
+    pub(crate) front: Arc<Front>,
+    dialer: Dialer,
+    streams: Arc<Semaphore>,
+    catching_up: Semaphore,
+}
+
+impl Mirrors {
+    /// Its task ends when the replica stops serving clients.
+    pub(crate) fn start(front: Arc<Front>, dialer: Dialer) -> Arc<Mirrors> {
+        let (streams, catching_up) = (Arc::new(Semaphore::new(MAX_STREAMS)), Semaphore::new(MAX_CATCHING_UP));
+        let mirrors = Arc::new(Mirrors { front, dialer, streams, catching_up });
+        tokio::spawn(mirrors.front.cell.supervise("mirrors", Arc::clone(&mirrors).follow_all()));
+        mirrors
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.front.sources.clock.now_ms()
+    }
+
+    async fn propose(
+        &self,
+        by: &Identity,
+        command: MirrorCommand,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        let identity = translate::caller_identity(by.principal.clone(), &[]);
+        let (request, mut requests) = (Request { identity, command: command.into() }, Requests::default());
+        let encoded = request.encode_with(&self.front.conditions_of(by));
+        let pushed = encoded.and_then(|encoded| requests.push_encoded(&request, &encoded));
+        pushed.map_err(|error| translate::batch_failure(&error))?;
+        let (done, outcomes) = oneshot::channel();
+        self.front.cell.submit(requests, deadline, Box::new(|outcomes| drop(done.send(outcomes))));
+        let lost = || Failure {
+            may_have_been_done: true,
+            ..translate::failure(Code::Unavailable, "this replica is stopping".to_owned())
+        };
+        let outcomes =
+            outcomes.await.map_err(|_| lost())?.map_err(|error| translate::propose_failure(&error))?;
+        outcomes.list.into_iter().next().ok_or_else(lost)?.map_err(|refusal| messages::refused(&refusal))
+    }
+}

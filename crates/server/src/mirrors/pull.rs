@@ -1,0 +1,111 @@
+//! Receives differences from one replica of a source.
+
+use std::time::Duration;
+
+use bramah_machine::State;
+use bramah_machine::mirror::{Difference, Mirror};
+use bramah_wire::mirrors::{DifferenceEnd, FollowReply, FollowRequest};
+use bramah_wire::v1::Failure;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use super::Mirrors;
+use super::messages::{decode, from_status, refused, unavailable, wire_source};
+use crate::front::translate::propose_failure;
+
+/// How long a source may take for one message. A dead connection is noticed sooner, by its pings.
+const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+
+/// An open stream.
+pub(super) struct Pull {
+    requests: mpsc::Sender<FollowRequest>,
+    replies: Streaming<FollowReply>,
+}
+
+/// What takes a mirror to a revision.
+pub(super) struct Step {
+    pub(super) difference: Difference,
+    pub(super) revision: u64,
+    /// See [`Mirror::current_ms`]. The source does not confirm every step.
+    pub(super) current_ms: Option<u64>,
+}
+
+impl Step {
+    fn new(difference: Difference, end: &DifferenceEnd, asked_ms: u64) -> Step {
+        let current_ms = end.current_after_ms.map(|after| asked_ms.saturating_add(after));
+        Step { difference, revision: end.revision, current_ms }
+    }
+}
+
+impl Mirrors {
+    /// Opens a stream, and finds out what the mirror in `view` lacks. `None`: the source has another history.
+    pub(super) async fn catch_up(
+        &self,
+        view: State,
+        mirror: &Mirror,
+        address: &str,
+    ) -> Result<Option<(Pull, Step)>, Failure> {
+        let mut link = self.dialer.connect(&mirror.cell, address).await?;
+        let (own, target) = (view.clone(), mirror.target.clone());
+        let first = FollowRequest {
+            source: Some(wire_source(&mirror.cell, &mirror.source)),
+            history: mirror.history,
+            revision: mirror.revision.unwrap_or(0),
+            checksums: self.compute(move |_| own.mirror_checksums(&target)).await?,
+        };
+        let ((requests, sent), asked_ms) = (mpsc::channel(1), self.now_ms());
+        requests.try_send(first).map_err(|_| ended())?;
+        let request = link.request(ReceiverStream::new(sent));
+        let mut pull = Pull { requests, replies: in_time(link.client.follow(request)).await?.into_inner() };
+        let Some((answer, end)) = pull.receive().await? else { return Ok(None) };
+        let target = mirror.target.clone();
+        let step = move |_: &_| Step::new(view.mirror_changes(&target, &end.buckets, answer), &end, asked_ms);
+        Ok(Some((pull, self.compute(step).await?)))
+    }
+
+    /// Runs work that may take long outside the async tasks.
+    pub(super) async fn compute<R: Send + 'static>(
+        &self,
+        work: impl FnOnce(&State) -> R + Send + 'static,
+    ) -> Result<R, Failure> {
+        self.front.cell.read_long(work).await.map_err(|error| propose_failure(&error))
+    }
+}
+
+impl Pull {
+    /// Waits for the changes since the last step.
+    pub(super) async fn next(&mut self, now_ms: u64) -> Result<Step, Failure> {
+        // If the stream has ended, its replies say why.
+        let _ = self.requests.try_send(FollowRequest::default());
+        let (difference, end) = self.receive().await?.ok_or_else(ended)?;
+        Ok(Step::new(difference, &end, now_ms))
+    }
+
+    async fn receive(&mut self) -> Result<Option<(Difference, DifferenceEnd)>, Failure> {
+        let mut difference = Difference::default();
+        loop {
+            let FollowReply { items, end, restored } =
+                in_time(self.replies.message()).await?.ok_or_else(ended)?;
+            difference.add_encoded(&items).map_err(|refusal| refused(&refusal))?;
+            match end {
+                _ if restored => return Ok(None),
+                Some(end) => {
+                    difference.upstream = decode(&end.upstream)?;
+                    return Ok(Some((difference, end)));
+                }
+                None if items.is_empty() => return Err(ended()),
+                None => {}
+            }
+        }
+    }
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Failure> {
+    timeout(SILENCE_LIMIT, call).await.map_err(|_| unavailable("no answer in time"))?.map_err(from_status)
+}
+
+fn ended() -> Failure {
+    unavailable("the stream has ended")
+}
