@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
@@ -15,15 +16,23 @@ import (
 //
 // A client that dies without [Client.Close] delays writes to the nodes that it cached for up to 5 s.
 type Cache struct {
-	client *Client
-	root   string
-	misses atomic.Uint64
+	client    *Client
+	root      string
+	cell, top string                         // The two halves of root: the cell that it names, if any, and the path there.
+	keeper    atomic.Pointer[session.Keeper] // Of the cell that owns root.
+	misses    atomic.Uint64
 }
 
 // Cache returns a cache for a node and everything below it. A session can cache up to 16 subtrees.
+// Nodes that a mount puts into another cell than path are read without the cache.
 func (c *Client) Cache(ctx context.Context, path string) (*Cache, error) {
 	cache := &Cache{client: c, root: c.canonical(path)}
-	if err := c.keeper.Declare(ctx, cache.root); err != nil {
+	cache.cell, cache.top = cells.Split(cache.root)
+	err := c.router.At(ctx, cache.root, func(ctx context.Context, k *session.Keeper, _ string) error {
+		cache.keeper.Store(k)
+		return k.Declare(ctx, cache.top)
+	})
+	if err != nil {
 		return nil, wrap("cache", path, err)
 	}
 	return cache, nil
@@ -63,24 +72,26 @@ func (c *Cache) Value(ctx context.Context, path string) (int64, error) {
 
 // CacheUsage describes the size and the effectiveness of caching.
 type CacheUsage struct {
-	Paths, Bytes int    // Of all caches of the client together.
+	Paths, Bytes int    // Of all caches of the client in this cell.
 	Misses       uint64 // The reads of this cache that went to the cell.
 }
 
 // Usage returns the current figures.
 func (c *Cache) Usage() CacheUsage {
-	paths, size := c.client.keeper.CacheUsage()
+	paths, size := c.keeper.Load().CacheUsage()
 	return CacheUsage{paths, size, c.misses.Load()}
 }
 
 func (c *Cache) read(ctx context.Context, path string, view session.View) (*pb.Outcome, error) {
-	if path = c.client.canonical(path); !within(c.root, path) {
+	path = c.client.canonical(path)
+	cell, key := cells.Split(path)
+	if cell != c.cell || !cells.Within(c.top, key) {
 		return nil, wrap("read", path, invalid("this cache covers only %s; give a full path in that subtree", c.root))
 	}
-	if hit := c.client.keeper.Cached(path, view); hit != nil {
+	if hit := c.keeper.Load().Cached(key, view); hit != nil {
 		return hit.Outcome, hit.Err
 	}
-	return c.miss(ctx, path, view)
+	return c.miss(ctx, path, key, view)
 }
 
 var readers = [...]func(*Client, context.Context, string) (*pb.Outcome, error){
@@ -90,7 +101,7 @@ var readers = [...]func(*Client, context.Context, string) (*pb.Outcome, error){
 	session.Listing:  (*Client).readDirectory,
 }
 
-func (c *Cache) miss(ctx context.Context, path string, view session.View) (*pb.Outcome, error) {
+func (c *Cache) miss(ctx context.Context, path, key string, view session.View) (*pb.Outcome, error) {
 	if err := checkPath(path); err != nil {
 		return nil, wrap("read", path, err)
 	}
@@ -98,6 +109,14 @@ func (c *Cache) miss(ctx context.Context, path string, view session.View) (*pb.O
 	ctx, cancel := c.client.keeper.WithTimeout(ctx)
 	defer cancel()
 	read := func() (*pb.Outcome, error) { return readers[view](c.client, ctx, path) }
-	result := c.client.keeper.Fill(ctx, c.root, path, view, read)
-	return result.Outcome, wrap("read", path, result.Err)
+	if !c.client.router.SameOwner(c.root, path) {
+		return read()
+	}
+	var result session.Result
+	err := c.client.router.At(ctx, c.root, func(ctx context.Context, k *session.Keeper, _ string) error {
+		c.keeper.Store(k)
+		result = k.Fill(ctx, c.top, key, view, read)
+		return result.Err
+	})
+	return result.Outcome, wrap("read", path, err)
 }

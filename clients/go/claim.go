@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
@@ -19,7 +20,7 @@ var (
 // claim is a client's ownership of an ephemeral file, by the conventions in docs/protocol.md.
 // It is not safe for concurrent use.
 type claim struct {
-	keeper       *session.Keeper
+	router       *cells.Router
 	path         string
 	registration bool
 
@@ -79,7 +80,7 @@ func (c *claim) wroteLast(file File) bool {
 
 func (c *claim) create(ctx context.Context) (err error) {
 	creation := &pb.Creation{Kind: pb.Kind_KIND_FILE, Ephemeral: true, Parents: true, Contents: c.contents}
-	c.handle, err = c.keeper.Open(ctx, &pb.OpenNode{Path: c.path, Mode: &pb.Mode{Read: true, Write: true}, Create: creation})
+	c.handle, err = c.router.Open(ctx, &pb.OpenNode{Path: c.path, Mode: &pb.Mode{Read: true, Write: true}, Create: creation})
 	if err != nil {
 		return err
 	}

@@ -4,18 +4,21 @@ import (
 	"context"
 	"iter"
 	"log/slog"
+	"slices"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
 
 // Client has one session with a cell, and opens a new one if that expires. It is safe for concurrent use, and sends
-// concurrent calls together.
+// concurrent calls together. It opens a session in another cell when a name or a mount first leads there.
 type Client struct {
-	keeper   *session.Keeper
+	keeper   *session.Keeper // Of the cell to which the client connected.
+	router   *cells.Router
 	cell     string
 	logger   *slog.Logger
 	lifetime context.Context // It ends, with the cause ErrClosed, when the client is closed.
@@ -35,19 +38,21 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 	}
 	lifetime, end := context.WithCancelCause(context.Background())
 	c := &Client{keeper: keeper, cell: keeper.Status().Cell, logger: resolved.Logger, lifetime: lifetime}
+	config.TLS, config.Addresses = config.TLS.Clone(), slices.Clone(config.Addresses) // The caller may change its own.
+	c.router = cells.New(keeper, resolved, config.resolveOther)
 	c.close = sync.OnceValue(func() error {
 		end(ErrClosed)
-		return wrap("close", "", keeper.Close())
+		return wrap("close", "", c.router.Close())
 	})
 	return c, nil
 }
 
-// Close ends the session, which releases its locks and removes its ephemeral files at once. Pending and later calls
+// Close ends all sessions, which releases their locks and removes their ephemeral files at once. Pending and later calls
 // fail with [ErrClosed]. Close waits up to 5 s for the cell, and may be called more than once.
 func (c *Client) Close() error { return c.close() }
 
 func (c *Client) do(ctx context.Context, op, path string, message proto.Message) (*pb.Outcome, error) {
-	outcome, err := c.keeper.Do(ctx, message)
+	outcome, err := c.router.Do(ctx, message)
 	return outcome, wrap(op, path, err)
 }
 
@@ -83,6 +88,16 @@ func statusOf(s session.Status) SessionStatus {
 
 // Session returns the status of the session, without contacting the cell.
 func (c *Client) Session() SessionStatus { return statusOf(c.keeper.Status()) }
+
+// SessionFor returns the status of the session in the cell that owns path, and opens that session if necessary.
+// A client learns of a mount when it first uses it, so call this after another call on the path.
+func (c *Client) SessionFor(ctx context.Context, path string) (status SessionStatus, err error) {
+	err = c.router.At(ctx, path, func(_ context.Context, k *session.Keeper, _ string) error {
+		status = statusOf(k.Status())
+		return nil
+	})
+	return status, wrap("find session for", path, err)
+}
 
 // WatchSession yields the current state of the session and then each change, ending with [SessionClosed].
 // A loop that falls more than 64 changes behind misses the oldest.

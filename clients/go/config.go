@@ -59,7 +59,7 @@ type Config struct {
 	Grace time.Duration
 	// Timeout limits each call whose context has no deadline. The default is 10 s.
 	Timeout time.Duration
-	// CacheBytes limits the memory of all caches of the client together. The default is 64 MiB.
+	// CacheBytes limits the memory of all caches of the client in one cell. The default is 64 MiB.
 	CacheBytes int
 	// Logger receives changes of the connection and the session, and background failures. The default is [slog.Default].
 	Logger *slog.Logger
@@ -120,6 +120,16 @@ func (c Config) resolve() (session.Config, error) {
 	var err error
 	resolved.Dialer, err = c.dialer(schemes)
 	return resolved, err
+}
+
+// resolveOther returns the settings for another cell. A client that uses TLS does so everywhere.
+func (c Config) resolveOther(addresses []string) (session.Config, error) {
+	secure := func(address string) bool { return strings.HasPrefix(strings.TrimSpace(address), "https://") }
+	if c.TLS == nil && slices.ContainsFunc(c.Addresses, secure) {
+		c.TLS = new(tls.Config)
+	}
+	c.Addresses = addresses
+	return c.resolve()
 }
 
 func (c Config) dialer(schemes map[string]bool) (*transport.Dialer, error) {

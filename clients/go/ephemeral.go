@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
@@ -18,11 +19,12 @@ type Ephemeral struct {
 	end      context.CancelCauseFunc
 	updates  chan update
 	problem  atomic.Pointer[error]
+	keeper   atomic.Pointer[session.Keeper] // Of the cell that last had the file.
 	removed  chan struct{}
 
 	// These belong to the goroutine that maintains the file.
 	claim     claim
-	watch     *session.Watch
+	watch     *cells.Watch
 	removeErr error
 }
 
@@ -38,7 +40,7 @@ type update struct {
 // An existing ephemeral file is taken over, so that a restarted process gets its name back at once. If the previous
 // owner is alive, it waits until the name is free again. A permanent file causes [ErrAlreadyExists].
 func (c *Client) Ephemeral(ctx context.Context, path string, contents []byte) (*Ephemeral, error) {
-	return c.startEphemeral(ctx, claim{keeper: c.keeper, path: path, contents: bytes.Clone(contents)})
+	return c.startEphemeral(ctx, claim{router: c.router, path: path, contents: bytes.Clone(contents)})
 }
 
 func (c *Client) startEphemeral(ctx context.Context, claim claim) (*Ephemeral, error) {
@@ -68,6 +70,8 @@ func (e *Ephemeral) check(ctx context.Context) (err error) {
 	}
 	if err = e.claim.ensure(ctx); e.claim.isFinal(err) {
 		e.end(err)
+	} else if err == nil {
+		e.keeper.Store(e.claim.handle.Keeper())
 	}
 	return err
 }
@@ -140,7 +144,7 @@ func (e *Ephemeral) Update(ctx context.Context, contents []byte) error {
 
 // Err returns nil if the file is in place as far as the client knows, and otherwise the reason why it may not be.
 func (e *Ephemeral) Err() error {
-	err := cmp.Or(context.Cause(e.lifetime), e.client.keeper.Status().Err, *e.problem.Load())
+	err := cmp.Or(context.Cause(e.lifetime), e.keeper.Load().Status().Err, *e.problem.Load())
 	return wrap("maintain", e.claim.path, err)
 }
 

@@ -186,6 +186,7 @@ func ignore(err, expected error) error {
 }
 
 // List returns all children of a directory as of one revision, sorted by name.
+// A directory that is spread over several cells has no common revision.
 func (c *Client) List(ctx context.Context, path string) ([]Entry, error) {
 	outcome, err := c.readDirectory(ctx, path)
 	return entriesOf(outcome), err

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
@@ -66,7 +67,12 @@ func (c *Client) lock(ctx context.Context, path string, settings lockSettings) (
 		return nil, err
 	}
 	generation, err := handle.Acquire(ctx, settings.shared, settings.wait)
-	lock := &Lock{handle: handle, sequencer: Sequencer{c.canonical(path), handle.Instance, generation, settings.shared}}
+	if cells.Refused(err) { // The directory was mounted just after it was opened.
+		handle.Discard()
+		return c.lock(ctx, path, settings)
+	}
+	path = c.router.SequencerPath(handle, path)
+	lock := &Lock{handle: handle, sequencer: Sequencer{path, handle.Instance, generation, settings.shared}}
 	if err == nil {
 		err = lock.Revalidate(ctx)
 	}
@@ -82,7 +88,7 @@ func (c *Client) openForLocking(ctx context.Context, path string, delay time.Dur
 		return nil, invalid("the lock-delay is %v, but must be from 0s to 60s", delay)
 	}
 	open := func(create *pb.Creation) (*session.Handle, error) {
-		return c.keeper.Open(ctx, &pb.OpenNode{
+		return c.router.Open(ctx, &pb.OpenNode{
 			Path: path, Mode: &pb.Mode{Write: true}, Create: create, LockDelayMs: uint32(delay.Milliseconds()),
 		})
 	}

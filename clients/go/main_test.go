@@ -39,6 +39,11 @@ func setUp(t *testing.T) (ctx context.Context, client *bramah.Client, dir string
 // command runs the command line against the shared cell.
 func command(t *testing.T, args ...string) string {
 	t.Helper()
+	return commandIn(t, cell, args...)
+}
+
+func commandIn(t *testing.T, cell *bramahtest.Cell, args ...string) string {
+	t.Helper()
 	cmd := exec.CommandContext(Context(t), Must(bramahtest.Program()), append([]string{"--timeout", "60s"}, args...)...)
 	cmd.Env, cmd.Stderr = []string{"BRAMAH_ADDRESSES=" + cell.Addresses()[0]}, t.Output()
 	output, err := cmd.Output()

@@ -4,32 +4,23 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"bramah.example/bramah/internal/cells"
 )
 
 // canonical removes the prefix /ls/local or /ls/<cell>, as the cell does in the paths that it reports.
 func (c *Client) canonical(path string) string {
-	rest, prefixed := strings.CutPrefix(path, "/ls/")
-	if !prefixed {
-		return path
+	if cell, rest := cells.Split(path); cell == "local" || cell == c.cell {
+		return rest
 	}
-	switch cell, _, more := strings.Cut(rest, "/"); {
-	case cell != "local" && cell != c.cell:
-		return path
-	case more:
-		return rest[len(cell):]
-	}
-	return "/"
-}
-
-// within reports whether a canonical path is root or lies below it.
-func within(root, path string) bool {
-	rest, ok := strings.CutPrefix(path, root)
-	return ok && (rest == "" || rest[0] == '/' || root == "/")
+	return path
 }
 
 // checkPath is for the paths of watches and caches. They travel outside calls, where a bad one could end the stream.
 func checkPath(path string) error {
-	switch {
+	switch cell, rest := cells.Split(path); {
+	case cell != "" && len(cell) <= 64 && isText(cell) && !strings.HasPrefix(rest, "/ls/"):
+		return checkPath(rest)
 	case path == "/":
 		return nil
 	case !strings.HasPrefix(path, "/"):

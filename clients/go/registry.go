@@ -35,7 +35,7 @@ func (c *Client) Register(ctx context.Context, service string, instance Instance
 		return nil, wrap("register", "", err)
 	}
 	path := directory + "/" + instance.ID
-	file, err := c.startEphemeral(ctx, claim{keeper: c.keeper, path: path, contents: contents, registration: true})
+	file, err := c.startEphemeral(ctx, claim{router: c.router, path: path, contents: contents, registration: true})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
@@ -14,7 +15,7 @@ import (
 // Sequencer is a fencing token: it identifies one acquisition of a lock. The holder sends it with each request, so
 // that the protected resource can reject a former holder with [Fence], [Held] or [Client.CheckSequencer].
 type Sequencer struct {
-	Path       string
+	Path       string // It begins with /ls/<cell> if the cell knows others.
 	Instance   uint64 // Of the node. It increases if the node is deleted and created again.
 	Generation uint64 // Of the lock. It increases each time the lock goes from free to held.
 	Shared     bool
@@ -64,9 +65,12 @@ func (c *Client) CheckSequencer(ctx context.Context, s Sequencer) error {
 
 // Fence protects a resource from the former holders of one lock, without contacting the cell.
 // The zero value is ready to use. It keeps the newest sequencer only in memory.
+//
+// Sequencers with and without the name of the cell count as one lock. Those of a second cell are invalid.
 type Fence struct {
 	mu     sync.Mutex
 	newest Sequencer
+	cell   string // The first that a sequencer has named.
 }
 
 // Do runs action, unless the fence has already seen a newer sequencer: then it returns [ErrStaleSequencer].
@@ -74,12 +78,16 @@ type Fence struct {
 func (f *Fence) Do(s Sequencer, action func() error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.newest.Path != "" && f.newest.Path != s.Path {
+	cell, path := cells.Split(s.Path)
+	if cell == "" || cell == "local" {
+		cell = f.cell
+	}
+	if _, guarded := cells.Split(f.newest.Path); guarded != "" && guarded != path || f.cell != "" && f.cell != cell {
 		return wrap("fence", s.Path, invalid("this fence guards %s; use one fence for each lock", f.newest.Path))
 	}
 	if cmp.Or(cmp.Compare(s.Instance, f.newest.Instance), cmp.Compare(s.Generation, f.newest.Generation)) < 0 {
 		return wrap("fence", s.Path, session.Errorf(pb.Failure_SEQUENCER_INVALID, "%v is older than %v", s, f.newest))
 	}
-	f.newest = s
+	f.newest, f.cell = s, cell
 	return action()
 }

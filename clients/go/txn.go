@@ -9,6 +9,7 @@ import (
 
 // Txn is a transaction. If all of its guards hold, the cell runs the operations of Then, and otherwise those of Else.
 // Either all of these operations take effect in one step, or none does. Each list holds up to 128 items.
+// All its paths and sequencers must belong to one cell.
 //
 // A Txn is immutable: If, Then and Else return an extended copy.
 type Txn struct {

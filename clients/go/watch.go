@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
@@ -16,8 +17,8 @@ type EventKind string
 // The kinds of events. A write that creates a node causes only EventCreated.
 // Lock events are reported only if [WithKinds] names them.
 const (
-	// EventGap means that events up to its revision may be missing, because the watch fell too far behind.
-	// Read the data again. Events are complete from there on.
+	// EventGap means that events up to its revision may be missing, because the watch fell too far behind,
+	// or a mount changed. Read the data again. Events are complete from there on.
 	EventGap EventKind = "gap"
 
 	EventCreated        EventKind = "created"
@@ -83,12 +84,14 @@ type Watch struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	path   string
-	source *session.Watch
+	source *cells.Watch
 	taken  []*pb.Event
 }
 
 // Watch starts to watch a node, which need not exist. It returns once the watch is in place, so every change after a
 // subsequent read is reported. Events come in order and exactly once, across lost connections and expired sessions.
+//
+// Revisions and the order of events are per cell. A watch that spans cells answers [AfterRevision] with a gap.
 //
 // The watch runs until the context ends or Close is called.
 func (c *Client) Watch(ctx context.Context, path string, options ...WatchOption) (*Watch, error) {
@@ -101,7 +104,7 @@ func (c *Client) Watch(ctx context.Context, path string, options ...WatchOption)
 	return &Watch{ctx: ctx, cancel: cancel, path: path, source: source}, nil
 }
 
-func (c *Client) startWatch(ctx context.Context, path string, options ...WatchOption) (*session.Watch, error) {
+func (c *Client) startWatch(ctx context.Context, path string, options ...WatchOption) (*cells.Watch, error) {
 	spec := &pb.Watch{Path: path}
 	for _, option := range options {
 		if option.apply != nil {
@@ -114,7 +117,7 @@ func (c *Client) startWatch(ctx context.Context, path string, options ...WatchOp
 	if err := checkPath(c.canonical(path)); err != nil {
 		return nil, wrap("watch", path, err)
 	}
-	source, err := c.keeper.Watch(ctx, spec)
+	source, err := c.router.Watch(ctx, spec)
 	return source, wrap("watch", path, err)
 }
 

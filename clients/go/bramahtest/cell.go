@@ -51,6 +51,9 @@ type Option func(*settings)
 // WithReplicas sets the number of replicas, from 1 to 7. The default is 1.
 func WithReplicas(count int) Option { return func(s *settings) { s.size = count } }
 
+// WithName sets the name of the cell, as in /ls/<name>. The default is a unique one.
+func WithName(name string) Option { return func(s *settings) { s.name = name } }
+
 // WithFlags passes further flags to each "bramah server".
 func WithFlags(flags ...string) Option {
 	return func(s *settings) { s.flags = append(s.flags, flags...) }
@@ -114,7 +117,7 @@ func (c *Cell) start() (err error) {
 		return err
 	}
 	// A unique name tells this cell from another test's cell that got the same port.
-	c.name = filepath.Base(c.folder)
+	c.name = cmp.Or(c.name, filepath.Base(c.folder))
 	if c.replicas, err = planReplicas(c.folder, c.settings); err != nil {
 		return err
 	}
@@ -165,6 +168,9 @@ func (c *Cell) awaitFeatures(ctx context.Context, client *bramah.Client) (err er
 	}
 	return err
 }
+
+// Name returns the name of the cell.
+func (c *Cell) Name() string { return c.name }
 
 // Addresses returns the client addresses of the replicas. Kill, Restart and Leader use indexes into this list.
 func (c *Cell) Addresses() []string {

@@ -58,6 +58,9 @@ func (h *Handle) Do(ctx context.Context, message proto.Message) (*pb.Outcome, er
 	return c.outcome, c.err
 }
 
+// Keeper returns the Keeper that opened the handle.
+func (h *Handle) Keeper() *Keeper { return h.keeper }
+
 // Gone is closed when the handle has become useless.
 func (h *Handle) Gone() <-chan struct{} { return h.gone }
 

@@ -66,6 +66,20 @@ func (k *Keeper) Status() Status {
 	return k.withRoute(*k.history.latest())
 }
 
+// KnowsOtherCells reports whether the cell has announced that it knows others.
+func (k *Keeper) KnowsOtherCells() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.watches.otherCells
+}
+
+// Idle reports whether the session has no handles and no unfinished calls.
+func (k *Keeper) Idle() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.session.handles)+k.waiting.Len()+len(k.session.window.unfinished()) == 0
+}
+
 // Statuses yields the current status and then each change of state, until the context ends or the Keeper is closed.
 func (k *Keeper) Statuses(ctx context.Context) iter.Seq[Status] {
 	return func(yield func(Status) bool) {

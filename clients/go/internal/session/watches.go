@@ -105,6 +105,14 @@ func (k *Keeper) Watch(ctx context.Context, spec *pb.Watch) (*Watch, error) {
 // Ready gets a signal when Take may have something to return.
 func (w *Watch) Ready() <-chan struct{} { return w.ready }
 
+// SignalOn replaces the channel of Ready, so that several watches can share one. It sends a first signal.
+func (w *Watch) SignalOn(ready chan struct{}) {
+	w.keeper.mu.Lock()
+	defer w.keeper.mu.Unlock()
+	w.ready = ready
+	signal(ready)
+}
+
 // Take returns the buffered events without waiting. After the last event of an ended watch, it returns the reason.
 func (w *Watch) Take() ([]*pb.Event, error) {
 	w.keeper.mu.Lock()
@@ -121,11 +129,14 @@ func (w *Watch) Take() ([]*pb.Event, error) {
 }
 
 // Next is like Take, but waits for at least one event.
-func (w *Watch) Next(ctx context.Context) ([]*pb.Event, error) {
+func (w *Watch) Next(ctx context.Context) ([]*pb.Event, error) { return Next(ctx, w.ready, w.Take) }
+
+// Next calls take after each signal, until it returns events or an error.
+func Next(ctx context.Context, ready <-chan struct{}, take func() ([]*pb.Event, error)) ([]*pb.Event, error) {
 	for {
 		select {
-		case <-w.ready:
-			if events, err := w.Take(); len(events) > 0 || err != nil {
+		case <-ready:
+			if events, err := take(); len(events) > 0 || err != nil {
 				return events, err
 			}
 		case <-ctx.Done():
@@ -139,6 +150,15 @@ func (w *Watch) Close() {
 	w.keeper.mu.Lock()
 	defer w.keeper.unlockAndStep()
 	w.keeper.watches.end(w, ErrClosed)
+}
+
+// EndWatches ends all current watches.
+func (k *Keeper) EndWatches(reason error) {
+	k.mu.Lock()
+	defer k.unlockAndStep()
+	for _, w := range k.watches.all {
+		k.watches.end(w, reason)
+	}
 }
 
 // deliver never waits for the application. In a full buffer, the last event becomes a gap.
@@ -159,6 +179,7 @@ type watchSet struct {
 	unwatches  []uint64
 
 	newestRevision uint64 // The highest that the cell has reported.
+	otherCells     bool   // The cell has announced that it knows others.
 }
 
 func (s *watchSet) add(w *Watch) {
@@ -235,6 +256,7 @@ func (s *watchSet) takeChanges(clock *clock) (watches []*pb.Watch, unwatches []u
 
 func (s *watchSet) onReply(reply *pb.SessionReply) {
 	for _, state := range reply.Watches {
+		s.otherCells = s.otherCells || state.Number == 0
 		if w := s.all[state.Number]; w != nil && w.sent {
 			s.onState(w, state)
 		}
