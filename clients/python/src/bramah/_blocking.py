@@ -147,6 +147,7 @@ class Client(_Scope):
     cell = _Property[str]()
     session = _Property[int]()
     state = _Property[SessionState]()
+    session_for = _waits(aio.Client.session_for)
     get = _waits(aio.Client.get)
     set = _waits(aio.Client.set)
     stat = _waits(aio.Client.stat)

@@ -6,7 +6,7 @@ from collections import OrderedDict
 from dataclasses import asdict, dataclass
 
 from ._proto import bramah_pb2 as pb
-from ._values import canonical
+from ._values import canonical, split_cell
 from .errors import InvalidArgument, SequencerInvalid
 
 
@@ -38,7 +38,8 @@ def to_message(sequencer: Sequencer) -> pb.Sequencer:
 class SequencerCheck:
     """Lets a server refuse former lock holders without asking the cell.
 
-    It remembers the `limit` most recently used locks. Give `cell` if paths may start with `/ls/<cell>`.
+    It remembers the `limit` most recently used locks. `/a` and `/ls/<cell>/a` are one lock. Without `cell`,
+    that holds for the first cell that a sequencer of the lock names.
     """
 
     def __init__(self, *, limit: int = 10_000, cell: str = "local") -> None:
@@ -46,17 +47,26 @@ class SequencerCheck:
             raise InvalidArgument(f"limit is {limit}; it must be at least 1")
         self._limit = limit
         self._cell = cell
-        self._newest: OrderedDict[str, Sequencer] = OrderedDict()
+        # For each lock also the cell that its short name stands for.
+        self._newest: OrderedDict[str, tuple[Sequencer, str]] = OrderedDict()
         self._mutex = threading.Lock()
 
     def admit(self, sequencer: Sequencer) -> None:
         """Raises `SequencerInvalid` if a newer sequencer of the same lock was admitted before."""
-        path = canonical(sequencer.path, self._cell)
         with self._mutex:
-            newest = self._newest.get(path, sequencer)
+            path, cell = self._lock_of(sequencer)
+            newest, _ = self._newest.get(path, (sequencer, ""))
             if (sequencer.instance, sequencer.generation) < (newest.instance, newest.generation):
                 raise SequencerInvalid(f"{sequencer} is older than {newest}: refuse its request")
-            self._newest[path] = sequencer
+            self._newest[path] = sequencer, cell
             self._newest.move_to_end(path)
             if len(self._newest) > self._limit:
                 self._newest.popitem(last=False)
+
+    def _lock_of(self, sequencer: Sequencer) -> tuple[str, str]:
+        full = canonical(sequencer.path, self._cell)
+        named, short = split_cell(full)
+        _, first = self._newest.get(short, (sequencer, ""))
+        if named and (self._cell != "local" or full in self._newest or first not in ("", named)):
+            return full, ""
+        return short, named or first

@@ -225,7 +225,18 @@ def to_event(event: pb.Event) -> Event | None:
 
 def canonical(path: str, cell: str) -> str:
     """Returns the path without the prefix that names the cell."""
-    for prefix in ("/ls/local", f"/ls/{cell}"):
-        if path == prefix or path.startswith(prefix + "/"):
-            return path.removeprefix(prefix) or "/"
-    return path
+    named, rest = split_cell(path)
+    return rest if named in ("local", cell) else path
+
+
+def split_cell(path: str) -> tuple[str, str]:
+    """Returns the cell that a path names, or "", and the path within that cell."""
+    if not path.startswith("/ls/") or path[4:5] in ("", "/", "_"):
+        return "", path
+    cell, _, rest = path[4:].partition("/")
+    return cell, f"/{rest}"
+
+
+def in_cell(cell: str, path: str) -> str:
+    """The inverse of `split_cell`."""
+    return f"/ls/{cell}{'' if path == '/' else path}" if cell else path

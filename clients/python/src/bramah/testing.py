@@ -29,13 +29,16 @@ class Cell:
 
     The binary is `BRAMAH_PROGRAM`, or `bramah` on the PATH. `flags` are added to `bramah server`.
     The attributes `addresses` and `tls` are the arguments for `connect`. `folder` has the logs and the CA.
+    `name` is that of the cell, as in `/ls/<name>`. The default is a unique one.
     """
 
-    def __init__(self, replicas: int = 1, *, tls: bool = False, flags: Sequence[str] = ()) -> None:
+    def __init__(
+        self, replicas: int = 1, *, tls: bool = False, flags: Sequence[str] = (), name: str | None = None
+    ) -> None:
         if replicas < 1:
             raise InvalidArgument(f"replicas is {replicas}; a cell needs at least one")
         self._program = _find_program()
-        self._name = f"test-{os.urandom(4).hex()}"
+        self.name = name or f"test-{os.urandom(4).hex()}"
         self._flags = list(flags)
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._clients: weakref.WeakSet[Client] = weakref.WeakSet()
@@ -47,7 +50,7 @@ class Cell:
         try:
             if tls:
                 self.run("cert", "authority")
-                self.run("cert", "member", "--cell", self._name, "localhost")
+                self.run("cert", "member", "--cell", self.name, "localhost")
                 self._flags += ["--tls-cert=localhost.pem", "--tls-ca=ca.pem"]
             self._start(replicas)
         except BaseException:
@@ -105,7 +108,7 @@ class Cell:
             raise InvalidArgument(f"replica {replica} was not killed")
         pairs = enumerate(zip(self._peers, self.addresses, strict=True), 1)
         flags = [
-            f"--cell={self._name}",
+            f"--cell={self.name}",
             f"--replica={replica}",
             f"--data=data/{replica}",
             f"--clients-listen={self.addresses[replica - 1]}",
@@ -155,7 +158,7 @@ class Cell:
         while time.monotonic() < deadline and all(p.poll() is None for p in self._processes.values()):
             try:
                 with connect(address, tls=self.tls, timeout=timeout) as client:
-                    return client.cell == self._name
+                    return client.cell == self.name
             except Unavailable:
                 timeout = min(2 * timeout, 10)
             except Unauthenticated as error:

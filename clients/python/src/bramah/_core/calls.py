@@ -108,6 +108,10 @@ class Calls:
     def awaits_reply(self) -> bool:
         return bool(self._sent)
 
+    @property
+    def is_empty(self) -> bool:
+        return not (self._numbered or self._queued or self._backing_off)
+
     def submit(self, call: Call) -> None:
         if call.size > _MAX_CALL_BYTES:
             raise TooLarge(f"{call} has {call.size} bytes; a file holds 256 KiB, and a transaction 272 KiB")

@@ -21,12 +21,12 @@ from ..errors import (
     WrongKind,
 )
 from .addresses import backoff
-from .handle import Handle, open_handle
+from .handle import Handle
 from .inbox import Changes
 from .reads import read_file
 from .resource import Resource
+from .router import Router
 from .runtime import log
-from .session import Session
 from .watches import Watch
 
 _TAKE_OVER_RETRIES = 8
@@ -36,10 +36,10 @@ _MAX_FILE_BYTES = 256 << 10
 class Keeper(Resource):
     """With `recreate`, a file that others removed or replaced comes back once its path is free."""
 
-    def __init__(self, session: Session, path: str, contents: bytes, *, recreate: bool) -> None:
+    def __init__(self, router: Router, path: str, contents: bytes, *, recreate: bool) -> None:
         self.path = path
         self.state = EphemeralState.AWAY
-        self._session = session
+        self._router = router
         self._recreate = recreate
         self._desired = contents
         # The last write that was confirmed, and a later one that may have been done.
@@ -63,10 +63,10 @@ class Keeper(Resource):
                 if not retries_left:
                     raise
         self.state = EphemeralState.PRESENT
-        self._task = self._session.spawn(self._keep())
+        self._task = self._router.local.spawn(self._keep())
 
     async def set(self, contents: bytes, timeout: float | None) -> None:
-        seconds = self._session.timeout(timeout)
+        seconds = self._router.local.timeout(timeout)
         if len(contents) > _MAX_FILE_BYTES:
             raise TooLarge(f"the contents of {self.path} have {len(contents)} bytes; a file holds 256 KiB")
         self._desired = contents
@@ -103,7 +103,7 @@ class Keeper(Resource):
         """Makes the file current, and waits until it may need attention again."""
         events = (await self._ensure_watch()).inbox
         events.items.clear()
-        if self.state is EphemeralState.REPLACED and await read_file(self._session, self.path):
+        if self.state is EphemeralState.REPLACED and await read_file(self._router, self.path):
             await events.wait()
             return
         handle = self._handle
@@ -130,7 +130,7 @@ class Keeper(Resource):
             self._unwatch()
             self._watch = Watch(self.path, kinds=[EventKind.DELETED, EventKind.CONTENTS_MODIFIED], buffer=1)
             self._watch.inbox.changes = self._changes
-            await self._session.watch(self._watch)
+            await self._router.watch(self._watch)
         return self._watch
 
     async def _create(self, *, take_over: bool) -> Handle:
@@ -139,7 +139,7 @@ class Keeper(Resource):
         create = pb.Creation(kind=pb.KIND_FILE, ephemeral=True, parents=True, contents=contents)
         request = pb.OpenNode(path=self.path, mode=pb.Mode(read=True, write=True), create=create)
         try:
-            self._handle = handle = await open_handle(self._session, request, self._changes)
+            self._handle = handle = await self._router.open(request, self._changes)
         except Error:
             if self._unconfirmed is None:
                 self._unconfirmed = contents
@@ -211,7 +211,7 @@ class Keeper(Resource):
         self._set_state(EphemeralState.CLOSED)
         if self._task:
             self._task.cancel()
-            self._task = self._session.spawn(self._delete())
+            self._task = self._router.local.spawn(self._delete())
         else:
             self._release()
 
@@ -226,7 +226,7 @@ class Keeper(Resource):
     async def stopped(self) -> None:
         handle = self._handle
         if handle and not await self._changes.until(
-            lambda: handle.close_result, self._session.options.timeout
+            lambda: handle.close_result, self._router.local.options.timeout
         ):
             log.warning("the deletion of %s is not confirmed yet, and continues in the background", self.path)
 
@@ -240,4 +240,4 @@ class Keeper(Resource):
 
     def _unwatch(self) -> None:
         if self._watch:
-            self._session.unwatch(self._watch)
+            self._router.unwatch(self._watch)

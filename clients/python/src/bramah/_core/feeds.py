@@ -10,43 +10,43 @@ from ..errors import Closed, Error, TransientError
 from .addresses import backoff
 from .inbox import Inbox
 from .resource import Resource
+from .router import Router
 from .runtime import log
-from .session import Session
 from .watches import Watch
 
 T = TypeVar("T")
 
 
 class Feed(Resource, Generic[T]):
-    def __init__(self, session: Session, inbox: Inbox[T]) -> None:
-        self._session = session
+    def __init__(self, router: Router, inbox: Inbox[T]) -> None:
+        self._router = router
         self.inbox = inbox
 
 
 class SessionFeed(Feed[SessionEvent]):
-    def __init__(self, session: Session) -> None:
-        super().__init__(session, Inbox(64))
+    def __init__(self, router: Router) -> None:
+        super().__init__(router, Inbox(64))
 
     async def start(self) -> None:
-        self._session.check_open()
-        self._session.listeners.add(self.inbox)
+        self._router.local.check_open()
+        self._router.local.listeners.add(self.inbox)
 
     def stop(self) -> None:
-        self._session.listeners.discard(self.inbox)
+        self._router.local.listeners.discard(self.inbox)
         self.inbox.close()
 
 
 class EventFeed(Feed[Event | Gap]):
-    def __init__(self, session: Session, watch: Watch, timeout: float | None) -> None:
-        super().__init__(session, watch.inbox)
+    def __init__(self, router: Router, watch: Watch, timeout: float | None) -> None:
+        super().__init__(router, watch.inbox)
         self.watch = watch
         self._timeout = timeout
 
     async def start(self) -> None:
-        await self._session.watch(self.watch, self._timeout)
+        await self._router.watch(self.watch, self._timeout)
 
     def stop(self) -> None:
-        self._session.unwatch(self.watch)
+        self._router.unwatch(self.watch)
 
 
 class ValueFeed(Feed[T]):
@@ -55,17 +55,17 @@ class ValueFeed(Feed[T]):
     current: T
 
     def __init__(
-        self, session: Session, watch: Watch, read: Callable[[Sequence[Event] | None], Awaitable[T]]
+        self, router: Router, watch: Watch, read: Callable[[Sequence[Event] | None], Awaitable[T]]
     ) -> None:
-        super().__init__(session, Inbox(1))
+        super().__init__(router, Inbox(1))
         self._watch = watch
         self._read = read
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        await self._session.watch(self._watch)
+        await self._router.watch(self._watch)
         self._publish(await self._read(None))
-        self._task = self._session.spawn(self._follow())
+        self._task = self._router.local.spawn(self._follow())
 
     def _publish(self, value: T) -> None:
         self.current = value
@@ -83,7 +83,7 @@ class ValueFeed(Feed[T]):
                     self._publish(value)
         except Error as error:
             self.inbox.end(error)
-            self._session.unwatch(self._watch)
+            self._router.unwatch(self._watch)
         finally:
             self.inbox.end(Closed("the client is closed"))
 
@@ -100,5 +100,5 @@ class ValueFeed(Feed[T]):
     def stop(self) -> None:
         if self._task:
             self._task.cancel()
-        self._session.unwatch(self._watch)
+        self._router.unwatch(self._watch)
         self.inbox.close()

@@ -18,6 +18,7 @@ class Handle:
         self._session = session
         self._lease = session.lease
         self._verified = True
+        self.cell = session.cell
         self.path = canonical(path, session.cell)
         self.number, self.instance, self.created = opened.handle, opened.instance, opened.created
         self.changes = changes
@@ -102,7 +103,7 @@ class Handle:
         self.changes.notify()
 
 
-async def open_handle(session: Session, request: pb.OpenNode, changes: Changes) -> Handle:
+async def open_handle(session: Session, request: pb.OpenNode, changes: Changes, timeout: float) -> Handle:
     """Opens a node. If the caller gives up, a handle that the cell opens later is closed."""
     opened: list[Handle] = []
 
@@ -116,5 +117,5 @@ async def open_handle(session: Session, request: pb.OpenNode, changes: Changes) 
         for handle in opened:
             handle.close()
 
-    await session.call(pb.Operation(open_node=request), adopt=adopt, undo=undo)
+    await session.call(pb.Operation(open_node=request), timeout, adopt=adopt, undo=undo)
     return opened[0]

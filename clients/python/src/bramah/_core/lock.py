@@ -9,11 +9,12 @@ from .._sequencer import Sequencer
 from .._txn import Guard, Op, to_operation
 from .._values import LockStatus
 from ..errors import Closed, Error, LockHeld, LockLost, WrongKind
-from .handle import Handle, open_handle
+from .cells import is_refusal
+from .handle import Handle
 from .inbox import Changes
 from .resource import Resource
+from .router import Router
 from .runtime import log
-from .session import Session
 
 _FIRST_ASKS = 4
 
@@ -23,7 +24,7 @@ class Acquisition(Resource):
 
     def __init__(
         self,
-        session: Session,
+        router: Router,
         path: str,
         timeout: float | None,
         lock_delay: float,
@@ -31,7 +32,7 @@ class Acquisition(Resource):
         shared: bool = False,
         ephemeral: bool = False,
     ) -> None:
-        self._session = session
+        self._router = router
         self._timeout = check_wait(timeout)
         self._shared = shared
         self._request = pb.OpenNode(
@@ -53,9 +54,18 @@ class Acquisition(Resource):
         return LockLost(f"another client may hold the lock {self.sequencer}: {cause or 'the lease ran out'}")
 
     async def start(self) -> None:
-        self._handle = handle = await self._open()
+        while True:
+            self._handle = await self._open()
+            try:
+                return await self._acquire(self._handle)
+            except Error as error:
+                if not is_refusal(error):
+                    raise
+            self._handle.close()  # The directory was mounted just after it was opened.
+
+    async def _acquire(self, handle: Handle) -> None:
         # Without a wait for others, the limit covers only a reconnection or a jeopardy.
-        limit = asyncio.timeout(self._session.options.timeout if self._timeout == 0 else self._timeout)
+        limit = asyncio.timeout(self._router.local.options.timeout if self._timeout == 0 else self._timeout)
         # A reconnection must not use up a short limit, or a free lock would seem to be held.
         for _ in range(_FIRST_ASKS):
             resyncs = await self._ask(handle, None)
@@ -69,14 +79,15 @@ class Acquisition(Resource):
                 f"the lock {handle.path} was not granted within {self._timeout} s: see `bramah lock ls`"
             ) from None
         assert handle.lock_generation is not None
-        self.sequencer = Sequencer(handle.path, handle.instance, handle.lock_generation, self._shared)
+        path = self._router.sequencer_path(handle)
+        self.sequencer = Sequencer(path, handle.instance, handle.lock_generation, self._shared)
 
     async def _open(self) -> Handle:
         try:
-            return await open_handle(self._session, self._request, self.changes)
+            return await self._router.open(self._request, self.changes)
         except WrongKind:  # Directories and counters have locks too.
             self._request.ClearField("create")
-            return await open_handle(self._session, self._request, self.changes)
+            return await self._router.open(self._request, self.changes)
 
     async def _ask(self, handle: Handle, timeout: float | None) -> int:
         """Returns the value of `handle.resyncs` for which the answer is valid."""
@@ -112,7 +123,7 @@ class Acquisition(Resource):
             if isinstance(handle.error, Closed):
                 return
             raise self.lost_error()
-        if not await self.changes.until(lambda: handle.close_result, self._session.options.timeout):
+        if not await self.changes.until(lambda: handle.close_result, self._router.local.options.timeout):
             log.warning(
                 "the release of %s is not confirmed yet, and continues in the background", handle.path
             )
@@ -125,9 +136,9 @@ class Acquisition(Resource):
 
 class Campaign(Acquisition):
     def __init__(
-        self, session: Session, path: str, timeout: float | None, lock_delay: float, value: bytes
+        self, router: Router, path: str, timeout: float | None, lock_delay: float, value: bytes
     ) -> None:
-        super().__init__(session, path, timeout, lock_delay)
+        super().__init__(router, path, timeout, lock_delay)
         self._value = value
 
     async def start(self) -> None:
@@ -136,6 +147,6 @@ class Campaign(Acquisition):
 
     async def proclaim(self, value: bytes, timeout: float | None) -> None:
         write = Op.set(self.sequencer.path, b"term %d\n%b" % (self.sequencer.generation, value))
-        outcome = await self._session.call(to_operation([Guard.held(self.sequencer)], [write]), timeout)
+        outcome = await self._router.call(to_operation([Guard.held(self.sequencer)], [write]), timeout)
         if not outcome.txn.held:
             raise LockLost(f"{self.sequencer} no longer leads: campaign again")

@@ -9,62 +9,66 @@ from .._instance import Instance, decode, is_name, service_path
 from .._proto import bramah_pb2 as pb
 from .._values import DirectoryEntry, Elected, Event, File, canonical, to_file, to_stat
 from ..errors import InvalidArgument, NotFound, PermissionDenied, RevisionGone, WrongKind
+from .router import Router
 from .runtime import log
-from .session import Session
 
 _LISTING_RETRIES = 2
 _PARALLEL_READS = 256
 
 
-async def read_file(session: Session, path: str, timeout: float | None = None) -> File | None:
+async def read_file(router: Router, path: str, timeout: float | None = None) -> File | None:
     try:
-        return to_file(await session.call(pb.Operation(get_contents=pb.GetContents(path=path)), timeout))
+        return to_file(await router.call(pb.Operation(get_contents=pb.GetContents(path=path)), timeout))
     except NotFound:
         return None
 
 
-async def list_directory(session: Session, path: str, timeout: float | None) -> list[DirectoryEntry]:
+async def list_directory(router: Router, path: str, timeout: float | None) -> list[DirectoryEntry]:
     for _ in range(_LISTING_RETRIES):
         with contextlib.suppress(RevisionGone):
-            return await _read_pages(session, path, timeout)
-    return await _read_pages(session, path, timeout)
+            return await _read_pages(router, path, timeout)
+    return await _read_pages(router, path, timeout)
 
 
-async def _read_pages(session: Session, path: str, timeout: float | None) -> list[DirectoryEntry]:
+async def _read_pages(router: Router, path: str, timeout: float | None) -> list[DirectoryEntry]:
     request = pb.ReadDirectory(path=path)
     entries: list[DirectoryEntry] = []
     while True:
-        page = (await session.call(pb.Operation(read_directory=request), timeout)).directory
+        page = (await router.call(pb.Operation(read_directory=request), timeout)).directory
         entries += (DirectoryEntry(entry.name, to_stat(entry.stat)) for entry in page.entries)
         if not page.more or not page.entries:
             return entries
         request.after, request.at_revision = entries[-1].name, page.revision
 
 
-async def list_names(session: Session, path: str, timeout: float | None) -> list[str]:
+async def list_names(router: Router, path: str, timeout: float | None) -> list[str]:
     """Lists the children of a registry directory, which need not exist."""
     try:
-        return [entry.name for entry in await list_directory(session, path, timeout) if is_name(entry.name)]
+        return [entry.name for entry in await list_directory(router, path, timeout) if is_name(entry.name)]
     except NotFound:
         return []
 
 
-async def read_leader(session: Session, path: str, timeout: float | None = None) -> Elected | None:
-    file = await read_file(session, path, timeout)
+async def read_leader(router: Router, path: str, timeout: float | None = None) -> Elected | None:
+    file = await read_file(router, path, timeout)
     found = re.fullmatch(rb"term (\d{1,20})\n(.*)", file.contents if file else b"", re.DOTALL)
     if not found:
         return None
-    outcome = await session.call(pb.Operation(list_locks=pb.ListLocks(below=path, limit=1)), timeout)
+    outcome = await router.call(pb.Operation(list_locks=pb.ListLocks(below=path, limit=1)), timeout)
     for lock in outcome.locks.locks:
-        if lock.path == canonical(path, session.cell) and lock.generation == int(found[1]) and lock.holders:
+        if (
+            lock.path == canonical(path, router.local.cell)
+            and lock.generation == int(found[1])
+            and lock.holders
+        ):
             return Elected(lock.generation, found[2], lock.holders[0].session)
     return None
 
 
 class ServiceReader:
-    def __init__(self, session: Session, service: str, timeout: float | None = None) -> None:
+    def __init__(self, router: Router, service: str, timeout: float | None = None) -> None:
         self.path = service_path(service)
-        self._session = session
+        self._router = router
         self._timeout = timeout
         self._known: dict[str, Instance] = {}
 
@@ -72,7 +76,7 @@ class ServiceReader:
         """Reads the instances that the events name, or all of them."""
         found: dict[str, Instance | None] = {}
         if events is None or any(event.path == self.path for event in events):
-            names = await list_names(self._session, self.path, self._timeout)
+            names = await list_names(self._router, self.path, self._timeout)
         else:
             found.update(self._known)
             names = list(filter(is_name, {event.path.removeprefix(f"{self.path}/") for event in events}))
@@ -84,7 +88,7 @@ class ServiceReader:
 
     async def _read_one(self, name: str) -> Instance | None:
         try:
-            file = await read_file(self._session, f"{self.path}/{name}", self._timeout)
+            file = await read_file(self._router, f"{self.path}/{name}", self._timeout)
             return decode(file.contents) if file else None
         except (InvalidArgument, WrongKind, PermissionDenied) as error:
             log.warning("ignoring the instance %s/%s: %s", self.path, name, error)

@@ -68,6 +68,28 @@ class Session:
         self._end_sent = False
         self._stopped = False
 
+    @property
+    def state(self) -> SessionState:
+        """Any thread may ask."""
+        if not self.id:
+            return SessionState.EXPIRED
+        return SessionState.HEALTHY if self.lease.is_valid(clock.now()) else SessionState.JEOPARDY
+
+    @property
+    def is_connected(self) -> bool:
+        return self._stream is not None
+
+    @property
+    def is_idle(self) -> bool:
+        return not self.handles and self._calls.is_empty
+
+    @property
+    def knows_other_cells(self) -> bool:
+        return self._watches.other_cells_announced
+
+    def describe(self) -> str:
+        return self._addresses.describe()
+
     async def open(self) -> None:
         self._wake()
         addresses, timeout = self._addresses, self.options.timeout
@@ -162,6 +184,10 @@ class Session:
     def unwatch(self, watch: Watch) -> None:
         self._watches.remove(watch)
         watch.inbox.close()
+        self._wake()
+
+    def end_watches(self, error: Error) -> None:
+        self._watches.fail_all(error)
         self._wake()
 
     def spawn(self, work: Coroutine[None, None, None]) -> "asyncio.Task[None]":
@@ -405,7 +431,7 @@ class Session:
         if state is SessionState.HEALTHY:
             log.info("session %d is healthy", self.id)
         else:
-            log.warning("session %d: %s: %s", self.id, state.value, reason)
+            log.warning("session %d in %s: %s: %s", self.id, self.cell, state.value, reason)
 
     def _expires_at(self) -> float:
         return (

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from itertools import islice
 from math import inf
+from typing import Protocol
 
 from .._proto import bramah_pb2 as pb
 from .._values import Event, EventKind, Gap, to_event
@@ -14,6 +15,11 @@ _MAX_WATCHES = 10_000
 _MAX_PATH_BYTES = 4096
 _PER_MESSAGE = 500
 _RETRY_AFTER = 0.5
+
+
+class Sink(Protocol):
+    def deliver(self, item: Event | Gap) -> None: ...
+    def end(self, error: Error) -> None: ...
 
 
 class Watch:
@@ -34,6 +40,8 @@ class Watch:
         if len(path.encode()) > _MAX_PATH_BYTES:
             raise InvalidArgument(f"the path is too long: use at most {_MAX_PATH_BYTES} bytes")
         self.path = path
+        self.subtree = subtree
+        self.sink: Sink | None = None  # It takes the place of the inbox.
         self.number = 0
         self.inbox: Inbox[Event | Gap] = Inbox(buffer)
         self.started_after: int | None = None
@@ -44,6 +52,18 @@ class Watch:
     @property
     def has_position(self) -> bool:
         return self._complete is not None
+
+    def part(self, path: str, *, resume: bool) -> "Watch":
+        """Returns the same watch for one cell, which is sent `path`."""
+        part = Watch(
+            self.path,
+            subtree=self.subtree,
+            kinds=map(EventKind, self._request.kinds),
+            after=self._complete if resume else None,
+            buffer=self.inbox.items.maxlen or DEFAULT_BUFFER,
+        )
+        part._request.path = path
+        return part
 
     def request(self) -> pb.Watch:
         self._request.number = self.number
@@ -64,7 +84,7 @@ class Watch:
             self.complete_to(state.revision)
         if state.gap:
             self._newest = self._count = self._skip = 0
-            self._deliver(Gap(state.revision))
+            self.deliver(Gap(state.revision))
         if self.started_after is None:
             self.started_after = state.revision
             self.inbox.changes.notify()
@@ -78,13 +98,19 @@ class Watch:
             self._skip -= 1
         else:
             self._count += 1
-            self._deliver(event)
+            self.deliver(event)
 
-    def _deliver(self, item: Event | Gap) -> None:
+    def deliver(self, item: Event | Gap) -> None:
+        if self.sink:
+            self.sink.deliver(item)
+            return
         if len(self.inbox.items) == self.inbox.items.maxlen:
             self.inbox.items.clear()
             item = Gap(item.revision)
         self.inbox.put(item)
+
+    def end(self, error: Error) -> None:
+        (self.sink or self.inbox).end(error)
 
 
 class Watches:
@@ -100,6 +126,7 @@ class Watches:
         self._complete = 0
         self.retry_at = inf
         self.newest_revision = 0  # The highest that the cell has reported.
+        self.other_cells_announced = False
 
     @property
     def awaits_reply(self) -> bool:
@@ -141,6 +168,7 @@ class Watches:
 
     def replied(self, reply: pb.SessionReply, now: float) -> None:
         for state in reply.watches:
+            self.other_cells_announced |= state.number == 0
             if watch := self._all.get(state.number):
                 self._take_state(watch, state, now)
         self.newest_revision = max(self.newest_revision, reply.revision, *(e.revision for e in reply.events))
@@ -167,7 +195,7 @@ class Watches:
             self.retry_at = min(self.retry_at, now + _RETRY_AFTER)
         else:
             self.remove(watch)
-            watch.inbox.end(from_failure(state.failure))
+            watch.end(from_failure(state.failure))
 
     def _save_positions(self) -> None:
         """Runs only when needed, so that a reply does not cost time for every watch."""
@@ -183,4 +211,4 @@ class Watches:
     def fail_all(self, error: Error) -> None:
         for watch in list(self._all.values()):
             self.remove(watch)
-            watch.inbox.end(error)
+            watch.end(error)

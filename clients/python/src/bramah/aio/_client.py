@@ -9,11 +9,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import NoReturn, Self
 
-from .._core import clock, watches
+from .._core import watches
 from .._core.ephemeral import Keeper
 from .._core.feeds import EventFeed, SessionFeed, ValueFeed
 from .._core.lock import Acquisition
 from .._core.reads import list_directory, read_file
+from .._core.router import Router
 from .._core.runtime import Runtime
 from .._core.session import Session
 from .._options import DEV_ADDRESSES, FilePath, Options, Tls, parse_addresses, tls_from_environment
@@ -46,13 +47,15 @@ class Client:
     """A context manager for a session with a cell, created by `connect`. Threads and tasks can share it.
 
     Reads are linearizable. The client retries calls across replicas, and each takes effect at most once.
+    It opens a session in another cell when a name or a mount first leads there.
     """
 
     def __init__(self, options: Options) -> None:
         if not isinstance(options, Options):
             raise TypeError("create a client with bramah.aio.connect()")
         self._session = Session(options)
-        self._runtime = Runtime(self._session.close)
+        self._router = Router(self._session)
+        self._runtime = Runtime(self._router.close)
 
     @property
     def cell(self) -> str:
@@ -67,12 +70,18 @@ class Client:
     @property
     def state(self) -> SessionState:
         """The state of the session, computed from the clock. It is `EXPIRED` until a new one is open."""
-        if not self.session:
-            return SessionState.EXPIRED
-        return SessionState.HEALTHY if self._session.lease.is_valid(clock.now()) else SessionState.JEOPARDY
+        return SessionState.EXPIRED if self._runtime.is_forked else self._session.state
+
+    async def session_for(self, path: str, *, timeout: float | None = None) -> SessionEvent:
+        """Returns the state and the number of the session in the cell that owns `path`.
+
+        A client learns of a mount when it first uses it, so call this after another call on the path.
+        """
+        session = await self._runtime.run(lambda: self._router.session_for(path, timeout))
+        return SessionEvent(session.state, session.id)
 
     async def _call(self, operation: pb.Operation, timeout: float | None) -> pb.Outcome:
-        return await self._runtime.run(lambda: self._session.call(operation, timeout))
+        return await self._runtime.run(lambda: self._router.call(operation, timeout))
 
     async def get(self, path: str, *, timeout: float | None = None) -> File:
         """Reads a file. Raises `NotFound` if it does not exist."""
@@ -115,8 +124,11 @@ class Client:
         return to_written(await self._call(pb.Operation(create_directory=create), timeout))
 
     async def list(self, path: str, *, timeout: float | None = None) -> builtins.list[DirectoryEntry]:
-        """Lists a directory at one revision, by name. `timeout` applies to each page of 1,000 children."""
-        return await self._runtime.run(lambda: list_directory(self._session, path, timeout))
+        """Lists a directory at one revision, by name. `timeout` applies to each page of 1,000 children.
+
+        A directory that is spread over several cells has no common revision.
+        """
+        return await self._runtime.run(lambda: list_directory(self._router, path, timeout))
 
     async def delete(
         self, path: str, *, if_generation: int | None = None, timeout: float | None = None
@@ -172,7 +184,7 @@ class Client:
         gets `SessionExpired`, and a holder's lock stays unavailable for `lock_delay` seconds.
         An `ephemeral` lock file disappears when nobody uses it.
         """
-        core = Acquisition(self._session, path, timeout, lock_delay, shared=shared, ephemeral=ephemeral)
+        core = Acquisition(self._router, path, timeout, lock_delay, shared=shared, ephemeral=ephemeral)
         return await Lock(self._runtime, core)._start()
 
     async def check_sequencer(self, sequencer: Sequencer, *, timeout: float | None = None) -> None:
@@ -182,7 +194,7 @@ class Client:
 
     def election(self, path: str, *, lock_delay: float = 0) -> Election:
         """Returns the election on the file at `path`, which need not exist yet."""
-        return Election(self._runtime, self._session, path, lock_delay)
+        return Election(self._runtime, self._router, path, lock_delay)
 
     @opens
     async def watch(
@@ -198,34 +210,35 @@ class Client:
         """Watches a node, which need not exist. Once this returns, you can read without missing a change.
 
         `after` starts with the events after a past revision. If more than `buffer` events are unread,
-        a `Gap` replaces them. `timeout` limits only the start.
+        a `Gap` replaces them. `timeout` limits only the start. Revisions and the order of events are per
+        cell, so a watch that spans cells answers `after` with a `Gap`.
         """
         watch = watches.Watch(path, subtree=subtree, kinds=kinds, after=after, buffer=buffer)
-        return await Watch(self._runtime, EventFeed(self._session, watch, timeout))._start()
+        return await Watch(self._runtime, EventFeed(self._router, watch, timeout))._start()
 
     @opens
     async def watch_file(self, path: str) -> Follower[File | None]:
         """Follows a file, such as a configuration. The value is None while the file does not exist."""
-        core = ValueFeed(self._session, watches.Watch(path), lambda _: read_file(self._session, path))
+        core = ValueFeed(self._router, watches.Watch(path), lambda _: read_file(self._router, path))
         return await Follower(self._runtime, core)._start()
 
     @opens
     async def ephemeral(self, path: str, contents: bytes | str = b"") -> EphemeralFile:
         """Creates an ephemeral file and its parents, or takes over that of an earlier process."""
-        core = Keeper(self._session, path, to_bytes(contents), recreate=True)
+        core = Keeper(self._router, path, to_bytes(contents), recreate=True)
         return await EphemeralFile(self._runtime, core)._start()
 
     def registry(self) -> Registry:
         """Returns the service registry."""
-        return Registry(self._runtime, self._session)
+        return Registry(self._runtime, self._router)
 
     @opens
     async def session_events(self) -> Stream[SessionEvent]:
         """Reports each later change of `state`. A slow reader gets the newest 64."""
-        return await Stream(self._runtime, SessionFeed(self._session))._start()
+        return await Stream(self._runtime, SessionFeed(self._router))._start()
 
     async def close(self) -> None:
-        """Ends the session with its locks and ephemeral files. Calls in flight raise `Closed`.
+        """Ends all sessions with their locks and ephemeral files. Calls in flight raise `Closed`.
 
         This waits up to 2 s for the cell. A client that is still open at exit is closed then.
         """

@@ -4,8 +4,8 @@ from .._core import watches
 from .._core.ephemeral import Keeper
 from .._core.feeds import ValueFeed
 from .._core.reads import ServiceReader, list_names
+from .._core.router import Router
 from .._core.runtime import Runtime
-from .._core.session import Session
 from .._instance import ROOT, Instance, encode, instance_path
 from .._values import EphemeralState, to_bytes
 from ._resource import Managed, opens
@@ -52,27 +52,27 @@ class Registration(_Kept):
 class Registry:
     """The service registry. Service names and instance IDs are DNS labels in lower case."""
 
-    def __init__(self, runtime: Runtime, session: Session) -> None:
+    def __init__(self, runtime: Runtime, router: Router) -> None:
         self._runtime = runtime
-        self._session = session
+        self._router = router
 
     @opens
     async def register(self, service: str, instance_id: str, instance: Instance) -> Registration:
         """Registers an instance. It replaces that of an earlier process with the same ID."""
-        core = Keeper(self._session, instance_path(service, instance_id), encode(instance), recreate=False)
+        core = Keeper(self._router, instance_path(service, instance_id), encode(instance), recreate=False)
         return await Registration(self._runtime, core)._start()
 
     async def services(self, *, timeout: float | None = None) -> list[str]:
         """Returns the names of the services, including those that have no instance now."""
-        return await self._runtime.run(lambda: list_names(self._session, ROOT, timeout))
+        return await self._runtime.run(lambda: list_names(self._router, ROOT, timeout))
 
     async def lookup(self, service: str, *, timeout: float | None = None) -> dict[str, Instance]:
         """Returns the instances by ID, whatever their health. Invalid files are logged and left out."""
-        return await self._runtime.run(ServiceReader(self._session, service, timeout).read)
+        return await self._runtime.run(ServiceReader(self._router, service, timeout).read)
 
     @opens
     async def follow(self, service: str) -> Follower[dict[str, Instance]]:
         """Follows the instances. A change costs one read, however many instances there are."""
-        reader = ServiceReader(self._session, service)
-        core = ValueFeed(self._session, watches.Watch(reader.path, subtree=True), reader.read)
+        reader = ServiceReader(self._router, service)
+        core = ValueFeed(self._router, watches.Watch(reader.path, subtree=True), reader.read)
         return await Follower(self._runtime, core)._start()

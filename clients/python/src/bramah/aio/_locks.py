@@ -9,8 +9,8 @@ from .._core import watches
 from .._core.feeds import ValueFeed
 from .._core.lock import Acquisition, Campaign
 from .._core.reads import read_leader
+from .._core.router import Router
 from .._core.runtime import Runtime
-from .._core.session import Session
 from .._options import check_wait
 from .._sequencer import Sequencer
 from .._values import Elected, EventKind, LockStatus, to_bytes
@@ -129,25 +129,25 @@ class Leadership(Lock):
 class Election:
     """An election. Candidates lead one at a time, in the order in which they began to campaign."""
 
-    def __init__(self, runtime: Runtime, session: Session, path: str, lock_delay: float) -> None:
+    def __init__(self, runtime: Runtime, router: Router, path: str, lock_delay: float) -> None:
         self._runtime = runtime
-        self._session = session
+        self._router = router
         self._path = path
         self._lock_delay = lock_delay
 
     @opens
     async def campaign(self, value: bytes | str, *, timeout: float | None = None) -> Leadership:
         """Waits until this client leads, and publishes `value`. `timeout` is as for `Client.lock`."""
-        core = Campaign(self._session, self._path, timeout, self._lock_delay, to_bytes(value))
+        core = Campaign(self._router, self._path, timeout, self._lock_delay, to_bytes(value))
         return await Leadership(self._runtime, core)._start()
 
     async def leader(self, *, timeout: float | None = None) -> Elected | None:
         """Returns the leader, or None if there is none or it has not published its value yet."""
-        return await self._runtime.run(lambda: read_leader(self._session, self._path, timeout))
+        return await self._runtime.run(lambda: read_leader(self._router, self._path, timeout))
 
     @opens
     async def observe(self) -> Follower[Elected | None]:
         """Follows the leader."""
         watch = watches.Watch(self._path, kinds=_ELECTION_EVENTS)
-        core = ValueFeed(self._session, watch, lambda _: read_leader(self._session, self._path))
+        core = ValueFeed(self._router, watch, lambda _: read_leader(self._router, self._path))
         return await Follower(self._runtime, core)._start()
