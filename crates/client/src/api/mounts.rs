@@ -196,7 +196,7 @@ impl Client {
             return Ok(());
         };
         if mount.home != local.map.name {
-            return invalid(format!("{path} was mounted in the cell {}: remove it there", mount.home));
+            return self.give_up(local, &mount).await;
         }
         let mut parties = self.parties(local, &mount).await?;
         // A cell that an unfinished mount never reached keeps its own directory.
@@ -230,6 +230,23 @@ impl Client {
         }
         local.write().await?;
         self.cell_map().await.map(drop).map_err(unfinished)
+    }
+
+    /// Removes this cell's part of a mount that its home no longer has, as after a restore.
+    async fn give_up(&self, mut local: Party, mount: &Mount) -> Result<(), Error> {
+        if mount.state == MountState::Removed {
+            return Ok(());
+        }
+        if self.party(&mount.home).await?.state_of(mount).is_some() {
+            return invalid(format!(
+                "{} was mounted in the cell {}: remove it there",
+                mount.path, mount.home
+            ));
+        }
+        local.record(mount, Some(MountState::Closed));
+        local.write().await?;
+        local.record(mount, Some(MountState::Removed));
+        local.write().await.map_err(unfinished)
     }
 
     async fn party(&self, cell: &str) -> Result<Party, Error> {

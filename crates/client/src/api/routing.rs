@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
-use super::client::cells::{LOCAL, Maps, time_left, unavailable, unknown_cell};
+use super::client::cells::{LOCAL, Maps, look_up, time_left, unavailable, unknown_cell};
 use crate::cell_map::{CellMap, Mount, MountState, in_cell, split_cell};
 use crate::error::{Error, WRONG_CELL};
 
@@ -103,6 +103,9 @@ impl Attempt {
                 self.consulted.lock().insert(origin.to_owned());
             }
             let map = self.maps.get(origin).map(|map| &**map);
+            if let Some(map) = map.filter(|_| origin != LOCAL) {
+                self.check_names(map, path)?;
+            }
             match map.and_then(|map| map.mount_at(path)) {
                 Some(Mount { state: MountState::Removed, home, .. }) => origin = self.key(home),
                 mount => {
@@ -114,6 +117,30 @@ impl Attempt {
             }
         }
         Err(self.refuse(&format!("the removed mounts of {path} form a cycle: see `bramah mount list`")))
+    }
+
+    /// Names are not global: the mounts of another cell must mean the same cells by them as this client does.
+    fn check_names(&self, map: &CellMap, path: &str) -> Result<(), Error> {
+        let names =
+            map.mount_at(path).into_iter().chain(map.mounts_within(path)).flat_map(|mount| {
+                match mount.state {
+                    MountState::Removed => std::slice::from_ref(&mount.home),
+                    _ => &mount.cells[..],
+                }
+            });
+        for theirs in names.filter_map(|name| map.cell(name)) {
+            let ours = match self.key(&theirs.name) {
+                LOCAL => self.maps.get(LOCAL).map(|local| local.history),
+                name => look_up(&self.maps, name).map(|cell| cell.history),
+            };
+            if ours != Some(theirs.history) {
+                let (other, name) = (&map.name, &theirs.name);
+                return Err(self.refuse(&format!(
+                    "{other} knows another cell named {name}: compare `bramah cell list` there"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Reads again the maps that have misled this attempt. Returns their cells.
@@ -151,7 +178,8 @@ impl Client {
                 if self.cells.has_others()
                     && matches!(error, Error::Unavailable { .. } | Error::DeadlineExceeded { .. })
                 {
-                    self.refresh_map_later();
+                    self.refresh_map_later(LOCAL);
+                    attempt.consulted.lock().iter().for_each(|cell| self.refresh_map_later(cell));
                 }
                 return Err(error);
             };

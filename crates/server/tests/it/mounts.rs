@@ -369,3 +369,17 @@ async fn http_redirects_to_the_owner() {
         true
     );
 }
+
+#[tokio::test]
+async fn a_namesake_of_the_owner_gets_no_calls_and_an_orphaned_part_can_be_removed() {
+    let ((_east, west), namesake) = tokio::join!(spread(), Site::start("east"));
+    namesake.client.add_cell("west", &west.address).await.unwrap();
+    assert_refused(
+        namesake.client.lock("/ls/west/d/a").parents().await,
+        "west knows another cell named east",
+    );
+
+    west.client.add_cell("east", &namesake.address).await.unwrap();
+    west.client.unmount("/d").await.unwrap();
+    assert_eq!(west.state_of("/d").await, Some(MountState::Removed));
+}

@@ -25,6 +25,11 @@ pub(crate) const LOCAL: &str = "local";
 /// The maps by the name of their cell, or by [`LOCAL`].
 pub(crate) type Maps = BTreeMap<String, Arc<CellMap>>;
 
+/// The cell that a name stands for in this client.
+pub(crate) fn look_up<'a>(maps: &'a Maps, cell: &str) -> Option<&'a KnownCell> {
+    maps.get(LOCAL).into_iter().chain(maps.values()).find_map(|map| map.cell(cell))
+}
+
 /// What all clones of a client share.
 pub(crate) struct Cells {
     pub(crate) local: Arc<Shared>,
@@ -128,8 +133,7 @@ impl Client {
             return Ok(self.cells.local.clone());
         }
         let maps = self.cells.maps();
-        let known = maps.get(LOCAL).into_iter().chain(maps.values()).find_map(|map| map.cell(cell));
-        let Some(known) = known else { return invalid(unknown_cell(cell)) };
+        let Some(known) = look_up(&maps, cell) else { return invalid(unknown_cell(cell)) };
         let slot = self.cells.slot(cell);
         match slot.session(known) {
             Some(shared) => Ok(shared),
@@ -207,13 +211,13 @@ impl Client {
         Ok(map)
     }
 
-    /// A cell that does not answer may have moved, or lost its mount. Only the local map can tell.
-    pub(crate) fn refresh_map_later(&self) {
-        let client = self.clone();
+    /// A cell that does not answer may have moved, or lost its mount. Only the maps that led there can tell.
+    pub(crate) fn refresh_map_later(&self, cell: &str) {
+        let (client, cell) = (self.clone(), cell.to_owned());
         self.runtime().spawn(async move {
-            if client.cells.slot(LOCAL).reading.try_lock().is_ok() {
+            if client.cells.slot(&cell).reading.try_lock().is_ok() {
                 // The next failed call tries again.
-                let _ = client.refresh_map(LOCAL, Instant::now() + client.deadline).await;
+                let _ = client.refresh_map(&cell, Instant::now() + client.deadline).await;
             }
         });
     }
