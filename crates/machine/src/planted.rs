@@ -119,10 +119,12 @@ pub enum Bug {
     ForeignPathAccepted,
     /// A mirror shows half of a difference before it gets the rest.
     MirrorStepTorn,
+    /// While a cell tries to reach the source of one mirror, its other mirrors wait.
+    DeadCellBlocks,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 56] = [
+pub const ALL: [(Bug, &str); 57] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::LeaderRestore, "leader-restore"),
@@ -179,6 +181,7 @@ pub const ALL: [(Bug, &str); 56] = [
     (Bug::MinorityConfirmsRead, "minority-confirms-read"),
     (Bug::ForeignPathAccepted, "foreign-path-accepted"),
     (Bug::MirrorStepTorn, "mirror-step-torn"),
+    (Bug::DeadCellBlocks, "dead-cell-blocks"),
 ];
 
 #[cfg(feature = "planted")]

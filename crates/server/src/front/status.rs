@@ -16,7 +16,7 @@ pub(crate) struct StatusSources {
     /// What an operator should know.
     pub(crate) warnings: Warnings,
     pub(crate) clock: WallClock,
-    /// Distinguishes this process from one with a copy of its data folder; 0: there are no copies.
+    /// Distinguishes this process from one with a copy of its data folder; 0 in a simulation.
     pub(crate) process: u64,
     pub(crate) backups: BackupReports,
     /// The port of `etcd.listen`, or 0.
@@ -31,6 +31,8 @@ pub(super) async fn status(
 ) -> v1::StatusReply {
     let warnings = sources.warnings.now(cell).await;
     let status = cell.status();
+    // With the figures of its real process, a simulation would not be repeatable.
+    let is_real = sources.process != 0;
     v1::StatusReply {
         cell: status.cell,
         cell_id: status.cell_id,
@@ -51,14 +53,14 @@ pub(super) async fn status(
         log_bytes: status.log_bytes,
         snapshot_bytes: status.snapshot_bytes,
         disk_free_bytes: status.disk_free_bytes,
-        memory_bytes: process::resident_bytes(),
+        memory_bytes: if is_real { process::resident_bytes() } else { 0 },
         uptime_ms: status.uptime.as_millis() as u64,
         members: members::members(cell),
         trouble: status.trouble,
         elections: status.leadership.elections,
         digest: None,
         digest_index: 0,
-        cpu_us: process::cpu_time().as_micros() as u64,
+        cpu_us: if is_real { process::cpu_time().as_micros() as u64 } else { 0 },
         sync_us: Some(status.sync_time.as_micros() as u64),
         process: sources.process,
         warnings,

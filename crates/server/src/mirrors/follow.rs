@@ -55,8 +55,12 @@ impl Mirrors {
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
         while !*self.front.stop.borrow() {
             let leads = leadership.borrow().here;
-            let wanted: Vec<u64> = cell
+            let mut wanted: Vec<u64> = cell
                 .read(|state| state.mirrors().filter(|it| leads && !it.is_stopped).map(|it| it.id).collect());
+            if planted::is(Bug::DeadCellBlocks) {
+                let interrupted = cell.view().mirrors().find(|it| !it.trouble.is_empty()).map(|it| it.id);
+                wanted.retain(|id| interrupted.is_none_or(|first| first == *id));
+            }
             running.iter().filter(|(id, _)| !wanted.contains(id)).for_each(|(_, task)| task.abort());
             running.retain(|_, task| !task.is_finished());
             while tasks.try_join_next().is_some() {}

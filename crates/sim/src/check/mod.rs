@@ -30,6 +30,7 @@ pub mod keyspace;
 pub mod linear;
 pub mod liveness;
 pub mod locks;
+pub mod mirrors;
 pub mod sessions;
 
 use std::fmt;

@@ -14,6 +14,7 @@ mod crash;
 mod crash_at_step;
 mod curious_caller;
 mod damaged_snapshot;
+mod dead_cell;
 mod delay;
 mod duplication;
 mod ending_tokens;
@@ -75,7 +76,23 @@ pub const BESIDES: [(&str, &str); 7] = [
 
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
-    brief().into_iter().chain(lasting::all()).collect()
+    brief().into_iter().chain(lasting::all()).chain([Box::new(dead_cell::DeadCell) as _]).collect()
+}
+
+/// The faults of a storm with several cells. The others need the clients or the membership of a single one.
+fn of_several_cells() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(clock_jump::ClockJump),
+        Box::new(crash::Crash),
+        Box::new(dead_cell::DeadCell),
+        Box::new(delay::Delay),
+        Box::new(loss::Loss),
+        Box::new(one_way::OneWay),
+        Box::new(partition::Partition),
+        Box::new(paused::Paused),
+        Box::new(power_cut::PowerCut),
+        Box::new(reset_connections::ResetConnections),
+    ]
 }
 
 /// The faults that last for seconds, and strike while the applications work.

@@ -6,11 +6,11 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Fault, all, brief, lasting, of_caches, of_cell};
-use crate::storm::{Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
+use super::{Fault, all, brief, lasting, of_caches, of_cell, of_several_cells};
+use crate::storm::{DEAD_CELL, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `lasting` or `none`.
+    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `lasting` or `none`.
     ///
     /// # Errors
     /// If a name is unknown.
@@ -20,6 +20,7 @@ impl Plan {
             "none" => Vec::new(),
             "all" => names_of(&brief()),
             "lasting" => names_of(&lasting::all()),
+            "cells" => names_of(&of_several_cells()),
             "caches" => names_of(&of_caches()),
             _ => {
                 let chosen: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
@@ -68,6 +69,9 @@ impl Plan {
                 self.replicas = 5;
                 &["partition"]
             }
+            Bug::MirrorStepTorn | Bug::ForeignPathAccepted | Bug::DeadCellBlocks => {
+                &[DEAD_CELL, "crash", "partition"]
+            }
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
@@ -100,6 +104,7 @@ impl Plan {
         // None of the seeds that failed before these faults existed has one of these remainders.
         match seed % 48 {
             29 | 40 => chosen.push(RANDOM_PRIORITIES.to_owned()),
+            21 | 25 | 33 | 37 | 41 => chosen = names_of(&of_several_cells()),
             45 => chosen.push("preferred leader".to_owned()),
             _ => {}
         }
@@ -120,11 +125,14 @@ impl Plan {
 impl Storm {
     /// Runs a storm from its beginning to its checks, with the faults that the plan names.
     pub fn run(plan: Plan) -> Report {
-        let [faults, cache_faults, lasting_faults] =
-            [of_cell(), of_caches(), lasting::all()].map(|mut faults| {
+        let [faults, cache_faults, lasting_faults, cell_faults] =
+            [of_cell(), of_caches(), lasting::all(), of_several_cells()].map(|mut faults| {
                 faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
                 faults
             });
+        if plan.leader_crashes == 0 && plan.faults.iter().any(|name| name == DEAD_CELL) {
+            return Self::run_cells(plan, &cell_faults);
+        }
         Self::run_with(plan, &faults, &cache_faults, &lasting_faults)
     }
 }

@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use twox_hash::XxHash3_64;
 
-use super::replica::{CLIENTS_PORT, Slot, StartSettings};
+use super::replica::{CLIENTS_PORT, ONLY_CELL, Slot, StartSettings};
 use super::restores::Restores;
 use super::timeline::Kind;
 use super::{LONGEST_CHANGE_MS, Replica, StartMode, Storm, disk, make};
@@ -64,14 +64,19 @@ impl Storm {
 
     /// The leader in its own view, or another running replica: faults of the leader reveal most.
     pub fn leader_or_any(&mut self) -> Option<usize> {
-        let leader = self.leader();
+        let cell = if self.mirrors.is_empty() { ONLY_CELL } else { self.any_cell() };
+        let leader = self.leader_of(cell);
         if leader.is_some() && self.random.random_ratio(2, 3) { leader } else { self.any_up() }
     }
 
     /// The leader in its own view.
     pub fn leader(&self) -> Option<usize> {
-        (0..self.replicas.len()).find(|replica| {
-            self.replicas[*replica].cell().is_some_and(|cell| cell.leadership().borrow().here)
+        self.leader_of(ONLY_CELL)
+    }
+
+    fn leader_of(&self, cell: &str) -> Option<usize> {
+        self.replicas.iter().position(|replica| {
+            replica.cell_name == cell && replica.cell().is_some_and(|cell| cell.leadership().borrow().here)
         })
     }
 
@@ -185,9 +190,9 @@ impl Storm {
             let off = self.random.random_range(-WALL_OFF_MS..=WALL_OFF_MS);
             self.jump_wall_clock(replica, off);
         }
-        let initial_members = self.replicas.iter().filter(|it| !it.joins).map(Replica::member).collect();
-        let others =
-            self.replicas.iter().filter(|it| it.number != self.replicas[replica].number && !it.retired);
+        let of_cell = self.replicas.iter().filter(|it| it.cell_name == self.replicas[replica].cell_name);
+        let initial_members = of_cell.clone().filter(|it| !it.joins).map(Replica::member).collect();
+        let others = of_cell.filter(|it| it.number != self.replicas[replica].number && !it.retired);
         let peers = others.map(|it| it.member().1.peer_address).collect();
         let backups = self.restores.as_ref().map(Restores::schedule);
         let settings = StartSettings { initial_members, peers, key_file: self.key.path(), backups };

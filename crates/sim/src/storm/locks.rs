@@ -45,7 +45,7 @@ pub(super) async fn contend(application: Application, client: Client, who: Strin
 }
 
 /// Works under a lock for a moment, and releases it.
-async fn hold(
+pub(super) async fn hold(
     application: &Application,
     client: &Client,
     who: &str,

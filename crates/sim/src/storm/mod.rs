@@ -40,6 +40,7 @@ mod lasting;
 mod priorities;
 mod deposed_leader;
 mod report;
+mod cells;
 mod picture;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,7 @@ use crate::check::digests;
 use crate::engine::{Engine, HostId, Pace, network::Link};
 use crate::history::Recorder;
 use application::Application;
+pub(crate) use cells::DEAD_CELL;
 pub use fault::Fault;
 use journal::Journal;
 use key::Key;
@@ -146,6 +148,8 @@ pub struct Storm {
     next_sample_ms: u64,
     /// `None` if the cell makes no backups.
     restores: Option<Restores>,
+    /// Empty unless there are several cells.
+    mirrors: Vec<cells::MirrorRecords>,
     key: Key,
 }
 
@@ -163,7 +167,7 @@ impl Storm {
         cache_faults: &[Box<dyn Fault>],
         lasting_faults: &[Box<dyn Fault>],
     ) -> Report {
-        let mut storm = Storm::begin(plan);
+        let mut storm = Storm::begin(plan, &[replica::ONLY_CELL]);
         if !cache_faults.is_empty() && storm.plan.leader_crashes == 0 {
             storm.start_caching_applications();
         }
@@ -179,7 +183,7 @@ impl Storm {
         report::check(storm)
     }
 
-    fn begin(plan: Plan) -> Self {
+    fn begin(plan: Plan, cells: &[&'static str]) -> Self {
         let timeline = Timeline::default();
         let mut storm = Self {
             engine: Engine::new(plan.seed, if plan.far_apart { INTERCONTINENTAL_MS.0 } else { IDLE_STEP_MS }),
@@ -208,17 +212,21 @@ impl Storm {
             replayed_until: 0,
             digests: Vec::new(),
             next_sample_ms: 0,
-            restores: Restores::of(&plan),
+            restores: Restores::of(&plan).filter(|_| cells.len() == 1),
+            mirrors: Vec::new(),
             key: Key::make(plan.seed),
             plan,
         };
         if storm.plan.far_apart {
             storm.network().set_usual(Link { delay_ms: INTERCONTINENTAL_MS, ..Link::default() });
         }
-        for number in 1..=storm.plan.replicas {
+        let size = storm.plan.replicas as usize;
+        for (cell, number) in cells.iter().flat_map(|cell| std::iter::repeat_n(cell, size)).zip(1..) {
             let host = storm.engine.add_host(&format!("replica {number}"));
             let seed = storm.random.random();
-            storm.replicas.push(Replica::new(host, number, seed, &storm.plan));
+            let mut replica = Replica::new(host, number, seed, &storm.plan);
+            replica.cell_name = cell;
+            storm.replicas.push(replica);
         }
         storm.begin_with_old_programs();
         for replica in 0..storm.replicas.len() {
@@ -470,6 +478,7 @@ impl Storm {
             let next = self.later.keys().next().map_or(end, |(due, _)| *due).clamp(self.engine.now_ms(), end);
             if next > self.engine.now_ms() {
                 self.engine.step(next);
+                self.sample_mirrors();
                 self.handle_ended_processes();
             }
             self.timeline.set_now_ms(self.engine.now_ms());
@@ -493,7 +502,9 @@ impl Storm {
                 let digest = view.digest();
                 self.digests.push(digests::Record { replica: replica.number, applied, digest });
                 self.observations.check_sample(replica.number, applied, &view, &closing);
-                self.journal.sample(self.engine.now_ms() * 1_000_000, applied, view.keyspace());
+                if self.has_journal(replica) {
+                    self.journal.sample(self.engine.now_ms() * 1_000_000, applied, view.keyspace());
+                }
                 if let Some(restores) = &mut self.restores {
                     restores.sample(self.engine.now_ms(), applied, &view);
                 }

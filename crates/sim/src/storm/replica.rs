@@ -17,6 +17,9 @@ use super::plan::Plan;
 use super::watch::Watch;
 use crate::engine::{self, HostId, network};
 
+/// The name of the cell in a storm that has only one.
+pub(super) const ONLY_CELL: &str = "storm";
+
 /// The ports of every replica.
 pub(super) const CLIENTS_PORT: u16 = 7_501;
 const PEERS_PORT: u16 = 7_502;
@@ -56,6 +59,7 @@ pub(super) struct StartSettings {
 /// A machine for a replica.
 pub struct Replica {
     pub(super) host: HostId,
+    pub(super) cell_name: &'static str,
     pub(super) number: ReplicaId,
     pub(super) disk: HostDisk,
     pub(super) slot: Arc<Mutex<Slot>>,
@@ -87,6 +91,7 @@ impl Replica {
     pub(super) fn new(host: HostId, number: ReplicaId, seed: u64, plan: &Plan) -> Self {
         Self {
             host,
+            cell_name: ONLY_CELL,
             number,
             disk: HostDisk::new(seed),
             slot: Arc::default(),
@@ -160,7 +165,7 @@ impl Replica {
     fn config(&self, settings: StartSettings, mode: StartMode) -> ServerConfig {
         let at = |port| network::address(self.host, port).to_string();
         ServerConfig {
-            cell: "storm".to_owned(),
+            cell: self.cell_name.to_owned(),
             replica: self.number,
             data: PathBuf::from("/data"),
             clients_listen: at(CLIENTS_PORT),

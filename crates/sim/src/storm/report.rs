@@ -64,7 +64,7 @@ pub struct Report {
 }
 
 /// How much of the keyspace a storm has checked.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct KeyspaceCounts {
     /// Reads, writes and transactions.
     pub calls: u64,
@@ -79,7 +79,6 @@ pub struct KeyspaceCounts {
 pub(super) fn check(storm: Storm) -> Report {
     let mut history = storm.recorder.history();
     history.doubt_until(storm.replayed_until);
-    let linear = linear::check(&history, linear::STEPS);
     let [events, sessions] = storm.watch.check(&history, rules(&storm));
     let others = [exactly_once::check(&history, &finals(&storm)), digests::check(&storm.digests)];
     let (wrong, locks) = storm.observations.check();
@@ -97,24 +96,32 @@ pub(super) fn check(storm: Storm) -> Report {
         ("watches of the keyspace", keyspace[1].checked),
     ];
     anomalies.extend(too_little(&storm, history.counts().answered, &seen));
-    for report in [&linear, &events, &sessions].into_iter().chain(&others).chain(&locks).chain(&keyspace) {
+    for report in [&events, &sessions].into_iter().chain(&others).chain(&locks).chain(&keyspace) {
         anomalies.extend(report.anomalies.iter().cloned());
     }
+    let keyspace = KeyspaceCounts {
+        calls: keyspace[0].checked,
+        revisions: storm.journal.newest_revision() as u64 - 1,
+        watch_responses: keyspace[1].checked,
+        lease_events: keyspace[2].checked,
+    };
+    Report { events: checked, keyspace, ..of_history(&storm, history, anomalies) }
+}
+
+/// Checks that the history is linearizable, and reports that with the other anomalies.
+pub(super) fn of_history(storm: &Storm, history: History, mut anomalies: Vec<String>) -> Report {
+    let linear = linear::check(&history, linear::STEPS);
+    anomalies.extend(linear.anomalies);
     Report {
         seed: storm.plan.seed,
         simulated_ms: storm.engine.now_ms(),
         took_ms: 0,
         operations: history.counts().total(),
         outcomes: history.counts(),
-        events: checked,
+        events: 0,
         keys: history.by_key().len() as u64,
         undecided: linear.undecided.len() as u64,
-        keyspace: KeyspaceCounts {
-            calls: keyspace[0].checked,
-            revisions: storm.journal.newest_revision() as u64 - 1,
-            watch_responses: keyspace[1].checked,
-            lease_events: keyspace[2].checked,
-        },
+        keyspace: KeyspaceCounts::default(),
         cache_hits: storm.cache_hits(),
         anomalies,
         faults: storm.fired.iter().map(|(name, times)| ((*name).to_owned(), *times)).collect(),

@@ -11,6 +11,7 @@ mod linear_exhaustive;
 mod linear_large;
 mod liveness;
 mod locks;
+mod mirrors;
 mod sessions;
 mod storms;
 mod story;

@@ -152,3 +152,28 @@ fn a_silent_cache_delays_only_the_writes_to_its_subtree() {
     assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
     assert_eq!(report["faults"]["silent cache"], 2, "{report}");
 }
+
+const SHORT_AND_NEAR: [&str; 4] = ["--seconds", "3", "--far-apart", "0"];
+
+#[test]
+fn several_cells_keep_mirrors_and_counters_exact() {
+    let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "cells"]].concat());
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+    assert!(report["faults"]["mount changes"].as_u64() > Some(1), "{report}");
+    assert!(report["faults"]["mirrored transactions"].as_u64() > Some(26), "{report}");
+}
+
+#[test]
+fn bugs_between_cells_are_found() {
+    for (bug, shown) in [
+        ("mirror-step-torn", "differs from its source"),
+        ("foreign-path-accepted", "exists in several cells"),
+        ("dead-cell-blocks", "did not reach revision"),
+    ] {
+        let found = (5..25).any(|seed| {
+            let report = storm(seed, &[&SHORT_AND_NEAR[..], &["--bug", bug]].concat());
+            anomalies(&report).iter().any(|anomaly| anomaly.contains(shown))
+        });
+        assert!(found, "twenty seeds did not find {bug}");
+    }
+}
