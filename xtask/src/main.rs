@@ -96,6 +96,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (5; with --quick 4)
                          --turns N    number of turns of each server (3); the results are medians
                          --json       print one JSON object on one line at the end
+  bench --suite cells  the lag of a mirror, and the load of counters that are spread over four cells
+                         --rate N     writes a second for each cell; also --quick, --seconds N, --turns N and --json
   bench --suite costs  measure the memory and CPU time of idle replicas, and the cost of TLS and of the log archive
                          --seconds S  duration of each load (4)
                          --turns N    number of turns of each variant (3); the results are medians

@@ -310,6 +310,9 @@ pub struct CompletionsArgs {
 /// `bramah dev`.
 #[derive(Debug, Args)]
 pub struct DevArgs {
+    /// Start 2 to 5 cells that know each other, such as east,west. The ports of each additional cell are 100 higher
+    #[arg(long, value_name = "NAME,…")]
+    pub cells: Option<String>,
     /// Number of replicas: 1 or 3
     #[arg(long, default_value_t = 1, value_parser = parse_replicas)]
     pub replicas: u64,
@@ -416,6 +419,9 @@ pub enum Workload {
     Sessions,
     /// With --protocol etcd: read a random key without consensus, to measure the per-request overhead
     SerializableRead,
+    /// Write to /bench/mirrored 1,000 times a second or at --rate, and measure the lag of its mirror at
+    /// --mirror-addresses
+    Mirror,
 }
 
 /// Which replicas a benchmark connects to.
@@ -482,6 +488,9 @@ pub struct BenchArgs {
     /// Total requests per second across all callers [default: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
+    /// With `--workload mirror`: client addresses of the cell that has the mirror
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_address, required_if_eq("workload", "mirror"))]
+    pub mirror_addresses: Vec<String>,
 }
 
 fn parse_count(text: &str) -> Result<usize, String> {

@@ -15,7 +15,7 @@ use crate::workspace;
 /// Timeout of a build from scratch.
 const BUILD_WITHIN: Duration = Duration::from_secs(60 * 60);
 
-/// The name of each cell that is started here.
+/// The name of each cell that is started here, unless it is given another.
 const CELL: &str = "bench";
 
 pub(crate) struct Bramah {
@@ -24,6 +24,7 @@ pub(crate) struct Bramah {
     certificates: Option<PathBuf>,
     /// Whether the cell makes backups and archives its log, in its own folder.
     archives: bool,
+    cell: &'static str,
 }
 
 impl Bramah {
@@ -35,7 +36,7 @@ impl Bramah {
     pub(crate) fn at(program: &Path) -> Result<Self> {
         let program =
             program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?;
-        Ok(Bramah { program, certificates: None, archives: false })
+        Ok(Bramah { program, certificates: None, archives: false, cell: CELL })
     }
 
     fn build(root: &Path, target: &Path) -> Result<Self> {
@@ -55,11 +56,16 @@ impl Bramah {
             command.arg("cert").args(arguments).arg("--folder").arg(folder);
             processes::output(command, &folder.join("cert.log"), Duration::from_secs(60))?;
         }
-        Ok(Bramah { program: self.program.clone(), certificates: Some(folder.to_owned()), archives: false })
+        Ok(Bramah { certificates: Some(folder.to_owned()), ..self.with_cell(CELL) })
     }
 
     pub(super) fn with_archive(&self) -> Self {
-        Bramah { program: self.program.clone(), certificates: None, archives: true }
+        Bramah { archives: true, ..self.with_cell(CELL) }
+    }
+
+    /// The same program with default settings, for a cell of this name.
+    pub(super) fn with_cell(&self, cell: &'static str) -> Self {
+        Bramah { program: self.program.clone(), certificates: None, archives: false, cell }
     }
 
     /// The status of the replica at `address`, as `bramah status` prints it.
@@ -90,7 +96,7 @@ impl System for Bramah {
             .collect();
         let mut command = Command::new(&self.program);
         command
-            .args(["server", "--cell", CELL, "--bootstrap"])
+            .args(["server", "--cell", self.cell, "--bootstrap"])
             .args(["--replica", &(replica + 1).to_string()])
             .arg("--data")
             .arg(layout.data(replica))

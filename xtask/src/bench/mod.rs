@@ -16,6 +16,7 @@ mod http;
 mod go_client;
 mod costs;
 mod cache;
+mod cells;
 mod sessions;
 mod kubernetes;
 pub(crate) mod soak;
@@ -73,6 +74,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     if has("--suite", cache::SUITE) {
         return cache::run(arguments, program);
+    }
+    if has("--suite", cells::SUITE) {
+        return cells::run(arguments, program);
     }
     if has("--suite", sessions::SUITE) {
         return sessions::run(arguments, program);
@@ -213,7 +217,9 @@ fn read_suite(name: &str) -> Result<Suite> {
         "go" => Ok(Suite::Go),
         "etcd" => Ok(Suite::Etcd),
         _ => {
-            bail!("{name:?} is not a suite; use files, locks, http, go, etcd, kubernetes, cache or sessions")
+            bail!(
+                "{name:?} is not a suite; use files, locks, http, go, etcd, kubernetes, cache, cells or sessions"
+            )
         }
     }
 }

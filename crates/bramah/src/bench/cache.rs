@@ -193,11 +193,11 @@ async fn write_others(access: Access, plan: Plan) -> Result<Measured, Failure> {
     ended.map_err(|error| format!("the writer failed: {error}")).flatten().map_err(Failure::refused)
 }
 
-fn histogram() -> Result<Histogram<u64>, Failure> {
+pub(super) fn histogram() -> Result<Histogram<u64>, Failure> {
     Histogram::new_with_max(120_000_000, 3).map_err(|error| Failure::refused(error.to_string()))
 }
 
-fn quantiles(latency: &Histogram<u64>) -> Value {
+pub(super) fn quantiles(latency: &Histogram<u64>) -> Value {
     json!({
         "p50": latency.value_at_quantile(0.50),
         "p90": latency.value_at_quantile(0.90),

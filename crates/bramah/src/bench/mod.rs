@@ -10,6 +10,7 @@ mod report;
 mod idle;
 mod sessions;
 mod cache;
+mod mirror;
 mod probe;
 
 use std::sync::Arc;
@@ -63,6 +64,10 @@ async fn bench(shared: &Shared, args: &BenchArgs) -> Result<(), Failure> {
         (Workload::CachedWrite, Protocol::Bramah) => cache::write(shared, args, names).await,
         (Workload::CachedRead | Workload::CachedWrite, Protocol::Etcd) => {
             Err(Failure::usage("--workload cached-read and cached-write work only with --protocol bramah"))
+        }
+        (Workload::Mirror, Protocol::Bramah) => mirror::run(shared, args).await,
+        (Workload::Mirror, Protocol::Etcd) => {
+            Err(Failure::usage("--workload mirror works only with --protocol bramah"))
         }
         (Workload::Sessions, _) => sessions::run(shared, args).await,
         (Workload::Probe, _) => probe_any(shared, args, names).await,

@@ -96,6 +96,7 @@ fn workload(workload: Workload) -> &'static str {
         Workload::LockOwn => "lock-own",
         Workload::LockOne => "lock-one",
         Workload::Watch => "watch",
+        Workload::Mirror => "mirror",
         Workload::Idle => "idle",
         Workload::Probe => "probe",
         Workload::Update => "update",
@@ -109,7 +110,7 @@ fn workload(workload: Workload) -> &'static str {
 /// The unit of the count.
 fn operations_name(workload: Workload) -> &'static str {
     match workload {
-        Workload::Write | Workload::Probe | Workload::CachedWrite => "writes",
+        Workload::Write | Workload::Probe | Workload::CachedWrite | Workload::Mirror => "writes",
         Workload::Read | Workload::CachedRead | Workload::SerializableRead => "reads",
         Workload::Update => "updates",
         Workload::Increment => "increments",

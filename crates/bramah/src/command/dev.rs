@@ -1,6 +1,8 @@
-//! `bramah dev`: runs a whole cell in this process, for development. The data stays.
+//! `bramah dev`: runs one or several cells in this process, for development. The data stays.
 
-use std::path::Path;
+mod several;
+
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bramah_server::{CertificateFiles, Member, PortTls, Server, ServerConfig, ServerOptions, Tuning};
@@ -16,6 +18,8 @@ const CELL: &str = "dev";
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// Difference between the ports of two replicas, with room for further ports of a replica in the future.
 const PORTS_PER_REPLICA: u16 = 10;
+/// Difference between the ports of two cells.
+const PORTS_PER_CELL: u16 = 100;
 /// Where the clients of etcd look unless they are told otherwise.
 const ETCD_ADDRESS: &str = "127.0.0.1:2379";
 
@@ -25,31 +29,60 @@ const ETCD_ADDRESS: &str = "127.0.0.1:2379";
 struct CellFlags {
     replicas: u64,
     port_base: u16,
+    /// Empty without `--cells`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    cells: Vec<String>,
 }
 
-/// Starts the cell, prints how to use it, and stops it on a signal.
+/// One of the cells.
+struct DevCell {
+    name: String,
+    data: PathBuf,
+    replicas: u64,
+    port_base: u16,
+}
+
+/// Starts the cells, prints how to use them, and stops them on a signal.
 pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
-    let flags = CellFlags { replicas: args.replicas, port_base: args.port_base };
+    let names = args.cells.as_deref().map(several::names).transpose()?.unwrap_or_default();
+    let flags = CellFlags { replicas: args.replicas, port_base: args.port_base, cells: names };
     check_flags(&args.data, &flags)?;
+    let cells = flags.lay_out(&args.data);
+    let first = &cells[0];
     super::server::raise_open_files_limit();
     let mut signals = Signals::install()?;
     let files = args.tls.then(|| LocalFiles::create(&args.data.join("tls"), CELL)).transpose()?;
-    let mut options = files.as_ref().map(options).unwrap_or_default();
-    options.etcd.progress_interval = args.etcd_progress_interval;
-    options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(&flags, ETCD_ADDRESS));
-    let etcd_address = options.etcd.listen.clone().unwrap_or_else(|| flags.clients(1));
-    let mut servers = Vec::new();
-    for replica in 1..=flags.replicas {
-        let token_key_file = args.token_key_file.clone();
-        let config = ServerConfig { token_key_file, ..config(&args.data, &flags, replica) };
-        servers.push(Server::start_with(config, options.clone()).await?);
-        options.etcd.listen = None;
-    }
-    let addresses: Vec<String> = (1..=flags.replicas).map(|replica| flags.clients(replica)).collect();
     let authority = files.as_ref().map(|files| files.authority.as_path());
-    let answer = json!({ "cell": CELL, "addresses": addresses, "data": args.data, "ca_file": authority, "etcd_address": etcd_address });
-    Printer { json: shared.is_json() }
-        .answer(greeting(&args.data, &addresses, &etcd_address, authority), answer)?;
+    let mut options = files.as_ref().map(options).unwrap_or_default();
+    if let Some(authority) = authority.filter(|_| cells.len() > 1) {
+        options.mirror_credentials = Some(several::trust(authority, &cells)?);
+    }
+    options.etcd.progress_interval = args.etcd_progress_interval;
+    options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(first, ETCD_ADDRESS));
+    let etcd_address = options.etcd.listen.clone().unwrap_or_else(|| first.clients(1));
+    let mut servers = Vec::new();
+    for cell in &cells {
+        for replica in 1..=cell.replicas {
+            let token_key_file = args.token_key_file.clone();
+            let config = ServerConfig { token_key_file, ..config(cell, replica) };
+            servers.push(Server::start_with(config, options.clone()).await?);
+            options.etcd.listen = None;
+        }
+    }
+    several::introduce(&args.data, &cells, authority).await?;
+    let answer = json!({
+        "cell": first.name,
+        "addresses": first.addresses(),
+        "data": args.data,
+        "ca_file": authority,
+        "etcd_address": etcd_address,
+        "cells": Vec::from_iter(cells.iter().map(|cell| json!({ "cell": cell.name, "addresses": cell.addresses() }))),
+    });
+    let text = match cells.len() {
+        1 => greeting(&args.data, &first.addresses(), &etcd_address, authority),
+        _ => several::greeting(&args.data, &cells, authority),
+    };
+    Printer { json: shared.is_json() }.answer(text, answer)?;
 
     signals.next().await;
     let stopping = async {
@@ -69,6 +102,29 @@ pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
 }
 
 impl CellFlags {
+    fn lay_out(&self, data: &Path) -> Vec<DevCell> {
+        let cell = |name: &str, data, place: u16| DevCell {
+            name: name.to_owned(),
+            data,
+            replicas: self.replicas,
+            port_base: self.port_base + place * PORTS_PER_CELL,
+        };
+        if self.cells.is_empty() {
+            return vec![cell(CELL, data.to_owned(), 0)];
+        }
+        self.cells
+            .iter()
+            .zip(0..)
+            .map(|(name, place)| cell(name, data.join(format!("cell-{name}")), place))
+            .collect()
+    }
+}
+
+impl DevCell {
+    fn addresses(&self) -> Vec<String> {
+        (1..=self.replicas).map(|replica| self.clients(replica)).collect()
+    }
+
     fn clients(&self, replica: u64) -> String {
         self.address(replica, 0)
     }
@@ -78,38 +134,39 @@ impl CellFlags {
     }
 
     fn address(&self, replica: u64, offset: u16) -> String {
-        // At most 65,000 + 21, because `--port-base` is limited.
+        // At most 65,000 + 421, because `--port-base` and `--cells` are limited.
         format!("127.0.0.1:{}", self.port_base + (replica as u16 - 1) * PORTS_PER_REPLICA + offset)
     }
 }
 
 /// etcd's address, if it is free. A cell on other ports than the default ones leaves it alone, because it runs beside
 /// other cells, or in a test.
-fn free_etcd_address(flags: &CellFlags, address: &str) -> Option<String> {
-    let is_default = crate::cli::DEFAULT_ADDRESSES.starts_with(&flags.clients(1));
+fn free_etcd_address(cell: &DevCell, address: &str) -> Option<String> {
+    let is_default = crate::cli::DEFAULT_ADDRESSES.starts_with(&cell.clients(1));
     (is_default && std::net::TcpListener::bind(address).is_ok()).then(|| address.to_owned())
 }
 
-/// All replicas have the same certificate.
+/// All replicas of all cells have the same certificate.
 fn options(files: &LocalFiles) -> ServerOptions {
     let certificate = CertificateFiles { certificates: files.member.clone(), key: files.member.clone() };
     let tls = PortTls { certificate, authorities: Some(files.authority.clone()) };
     let mut options = ServerOptions::default();
     (options.clients_tls, options.peers_tls) = (Some(tls.clone()), Some(tls));
+    options.member_name = Some(format!("member.{CELL}.bramah"));
     options
 }
 
-fn config(data: &Path, flags: &CellFlags, replica: u64) -> ServerConfig {
-    let members = (1..=flags.replicas).map(|member| {
-        let addresses = Member { peer_address: flags.peers(member), client_address: flags.clients(member) };
+fn config(cell: &DevCell, replica: u64) -> ServerConfig {
+    let members = (1..=cell.replicas).map(|member| {
+        let addresses = Member { peer_address: cell.peers(member), client_address: cell.clients(member) };
         (member, addresses)
     });
     ServerConfig {
-        cell: CELL.into(),
+        cell: cell.name.clone(),
         replica,
-        data: data.join(format!("replica-{replica}")),
-        clients_listen: flags.clients(replica),
-        peers_listen: flags.peers(replica),
+        data: cell.data.join(format!("replica-{replica}")),
+        clients_listen: cell.clients(replica),
+        peers_listen: cell.peers(replica),
         members: members.collect(),
         bootstrap: true,
         replace: false,
@@ -133,8 +190,12 @@ fn check_flags(data: &Path, flags: &CellFlags) -> Result<(), Failure> {
             if made == *flags {
                 return Ok(());
             }
+            let cells = match made.cells.is_empty() {
+                true => "and without --cells".to_owned(),
+                false => format!("--cells {}", made.cells.join(",")),
+            };
             Err(Failure::usage(format!(
-                "{} contains a cell that was created with --replicas {} --port-base {}",
+                "{} contains a cell that was created with --replicas {} --port-base {} {cells}",
                 data.display(),
                 made.replicas,
                 made.port_base
@@ -150,17 +211,15 @@ fn check_flags(data: &Path, flags: &CellFlags) -> Result<(), Failure> {
     }
 }
 
+/// The flags with which a command reaches a cell, each after a space.
+fn client_flags(addresses: &[String], authority: Option<&Path>) -> String {
+    let is_default = crate::cli::DEFAULT_ADDRESSES.starts_with(&addresses[0]);
+    let addresses = (!is_default).then(|| format!(" --addresses {}", addresses.join(",")));
+    addresses.into_iter().chain(authority.map(|file| format!(" --ca-file {}", file.display()))).collect()
+}
+
 fn greeting(data: &Path, addresses: &[String], etcd_address: &str, authority: Option<&Path>) -> String {
-    let list = addresses.join(",");
-    let flag = if crate::cli::DEFAULT_ADDRESSES.starts_with(&addresses[0]) {
-        String::new()
-    } else {
-        format!(" --addresses {list}")
-    };
-    let flag = match authority {
-        Some(authority) => format!("{flag} --ca-file {}", authority.display()),
-        None => flag,
-    };
+    let (list, flag) = (addresses.join(","), client_flags(addresses, authority));
     let scheme = if authority.is_some() { "https" } else { "http" };
     let etcdctl = match authority {
         Some(authority) => {
@@ -184,30 +243,35 @@ fn greeting(data: &Path, addresses: &[String], etcd_address: &str, authority: Op
 mod tests {
     use super::*;
 
+    fn last_cell(port_base: u16, cells: usize) -> DevCell {
+        let flags = CellFlags { replicas: 3, port_base, cells: vec![String::new(); cells] };
+        flags.lay_out(Path::new("")).pop().expect("a cell")
+    }
+
     #[test]
     fn a_cell_on_the_default_ports_takes_that_of_etcd_if_it_is_free() {
-        let (flags, free) = (CellFlags { replicas: 3, port_base: 7501 }, "127.0.0.1:0");
-        assert_eq!(free_etcd_address(&flags, free).as_deref(), Some(free));
+        let (cell, free) = (last_cell(7501, 0), "127.0.0.1:0");
+        assert_eq!(free_etcd_address(&cell, free).as_deref(), Some(free));
         let taken = std::net::TcpListener::bind(free).expect("a port");
-        assert_eq!(free_etcd_address(&flags, &taken.local_addr().expect("an address").to_string()), None);
-        assert_eq!(free_etcd_address(&CellFlags { port_base: 8501, ..flags }, free), None);
+        assert_eq!(free_etcd_address(&cell, &taken.local_addr().expect("an address").to_string()), None);
+        assert_eq!(free_etcd_address(&last_cell(8501, 0), free), None);
     }
 
     #[test]
     fn a_folder_keeps_the_flags_of_its_cell() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data = folder.path().join("cell");
-        let flags = CellFlags { replicas: 3, port_base: 7501 };
+        let flags = CellFlags { replicas: 3, port_base: 7501, cells: Vec::new() };
         check_flags(&data, &flags).expect("a new folder");
         check_flags(&data, &flags).expect("the same flags");
+        check_flags(&data, &CellFlags { cells: vec!["a".to_owned()], ..flags }).expect_err("other cells");
         let failure = check_flags(&data, &CellFlags { replicas: 1, ..flags }).expect_err("other flags");
         assert!(failure.message.contains("--replicas 3 --port-base 7501"), "{}", failure.message);
     }
 
     #[test]
     fn the_highest_port_base_leaves_room() {
-        let flags = CellFlags { replicas: 3, port_base: 65_000 };
-        assert_eq!(flags.peers(3), "127.0.0.1:65021");
-        assert_eq!(CellFlags { replicas: 3, port_base: 7501 }.clients(2), "127.0.0.1:7511");
+        assert_eq!(last_cell(65_000, 5).peers(3), "127.0.0.1:65421");
+        assert_eq!(last_cell(7501, 0).clients(2), "127.0.0.1:7511");
     }
 }

@@ -4,6 +4,7 @@ mod acl;
 mod check;
 mod commands;
 mod demo;
+mod dev_cells;
 mod docs;
 mod docs_usage;
 mod docs_walks;
