@@ -214,6 +214,17 @@ walk_dns() {
     eval "$(block sh-1 | grep ^dig)" | grep -E 'SRV.* 7501 '
 }
 
+walk_mirrors() {
+    run sh-1
+    wait_until bramah ls /ls/east --addresses 127.0.0.1:7601 --timeout 2s
+    run sh-2 >answer
+    grep '^blue' answer
+    bramah mirror wait /config
+    bramah status | grep -E '^/config +/ls/east/config'
+    run sh-3 | grep 'is now writable'
+    bramah set /config/colour green
+}
+
 walk_http() {
     start_alone
     bramah mkdir /config
