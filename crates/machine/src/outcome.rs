@@ -10,9 +10,6 @@ use thiserror::Error;
 use crate::acl::{Principal, Right};
 use crate::{HandleId, Invalid, NodeKind, Path, Sequencer, SessionId};
 
-/// The [capacity](crate::State::capacity) is reported as a quota of the root.
-const CAPACITY_ADVICE: &str = ". If / has no such quota, the replicas need more memory: see `bramah status`";
-
 /// Maximum length of the text in an `InvalidArgument`; longer ones are cut off.
 const MAX_WHY_BYTES: usize = 1024;
 
@@ -376,9 +373,8 @@ pub enum Refusal {
     },
     /// A quota does not allow the change (guarantee N-10).
     #[error(
-        "{path} would take {directory} {}; delete something in that directory, or raise the quota{}",
-        past_quota(*would_be, *allowed, *what),
-        if directory.is_root() && *what == QuotaKind::Bytes { CAPACITY_ADVICE } else { "" }
+        "{path} would take {directory} {}; delete something in that directory, or raise the quota",
+        past_quota(*would_be, *allowed, *what)
     )]
     QuotaExceeded {
         /// The node to write.

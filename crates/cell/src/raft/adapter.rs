@@ -22,9 +22,6 @@ use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 /// openraft, as a cell uses it.
 pub(crate) type CellRaft = Raft<TypeConfig, StateMachineAdapter>;
 
-/// A state of this size may not fit into memory beside its successor.
-const LARGE_STATE_BYTES: u64 = 64 << 20;
-
 /// Whether an event changes an ACL. Nearly all events are of other nodes, which the first bytes of their
 /// names show.
 fn changes_acls(event: &Event) -> bool {
@@ -201,10 +198,6 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let (machine, length) = (self.machine(), snapshot.length());
         let applied = disk::run(&self.disk, move || {
             let outdated = machine.view().state;
-            if outdated.memory_bytes() > LARGE_STATE_BYTES {
-                // If the process runs out of memory now, its next start loads only the new state.
-                snapshots.adopt(&snapshot)?;
-            }
             let applied = snapshot_codec::read(&snapshot, newest_version, outdated, &mut |state| {
                 machine.shrink(state)
             })?;
