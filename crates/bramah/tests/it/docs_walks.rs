@@ -92,6 +92,7 @@ walks!(
     logging,
     lost_majority,
     members,
+    mirrors,
     operating,
     permissions,
     proxy,
