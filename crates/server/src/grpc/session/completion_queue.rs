@@ -82,7 +82,7 @@ mod tests {
         let begun =
             begin(context, connection(1).certified.map_err(|_| unreachable!()), &open, out, &Arc::default())
                 .await;
-        let (session, _) = begun.expect("a session opens");
+        let (mut session, _) = begun.expect("a session opens");
         let set = v1::SetContents { path: "/f".to_owned(), ..v1::SetContents::default() };
         let operation = Some(v1::operation::Operation::SetContents(set));
         let call =
@@ -106,7 +106,7 @@ mod tests {
                 completions,
                 connection: connection(1),
             };
-            let (session, mut told) = after_a_call(&context, as_asked).await;
+            let (mut session, mut told) = after_a_call(&context, as_asked).await;
             if as_asked {
                 session.finish().await;
             } else {
