@@ -323,7 +323,7 @@ fn a_cell_at_its_capacity_refuses_only_growth() {
     let mut tree = Cell::newest();
     tree.state = cell.other.clone();
     for growth in [crate::testing::set("/file", "123"), crate::testing::set("/empty", "")] {
-        assert!(tree.refused(growth).to_string().contains("need more memory"));
+        assert!(matches!(tree.refused(growth), Refusal::QuotaExceeded { .. }));
     }
     cell.command(crate::testing::set("/file", "21"));
     assert_eq!(cell.refusal(Operation::Step(put("more", "", 0))), Some(Error::NoSpace));
