@@ -26,7 +26,7 @@ impl CreateDirectory {
                 NewNode::default(),
                 events,
             )?;
-            return Ok(Answer::Written { generation: 1, revision, created: true });
+            return Ok(Answer::Written { generation: tree.first_generation, revision, created: true });
         };
         if !self.parents {
             return Err(Refusal::AlreadyExists { path: self.path });

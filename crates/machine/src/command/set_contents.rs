@@ -77,7 +77,7 @@ impl SetContents {
             NewNode::default(),
             events,
         )?;
-        Ok(Answer::Written { generation: 1, revision, created: true })
+        Ok(Answer::Written { generation: tree.first_generation, revision, created: true })
     }
 
     fn mismatch(&self, current: u64) -> Refusal {
