@@ -84,8 +84,12 @@ fn of_several_cells() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(clock_jump::ClockJump),
         Box::new(crash::Crash),
+        Box::new(crash_at_step::CrashAtStep),
         Box::new(dead_cell::DeadCell),
         Box::new(delay::Delay),
+        Box::new(failing_disk::FailingDisk),
+        Box::new(flipped_bit::FlippedBit),
+        Box::new(full_disk::FullDisk),
         Box::new(loss::Loss),
         Box::new(one_way::OneWay),
         Box::new(partition::Partition),

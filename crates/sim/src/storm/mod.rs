@@ -554,7 +554,8 @@ impl Storm {
     /// Starts a replica with an empty folder, so that the others repair it.
     fn replace_data(&mut self, replica: usize) {
         self.replicas[replica].disk.wipe();
-        let applied = self.replicas.iter().filter_map(Replica::cell).map(|cell| cell.status().applied_index);
+        let of_cell = self.replicas.iter().filter(|it| it.cell_name == self.replicas[replica].cell_name);
+        let applied = of_cell.filter_map(Replica::cell).map(|cell| cell.status().applied_index);
         self.replicas[replica].lost_at = applied.max();
         self.start(replica, StartMode::Replace);
     }

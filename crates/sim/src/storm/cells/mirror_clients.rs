@@ -107,3 +107,15 @@ pub(super) async fn add_and_read(application: Application, mirror: MirrorRecords
         }
     }
 }
+
+/// Promotes the mirror while its source changes. From then on, the copy must stay at the revision that was reported.
+pub(super) async fn promote(application: Application, mirror: MirrorRecords) {
+    let mut random = StdRng::seed_from_u64(application.seed);
+    let (client, copy) = (application.connect(Route::Any, &mut random).await, mirror.scope(COPY));
+    let first = mirror.sample_count();
+    match persist(|| client.promote_mirror(&copy)).await {
+        Ok(promotion) => mirror.note_promotion(first, promotion.mirror.revision),
+        Err(error) => application.watch.report(format!("{copy} cannot be promoted: {error}")),
+    }
+    tokio::time::sleep(application.think * 2).await;
+}

@@ -78,6 +78,8 @@ struct Records {
     /// The steps of the source, by revision.
     steps: BTreeMap<u64, u64>,
     samples: Vec<Sample>,
+    /// The number of samples before the promotion began, and the revision that it reported.
+    promotion: Option<(usize, Option<u64>)>,
     /// The own revision of each replica and that of its mirror, at its last sample.
     sampled: BTreeMap<u64, (u64, Option<u64>)>,
 }
@@ -142,8 +144,19 @@ impl MirrorRecords {
             .collect()
     }
 
+    pub(super) fn sample_count(&self) -> usize {
+        self.records.lock().samples.len()
+    }
+
+    pub(super) fn note_promotion(&self, first_sample: usize, revision: Option<u64>) {
+        self.records.lock().promotion = Some((first_sample, revision));
+    }
+
     pub(super) fn check(&self) -> Report {
-        let records = self.records.lock();
+        let mut records = self.records.lock();
+        if let Some((first, last)) = records.promotion {
+            records.samples[first..].iter_mut().for_each(|sample| sample.revision = sample.revision.or(last));
+        }
         let source =
             records.steps.iter().map(|(revision, step)| (*revision, contents(*step, self.of_keys))).collect();
         mirrors::check(&source, &records.samples)

@@ -52,9 +52,13 @@ impl Storm {
         storm.timeline.note(None, Kind::Healed, "all brief faults are over");
         storm.wait_for_cells("after the last fault");
         storm.try_outage();
+        storm.wait_for_cells("after the outage");
+        for mirror in storm.mirrors.clone() {
+            let (_, is_promoted) = storm.start_in(mirror.target, |it| mirror_clients::promote(it, mirror));
+            storm.wait_for_clients(&[is_promoted], "a mirror was not promoted");
+        }
         storm.stopping.store(true, Ordering::Relaxed);
         storm.wait_for_clients(&clients, "not all clients ended");
-        storm.wait_for_cells("after the outage");
         let (_, has_read) = storm.start_in(EAST, read_counters);
         storm.wait_for_clients(&[has_read], "the counters were not read");
         storm.check_cells(rounds.changes.load(Ordering::Relaxed))
@@ -254,5 +258,11 @@ async fn persist<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) 
 }
 
 fn is_transient(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { .. } | Error::DeadlineExceeded { .. } | Error::SessionExpired { .. })
+    matches!(
+        error,
+        Error::Unavailable { .. }
+            | Error::DeadlineExceeded { .. }
+            | Error::SessionExpired { .. }
+            | Error::NoSpace { .. }
+    )
 }
