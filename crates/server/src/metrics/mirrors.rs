@@ -11,6 +11,10 @@ use crate::mirror_status::{age_ms, state_of};
 pub(super) fn write(text: &mut MetricsText, state: &State, now_ms: u64) {
     let mut by_source = BTreeMap::<&str, Vec<_>>::new();
     state.mirrors().for_each(|mirror| by_source.entry(&mirror.cell).or_default().push(mirror));
+    // Without any sample, a cell without mirrors would look like a misspelt query.
+    if by_source.is_empty() {
+        by_source.insert("", Vec::new());
+    }
     text.begin("mirrors", Kind::Gauge, "Number of mirrors in this cell, by source cell and state");
     for (source, mirrors) in &by_source {
         for wanted in [Copying, Following, Interrupted, Stopped] {
