@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -200,6 +201,17 @@ func TestCellsThatCannotServeDoNothing(t *testing.T) {
 		Is(t, err, bramah.ErrUnavailable)
 		return !errors.Is(err, bramah.ErrMayHaveBeenDone)
 	})
+}
+
+func TestCellsThatHaveLostAMountRefuseIt(t *testing.T) {
+	ctx, p, client := startPair(t)
+	p.spread(t)
+	there := p.west.Client(t)
+	cells, mount, _ := strings.Cut(string(Must(there.Get(ctx, "/ls/_map")).Contents), "mount active")
+	for _, text := range []string{cells + "mount closed" + mount, cells} {
+		Must(there.Set(ctx, "/ls/_map", []byte(text), bramah.IfGeneration(Must(there.Get(ctx, "/ls/_map")).Generation)))
+	}
+	Is(t, Err(client.Set(briefly(t), "/d/b", nil)), bramah.ErrUnavailable)
 }
 
 func TestCellsMayBeNamedAtAFence(t *testing.T) {

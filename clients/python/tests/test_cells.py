@@ -188,6 +188,17 @@ def test_a_replaced_cell_and_a_closed_mount_do_nothing(west: Cell) -> None:
         eventually(is_certain)
 
 
+def test_a_cell_that_has_lost_a_mount_refuses_it(client: Client, west: Cell, top: str) -> None:
+    with west.connect() as there:
+        text = there.get("/ls/_map").text
+        line = next(line for line in text.splitlines(keepends=True) if line.endswith(f"{top}\n"))
+        for new in (line.replace("active", "closed"), ""):
+            generation = there.get("/ls/_map").stat.content_generation
+            there.set("/ls/_map", text.replace(line, new), if_generation=generation)
+    with pytest.raises(bramah.TransientError):
+        client.set(f"{top}/b", "", timeout=0.3)
+
+
 def test_another_cell_gets_the_same_tls_options() -> None:
     with Cell(tls=True) as cell, Cell(tls=True) as other:
         with (cell.folder / "ca.pem").open("a") as authorities:

@@ -53,7 +53,7 @@ pub struct Mount {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum MountState {
-    /// The mount is being added or removed. Calls wait.
+    /// The mount is being added or removed, or the cell was restored. Calls wait.
     Closed,
     /// The mount is in use.
     Active,

@@ -13,7 +13,7 @@ pub const WRONG_CELL: &str = "wrong cell: ";
 const MAX_CELLS: usize = 256;
 const MAX_ADDRESSES: usize = 16;
 /// Each command is compared with all mounts.
-const MAX_MOUNTS: usize = 64;
+const MAX_MOUNTS: usize = 256;
 const MAX_CELLS_PER_MOUNT: usize = 32;
 const MAX_MOUNT_PATH_BYTES: usize = 1024;
 /// Replicas read these from their own state.
@@ -61,7 +61,7 @@ pub struct Mount {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MountState {
-    /// The mount is being added or removed. This cell stores nothing in it, and serves none of it.
+    /// The mount is being added or removed, or this cell was restored. It serves none of the mount.
     Closed,
     /// This cell serves its part.
     Active,
@@ -227,12 +227,12 @@ impl CellMap {
                 "a mount needs 1 to {MAX_CELLS_PER_MOUNT} different cells, and not only its home"
             ));
         }
-        cells.iter().try_for_each(|cell| check_name(cell))?;
+        cells.iter().chain([home]).try_for_each(|cell| check_name(cell))?;
         let is_live = *state != MountState::Removed;
         if if *home == self.name { !is_live } else { !cells.contains(&self.name) } {
             return Err(format!("the cell {} has no part in the mount {path}", self.name));
         }
-        let mut needed = cells.iter().filter(|_| is_live).chain([home]);
+        let mut needed = cells.iter().chain([home]).filter(|_| is_live);
         match needed.find(|cell| **cell != self.name && self.cell(cell).is_none()) {
             Some(cell) => Err(format!("the {} mount {path} needs {cell} in the list of cells", state.name())),
             None => Ok(()),

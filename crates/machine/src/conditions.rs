@@ -27,6 +27,8 @@ pub struct Conditions {
     pub step: Option<SessionStep>,
     /// The node was not created after this revision.
     pub created_by: Option<(Path, u64)>,
+    /// The cell [knows of a mount](State::check_mounted) that contains this path.
+    pub mounted: Option<Path>,
 }
 
 /// Marks a numbered command as a step on a subject, such as a lock.
@@ -48,7 +50,7 @@ impl SessionStep {
 
 impl Conditions {
     /// No conditions.
-    pub const NONE: Conditions = Conditions { token: None, step: None, created_by: None };
+    pub const NONE: Conditions = Conditions { token: None, step: None, created_by: None, mounted: None };
 }
 
 /// Steps share the table of idempotency keys, whose callers cannot choose this prefix.
@@ -105,6 +107,7 @@ impl State {
         if conditions.token.is_some_and(|token| self.is_revoked(&token)) {
             return Err(Refusal::invalid(TOKEN_REVOKED));
         }
+        conditions.mounted.iter().try_for_each(|path| self.check_mounted(path))?;
         let Some((path, revision)) = &conditions.created_by else { return Ok(()) };
         let Some(node) = self.node(path).filter(|node| node.created_revision > *revision) else {
             return Ok(());

@@ -67,10 +67,27 @@ impl State {
         for mount in map.mounts.iter().filter(|mount| !before.mounts.contains(mount)) {
             self.mount_changed(mount, events);
         }
-        let mut node = Node::new(Kind::File(set.contents.into()), 1, 0, NewNode::default());
-        node.content_generation = current + 1;
-        self.tree.nodes.insert(set.path, Arc::new(node));
+        self.store_map(set.contents);
         Ok(Answer::Written { generation: current + 1, revision: self.revision(), created: current == 0 })
+    }
+
+    fn store_map(&mut self, text: bytes::Bytes) {
+        let mut node = Node::new(Kind::File(text.into()), 1, 0, NewNode::default());
+        node.content_generation = self.map_generation() + 1;
+        self.tree.nodes.insert(Path::internal(MAP_PATH), Arc::new(node));
+    }
+
+    /// Closes the mounts of a restored cell. They keep their data, and adding them again reopens them.
+    pub(crate) fn close_mounts(&mut self) {
+        if self.cell_map.mounts.is_empty() {
+            return;
+        }
+        let map = Arc::make_mut(&mut self.cell_map);
+        for mount in map.mounts.iter_mut().filter(|mount| mount.state == MountState::Active) {
+            mount.state = MountState::Closed;
+        }
+        let text = format!("self {} 0\n{}", map.name, map.entries());
+        self.store_map(text.into());
     }
 
     fn check_transitions(&self, new: &CellMap) -> Result<(), Refusal> {
@@ -79,12 +96,25 @@ impl State {
             let why = format!("these mounts belong to the cell {}; restore it under that name", old.name);
             return Err(Refusal::invalid(why));
         }
+        let is_dropped = |cell| old.cell(cell).is_some() && new.cell(cell).is_none();
+        if let Some(cell) = self.mirrors.iter().map(|mirror| &*mirror.cell).find(|cell| is_dropped(cell)) {
+            return Err(Refusal::invalid(format!(
+                "a mirror needs {cell} in the list of cells; promote or remove it first"
+            )));
+        }
         let state_in = |map: &CellMap, mount| map.mounts.iter().find(|it| it.is(mount)).map(|it| it.state);
         for mount in old.mounts.iter().chain(&new.mounts) {
             let path = &mount.path;
             match (state_in(old, mount), state_in(new, mount)) {
                 (before, after) if before == after => {}
                 (Some(MountState::Closed), Some(MountState::Active)) => drop(self.tree.directory_node(path)?),
+                (Some(MountState::Removed), None)
+                    if !new.mounts.iter().any(|it| it.path == *path && it.home == mount.home) =>
+                {
+                    let why =
+                        format!("the removed mount {path} must stay, because clients may have an old map");
+                    return Err(Refusal::invalid(why));
+                }
                 (Some(MountState::Closed | MountState::Removed), None) => {}
                 (_, Some(MountState::Closed))
                 | (None | Some(MountState::Closed), Some(MountState::Removed)) => {

@@ -27,6 +27,7 @@ impl State {
     ///
     /// - all sessions end, as if their clients had died: none of them can know which of its handles and locks
     ///   are lost;
+    /// - its mounts are closed, because they may have been removed;
     /// - the leases of the keyspace get new ids, so that their holders cannot renew them. Their keys stay for one
     ///   more time to live;
     /// - revisions, generations and all other counts continue at the time of day in microseconds, which no earlier
@@ -79,6 +80,7 @@ impl State {
             self.apply(Request { identity: Identity::Anonymous, command }, moment, &mut Vec::new())?;
         }
         self.nonces = Keys::of_openings();
+        self.close_mounts();
         // The ends of the sessions have counted, too.
         let count = count.max(self.highest_count() + 2);
         // Older rules allow an import only at the first revision.
@@ -160,7 +162,10 @@ mod tests {
         cell.state.write_snapshot(&mut bytes).unwrap();
         cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
         assert_eq!(cell.state.history(), History { id: 7, began_empty: false });
-        cell.run(set("/f", "new")).unwrap();
+        for (at, command) in [("/f", set("/f", "new")), ("/d", create_directories("/d"))] {
+            let Ok(Answer::Written { generation, .. }) = cell.run(command) else { panic!("it is created") };
+            assert_eq!(generation, cell.state.node(&path(at)).unwrap().content_generation);
+        }
         assert!(cell.run(set_with("/f", "late", Some(1), false)).is_err());
         assert!(cell.state.node(&path("/f")).unwrap().lock_generation > 1_000_000_000);
     }

@@ -4,7 +4,7 @@
 
 use crate::cell_map::{Mount, MountState, WRONG_CELL};
 use crate::planted::{self, Bug};
-use crate::{Command, Guard, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
+use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
 
 /// How much a read or a watch covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,18 @@ impl State {
         self.cell_map.mounts.iter().any(|mount| mount.overlaps(path))
     }
 
+    /// Refuses a path that another cell's mount has led here, unless this cell knows of a mount there. A cell that has
+    /// lost its record would take the path for one of its own.
+    pub fn check_mounted(&self, path: &Path) -> Result<(), Refusal> {
+        match self.cell_map.mount_at(path) {
+            Some(_) => Ok(()),
+            None => Err(wrong_cell(format!(
+                "the cell that should store {} has no such mount; if it was restored, repeat `bramah mount add`",
+                path.abridged()
+            ))),
+        }
+    }
+
     /// Refuses a read or a watch unless this cell has all that it covers.
     pub fn check_owned(&self, path: &Path, extent: Extent) -> Result<(), Refusal> {
         let map = &self.cell_map;
@@ -53,8 +65,11 @@ impl State {
         let is_top = mount.path == *path && mount.state != MountState::Removed;
         match (extent, mount.owner(path)) {
             (Extent::Part(_), _) if is_top => Ok(()),
+            // An operator examines what a restore has brought back.
+            (Extent::Part(None), None) => Ok(()),
             (_, None) => Err(wrong_cell(format!(
-                "the mount {} is being added or removed; if this lasts, repeat that command in the cell {}",
+                "the mount {} is being added or removed, or its cell was restored; if this lasts, repeat \
+                 `bramah mount add` or `remove` in the cell {}",
                 mount.path.abridged(),
                 mount.home
             ))),
@@ -156,12 +171,20 @@ impl State {
         let mount = (usage != Use::Change).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
         let Some(mount) = mount else { return self.check_owned(path, Extent::Node) };
         let (top, is_spread) = (mount.path.abridged(), mount.cells.len() > 1);
+        let is_closed = mount.state == MountState::Closed;
+        let is_filled = || self.node(path).is_some_and(|node| node.kind != Kind::Directory { children: 0 });
         match usage {
+            // Only a restore leaves data in a closed mount, which cannot be removed until that is gone.
+            Use::Delete if is_closed && mount.path == *path && is_filled() => Ok(()),
             Use::Delete => {
                 Err(Refusal::invalid(format!("{top} is a mount; remove the mount before you delete it")))
             }
+            // Anybody could write the files in `/acl`, and the clients of the keyspace would be locked out.
+            Use::SetAcl if is_closed && !self.uses_acls() => Err(Refusal::invalid(format!(
+                "{top} has ACLs, but this cell has none; run `bramah acl init` here first"
+            ))),
             // This is how each cell's directory is prepared.
-            Use::CreateDirectory | Use::SetAcl if mount.state == MountState::Closed => Ok(()),
+            Use::CreateDirectory | Use::SetAcl if is_closed => Ok(()),
             // New children in the other cells would still inherit the old names.
             Use::SetAcl if is_spread => Err(Refusal::invalid(format!(
                 "{top} is spread over several cells, so its ACL names are fixed; change their files in each cell's /acl"
@@ -197,5 +220,8 @@ fn wrong_cell(why: String) -> Refusal {
 
 fn spread(Mount { path, cells, .. }: &Mount) -> Refusal {
     let (path, cells) = (path.abridged(), cells.join(", "));
-    wrong_cell(format!("the children of {path} are stored in {cells}; use a client that follows mounts"))
+    wrong_cell(format!(
+        "the children of {path} are stored in {cells}; use a client that follows mounts, or ask each cell for \
+         /ls/_part{path}"
+    ))
 }

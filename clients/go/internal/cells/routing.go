@@ -99,6 +99,9 @@ func (a *attempt) locate(path string) (place, error) {
 			return p, nil
 		}
 		p.sent = join(p.cell.name, p.path)
+		if p.mount != nil && p.cell.name != p.origin.name { // An owner that has lost the mount must refuse.
+			p.sent = join("_mount."+p.cell.name, p.path)
+		}
 	}
 	return p, err
 }

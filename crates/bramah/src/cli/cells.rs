@@ -49,10 +49,4 @@ pub enum MountCommand {
         #[arg(value_parser = input::node)]
         path: String,
     },
-    /// Free the path of a removed mount in this cell; first restart all clients that have used the mount
-    Forget {
-        /// The directory
-        #[arg(value_parser = input::node)]
-        path: String,
-    },
 }

@@ -19,8 +19,9 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
     run(shared, async |client| match command {
         CellCommand::Add { name, replicas } => {
             let name = input::bare(&name);
+            let before = client.cell_map().await?;
             client.add_cell(name, replicas).await?;
-            Ok((format!("/ls/{name} now reaches the cell {name}"), json!({ "added": name })))
+            Ok((added(name, &before, &client.cell_map().await?), json!({ "added": name })))
         }
         CellCommand::List => Ok(list_cells(&client.cell_map().await?)),
         CellCommand::Remove { name } => {
@@ -48,10 +49,6 @@ pub async fn mount(shared: &Shared, command: MountCommand) -> Result<(), Failure
             let text = if removed { format!("unmounted {path}") } else { format!("{path} is not mounted") };
             Ok((text, json!({ "path": path, "removed": removed })))
         }
-        MountCommand::Forget { path } => {
-            client.forget_mount(&path).await?;
-            Ok((format!("{path} is free for this cell"), json!({ "path": path })))
-        }
     })
     .await
 }
@@ -65,6 +62,28 @@ async fn run(
     client.close().await;
     let (text, value) = done?;
     Printer { json: shared.is_json() }.answer(text, value)
+}
+
+/// What `cell add` has done, and what the operator must see to.
+fn added(name: &str, before: &CellMap, after: &CellMap) -> String {
+    let mut text = format!("/ls/{name} now reaches the cell {name}");
+    if before.cells.is_empty() {
+        text += &format!(
+            "\nsequencers of this cell now begin with /ls/{}; services that compare them must accept both forms",
+            after.name
+        );
+    }
+    let history = |map: &CellMap| map.cells.iter().find(|cell| cell.name == name).map(|cell| cell.history);
+    for Mount { path, home, cells, state, .. } in &after.mounts {
+        let takes_part = *state != MountState::Removed && cells.iter().chain([home]).any(|cell| cell == name);
+        if takes_part && history(before) != history(after) {
+            text += &format!(
+                "\n{name} has a new identity; repeat in {home}: bramah mount add {path} {}",
+                cells.join(" ")
+            );
+        }
+    }
+    text
 }
 
 fn list_cells(map: &CellMap) -> (String, Value) {

@@ -215,23 +215,6 @@ impl Client {
         Ok(())
     }
 
-    /// Frees the path of a [removed](MountState::Removed) mount for this cell's own use. Restart all clients that have
-    /// used the mount first: they would take this cell's nodes and locks for those of the mount.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`]; [`Error::PermissionDenied`].
-    pub async fn forget_mount(&self, path: impl AsRef<str>) -> Result<(), Error> {
-        let (path, mut local) = (self.canonical(path.as_ref()), self.party(LOCAL).await?);
-        local.map.mounts.retain(|mount| mount.path != path || mount.state != MountState::Removed);
-        if local.map == local.before {
-            return Err(Error::NotFound {
-                message: format!("the cell {} has no removed mount {path}", local.map.name),
-            });
-        }
-        local.write().await?;
-        self.cell_map().await.map(drop).map_err(unfinished)
-    }
-
     /// Removes this cell's part of a mount that its home no longer has, as after a restore.
     async fn give_up(&self, mut local: Party, mount: &Mount) -> Result<(), Error> {
         if mount.state == MountState::Removed {
@@ -311,8 +294,10 @@ async fn prepare_directories(parties: &[Party], mount: &Mount) -> Result<(), Err
         }
     }
     let names = stat(parties[0].call(look()).await?)?.acl;
+    let has_children = |found| matches!(found, Ok(Outcome::Stat(v1::Stat { children: 1.., .. })));
     for party in &parties[1..] {
-        if is_closed(&party) && names != AclNames::default() {
+        // A part that a restore has brought back keeps its names.
+        if is_closed(&party) && names != AclNames::default() && !has_children(party.call(look()).await) {
             let set = v1::SetAcl {
                 path: mount.path.clone(),
                 names: Some(names.clone().into()),

@@ -17,15 +17,16 @@ use crate::error::Error;
 
 impl Client {
     pub(crate) async fn call(&self, operation: Operation) -> Result<Outcome, Error> {
-        let until = self.until();
-        if !self.cells.has_others() {
-            match self.shared.queue.call(operation.clone(), self.deadline(), None).await {
-                Err(error) if error.wrong_cell().is_some() => {
-                    drop(Box::pin(self.refresh_map(LOCAL, until)).await?)
+        let (operation, until) = match self.cells.has_others() {
+            true => (operation, self.until()),
+            false => match self.shared.queue.call_if_local(operation, self.deadline()).await {
+                Ok(answer) => return Ok(answer?.outcome),
+                Err(call) => {
+                    Box::pin(self.refresh_map(LOCAL, call.deadline)).await?;
+                    (call.operation, call.deadline)
                 }
-                answer => return Ok(answer?.outcome),
-            }
-        }
+            },
+        };
         Box::pin(self.routed(until, |attempt| self.call_owner(attempt, operation.clone()))).await
     }
 

@@ -42,6 +42,10 @@ pub(crate) struct Place<'a> {
 impl Place<'_> {
     /// The path to send. It names the owner, so no other cell at its address accepts it.
     pub(crate) fn sent(&self) -> String {
+        if self.owner != self.origin {
+            // Nor does an owner that has lost its record of the mount.
+            return ["/ls/_mount.", self.owner, self.path].concat();
+        }
         let is_plain = self.owner == LOCAL && split_cell(self.path).0.is_none();
         if is_plain { self.path.to_owned() } else { in_cell(self.owner, self.path) }
     }

@@ -73,9 +73,32 @@ pub(crate) struct Call {
     pub(crate) reply: Reply,
 }
 
+impl Call {
+    /// See [`Reply::send`].
+    pub(crate) fn answer(self, answer: Answer) -> Option<Answered> {
+        match (self.reply, self.operation.operation) {
+            (Reply::Router(caller), Some(operation))
+                if answer.as_ref().is_err_and(|error| error.wrong_cell().is_some()) =>
+            {
+                let _ = caller.send(Err(Box::new(Misdirected { operation, deadline: self.deadline })));
+                None
+            }
+            (mut reply, _) => reply.send(answer),
+        }
+    }
+}
+
+/// A call that was refused because it belongs to another cell.
+pub(crate) struct Misdirected {
+    pub(crate) operation: v1::operation::Operation,
+    pub(crate) deadline: Instant,
+}
+
 /// Who waits for a call.
 pub(crate) enum Reply {
     Caller(oneshot::Sender<Answer>),
+    /// A caller that gets a misdirected call back, and so needs no copy of it.
+    Router(oneshot::Sender<Result<Answer, Box<Misdirected>>>),
     /// Callers that only want to know when the call is over. The task then drops these senders.
     Waiters(#[expect(dead_code, reason = "to be dropped is all they are for")] Vec<oneshot::Sender<()>>),
     Nobody,
@@ -84,13 +107,18 @@ pub(crate) enum Reply {
 impl Reply {
     /// Whether the caller has stopped waiting. A call that never had a caller still has to be made.
     fn is_closed(&self) -> bool {
-        matches!(self, Self::Caller(caller) if caller.is_closed())
+        match self {
+            Self::Caller(caller) => caller.is_closed(),
+            Self::Router(caller) => caller.is_closed(),
+            Self::Waiters(_) | Self::Nobody => false,
+        }
     }
 
     /// Gives the caller the answer. Returns the answer if nobody took it and it is not an error.
     fn send(&mut self, answer: Answer) -> Option<Answered> {
         match std::mem::replace(self, Self::Nobody) {
             Self::Caller(caller) => caller.send(answer).err()?.ok(),
+            Self::Router(caller) => caller.send(Ok(answer)).err()?.ok()?.ok(),
             Self::Waiters(_) => None,
             Self::Nobody => answer.ok(),
         }
@@ -210,7 +238,7 @@ impl Calls {
         std::mem::take(&mut self.follow_ups)
     }
 
-    fn finish(&mut self, mut pending: Pending, result: Result<v1::outcome::Outcome, Error>) {
+    fn finish(&mut self, pending: Pending, result: Result<v1::outcome::Outcome, Error>) {
         if let Some(lock_state) = &pending.call.lock_state {
             let follow_up = lock_state.answered(&pending.call.operation, &result);
             self.follow_ups.extend(follow_up.map(|operation| (lock_state.clone(), operation)));
@@ -219,7 +247,7 @@ impl Calls {
         let answer = result.map(|outcome| Answered { outcome, session });
         // An answer that no caller takes matters only if it opened a handle, which nobody would close.
         if let Some(Answered { outcome: v1::outcome::Outcome::NodeOpened(opened), .. }) =
-            pending.call.reply.send(answer)
+            pending.call.answer(answer)
         {
             self.unclaimed_handles.push(opened.handle);
         }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::cache::protocol::CacheCommand;
-use super::calls::{Answer, Call, KeepTrying, Reply, describe, has_effect};
+use super::calls::{Answer, Call, KeepTrying, Misdirected, Reply, describe, has_effect};
 use super::inbox::Inbox;
 use super::lock_state::{FollowUp, LockState};
 use super::runtime::Runtime;
@@ -113,6 +113,38 @@ impl Queue {
         allowed: Duration,
         lock_state: Option<Arc<LockState>>,
     ) -> Answer {
+        let (reply, answer) = oneshot::channel();
+        let (trace, has_effect) = self.submit(operation, allowed, lock_state, Reply::Caller(reply)).await?;
+        // The task drops a call unanswered only when its runtime is being shut down.
+        let answer = answer.await.unwrap_or_else(|_| Err(Error::closed(has_effect)));
+        trace.ended(&answer);
+        answer
+    }
+
+    /// As [`Queue::call`], but gives the call back if it belongs to another cell.
+    pub(crate) async fn call_if_local(
+        &self,
+        operation: v1::operation::Operation,
+        allowed: Duration,
+    ) -> Result<Answer, Box<Misdirected>> {
+        let (reply, answer) = oneshot::channel();
+        let (trace, has_effect) = match self.submit(operation, allowed, None, Reply::Router(reply)).await {
+            Ok(submitted) => submitted,
+            Err(error) => return Ok(Err(error)),
+        };
+        let answer = answer.await.unwrap_or_else(|_| Ok(Err(Error::closed(has_effect))))?;
+        trace.ended(&answer);
+        Ok(answer)
+    }
+
+    /// Queues a call. Returns its trace, and whether it changes anything.
+    async fn submit(
+        &self,
+        operation: v1::operation::Operation,
+        allowed: Duration,
+        lock_state: Option<Arc<LockState>>,
+        reply: Reply,
+    ) -> Result<(CallTrace, bool), Error> {
         let (has_effect, keep_trying) = (has_effect(&operation), KeepTrying::of(&operation));
         let operation = v1::Operation { operation: Some(operation) };
         let trace = CallTrace::begin(&operation);
@@ -123,9 +155,7 @@ impl Queue {
         }
         let deadline = Instant::now() + allowed;
         self.take_place(&operation, deadline, allowed).await?;
-        let (reply, answer) = oneshot::channel();
         let session = lock_state.as_ref().map(|lock_state| lock_state.session);
-        let reply = Reply::Caller(reply);
         self.push(Call {
             operation,
             size,
@@ -138,10 +168,7 @@ impl Queue {
             trace: trace.context,
             reply,
         })?;
-        // The task drops a call unanswered only when its runtime is being shut down.
-        let answer = answer.await.unwrap_or_else(|_| Err(Error::closed(has_effect)));
-        trace.ended(&answer);
-        answer
+        Ok((trace, has_effect))
     }
 
     /// Takes a place for a call; the session's task gives it back with [`Queue::release`].

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataValue;
 
 use super::addresses::Addresses;
-use super::calls::{Answered, Call, Reply, deadline_for_cell, describe, is_transient};
+use super::calls::{Answered, Call, deadline_for_cell, describe, is_transient};
 use super::link::{self, TIMEOUTS};
 use super::queue::{Drained, Queue, TaskRequest};
 use super::settings::Settings;
@@ -56,10 +56,7 @@ pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sen
 
 async fn answer(settings: Arc<Settings>, preferred: Arc<AtomicUsize>, call: Call) {
     let outcome = PendingCall::new(&settings, &call).answer(&preferred).await;
-    if let Reply::Caller(caller) = call.reply {
-        // The caller may have stopped waiting.
-        let _ = caller.send(outcome.map(|outcome| Answered { outcome, session: 0 }));
-    }
+    call.answer(outcome.map(|outcome| Answered { outcome, session: 0 }));
 }
 
 /// A call that is being made.

@@ -100,6 +100,33 @@ fn a_retry_keeps_its_refusal_after_the_map_has_changed() {
 }
 
 #[test]
+fn a_removed_mount_is_never_forgotten() {
+    let mut cell = Cell::newest();
+    cell.run(map(&cell, "mount removed west east /d")).unwrap();
+    assert_map_refused(&mut cell, "", "must stay");
+    assert_map_refused(&mut cell, "mount closed north east /d", "must stay");
+    cell.run(map(&cell, "mount closed west east,north /d")).unwrap();
+}
+
+#[test]
+fn a_restored_cell_serves_no_mount_until_it_is_added_again() {
+    let (mut cell, mut bytes) = (spread(), Vec::new());
+    cell.run(increment(HERE, 1)).unwrap();
+    cell.state.begin_history(7, 1_800_000_000_000).unwrap();
+    cell.state.write_snapshot(&mut bytes).unwrap();
+    cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
+    assert_refused(&mut cell, increment(HERE, 1), "was restored");
+    cell.state.check_owned(&path(HERE), Extent::Part(None)).unwrap();
+    let restored = cell.state.clone();
+    cell.run(Command::DeleteTree(DeleteTree { path: path("/d") })).unwrap();
+
+    cell.state = restored;
+    cell.run(map(&cell, "mount active east east,west /d")).unwrap();
+    cell.run(increment(HERE, 1)).unwrap();
+    assert_eq!(cell.value(HERE), 2);
+}
+
+#[test]
 fn bad_maps_change_nothing() {
     let mut cell = Cell::newest();
     for (mounts, why) in [

@@ -100,13 +100,15 @@ pub struct Difference {
     pub items: Vec<Item>,
     /// What the source mirrors itself.
     pub upstream: Upstream,
+    /// Whether the source protects these keys. Only the leader checks this, so it is not encoded.
+    pub has_guarded_keys: bool,
     decoded_bytes: usize,
 }
 
 impl Difference {
     pub(super) fn new(mut items: Vec<Item>, upstream: Upstream) -> Difference {
         items.sort_by(|one, other| one.name.cmp(&other.name));
-        Difference { items, upstream, decoded_bytes: 0 }
+        Difference { items, upstream, ..Difference::default() }
     }
 
     /// Decodes and adds items.

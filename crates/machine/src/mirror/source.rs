@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::checksums::{MAX_BUCKETS, keep_differing};
 use super::item::{Difference, Item, range_of};
 use crate::mirror_table::{Mirror, Scope, Upstream};
-use crate::{Node, Path, Principal, Right, State};
+use crate::{Extent, Node, Path, Principal, Right, State};
 
 /// Why a source sends nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -106,7 +106,9 @@ impl Cursor {
         if let Scope::Tree(_) = self.scope {
             self.nodes = state.tree.nodes.clone();
         }
-        Difference::new(items, state.upstream_of(&self.scope))
+        let mut difference = Difference::new(items, state.upstream_of(&self.scope));
+        difference.has_guarded_keys = matches!(self.scope, Scope::Keys(_)) && !state.keyspace_is_open();
+        difference
     }
 
     fn changed_nodes(&self, state: &State, top: &Path) -> Result<Vec<Item>, SourceError> {
@@ -183,7 +185,9 @@ impl State {
     fn check_source(&self, principal: &Principal, scope: &Scope) -> Result<(), SourceError> {
         match scope {
             Scope::Keys(_) if self.keyspace.is_importing() => Err(SourceError::Importing),
-            Scope::Tree(top) if self.overlaps_mount(top) => Err(SourceError::Mounted(scope.clone())),
+            Scope::Tree(top) if self.check_owned(top, Extent::Subtree).is_err() => {
+                Err(SourceError::Mounted(scope.clone()))
+            }
             _ if self.may_read_scope(principal, scope) => Ok(()),
             _ => Err(SourceError::Denied(principal.clone(), scope.clone())),
         }

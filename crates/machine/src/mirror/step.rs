@@ -71,7 +71,7 @@ impl State {
         let Difference { items, upstream, .. } = difference;
         check_size(items.len() as u64, 0)?;
         self.check_upstream(&mirror.target, upstream)?;
-        if items.iter().any(Item::is_guarded) {
+        if difference.has_guarded_keys || items.iter().any(Item::is_guarded) {
             self.check_protected(&mirror.target)?;
         }
         match &mirror.target {

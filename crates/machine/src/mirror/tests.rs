@@ -312,6 +312,31 @@ fn a_cycle_that_two_cells_close_at_once_takes_no_step() {
     assert_refused(&mut pair.west, step, "cycle");
 }
 
+/// The difference skips what two versions of the tree share, which shows only in a tree with several levels.
+#[test]
+fn no_change_in_a_large_tree_is_missed() {
+    let mut pair = Pair::of_trees();
+    let mut numbers = (0_u64..).map(|number| twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()));
+    for changes in std::iter::once(1_500).chain(1..25) {
+        for number in numbers.by_ref().take(changes) {
+            let name = format!("/s/{}", number % 2_000);
+            let command = if number % 3 == 0 { delete(&name) } else { write(&name, number.to_string()) };
+            let request = Request { identity: Identity::Anonymous, command };
+            let _ = pair.east.state.apply(request, pair.east.moment, &mut Vec::new());
+        }
+        pair.sync();
+    }
+}
+
+#[test]
+fn keys_that_the_source_begins_to_protect_reach_no_open_keyspace() {
+    let mut pair = Pair::new(keys(""), keys(""));
+    pair.east.run(readers("/s/a", "ops")).unwrap();
+    let difference = pair.cursor.as_mut().unwrap().advance(&pair.east.state).unwrap();
+    let refusal = pair.west.state.check_mirror_step(&pair.mirror(), &difference).unwrap_err();
+    assert!(refusal.to_string().contains("everybody may read"), "{refusal}");
+}
+
 #[test]
 fn quotas_count_whole_steps() {
     let mut pair = Pair::of_trees();

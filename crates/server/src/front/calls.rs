@@ -1,6 +1,7 @@
 //! Executes single calls of clients, in whichever protocol they arrive.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bramah_cell::{Cell, Outage};
 use bramah_machine::{Conditions, Request, SessionId};
@@ -41,6 +42,8 @@ pub(crate) struct Front {
     pub(crate) admission: Admission,
     pub(crate) pinned: PinnedStates,
     pub(crate) session_addresses: SessionAddresses,
+    /// Set shortly after the cell gets a map. Until then, keep-alives need not look at the state.
+    pub(crate) has_map: AtomicBool,
     batcher: Batcher,
     backups: Arc<Semaphore>,
 }
@@ -79,6 +82,7 @@ impl Front {
     ) -> Self {
         Self {
             outage: cell.outage(),
+            has_map: AtomicBool::new(false),
             pinned: PinnedStates::default(),
             session_addresses: SessionAddresses::default(),
             batcher: Batcher::spawn(cell.clone(), observer.clone()),
@@ -106,7 +110,7 @@ impl Front {
     }
 
     async fn answer(&self, mut sender: Sender, call: SingleCall<'_>) -> Result<v1::Outcome, v1::Failure> {
-        let SingleCall { identity, operation, conditions, deduplication, deadline, traceparent } = call;
+        let SingleCall { identity, operation, mut conditions, deduplication, deadline, traceparent } = call;
         if matches!(&deduplication, Deduplication::Key(key) if key.len() > MAX_KEY_BYTES) {
             return Err(translate::invalid("an idempotency key can have at most 120 bytes"));
         }
@@ -120,7 +124,8 @@ impl Front {
                 }
                 Ok(translate::read(&self.cell.view(), &self.pinned, &caller, &read))
             }
-            Work::Write(command) => {
+            Work::Write(command, mounted) => {
+                conditions.mounted = mounted;
                 let (identity, number) = match deduplication {
                     Deduplication::Key(key) => {
                         (translate::caller_identity(sender.principal.clone(), &key), None)

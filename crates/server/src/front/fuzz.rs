@@ -109,7 +109,7 @@ fn work(operation: Option<v1::Operation>, identity: Identity) {
             let caller = Caller { principal: Principal::anonymous(), session: Some(SESSION) };
             drop(translate::read(&state, &PinnedStates::default(), &caller, &read).encode_to_vec());
         }
-        Ok(Work::Write(command)) => {
+        Ok(Work::Write(command, _)) => {
             let request = Request { identity, command };
             let encoded = request.encode().expect("it is short");
             assert_eq!(Request::decode(&encoded).as_ref(), Ok(&request));

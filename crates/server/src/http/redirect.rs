@@ -13,12 +13,20 @@ use super::problem::{Problem, Result};
 use super::response::{Response, with_header};
 use super::route::Route;
 use crate::front::connection::Connection;
+use crate::front::translate::{THROUGH_MOUNT, without_mount};
 use crate::identity::authenticator::same_secret;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 
 /// Runs the handler of a route, unless another cell owns the node.
-pub(super) async fn or_handle(route: &Route, call: Call, body: Bytes) -> Result<Response> {
+pub(super) async fn or_handle(route: &Route, mut call: Call, body: Bytes) -> Result<Response> {
+    if let Some(plain) = without_mount(&call.path) {
+        call.path = plain;
+        let path = call.node()?;
+        // A replica that only lags refuses too, so the client should try again.
+        let known = call.cell().read(|state| state.check_mounted(&path));
+        known.map_err(|refusal| Problem::new(Code::Unavailable, refusal.to_string()))?;
+    }
     if let Some(response) = redirect(route, &call, false)? {
         return Ok(response);
     }
@@ -34,7 +42,9 @@ pub(super) async fn or_handle(route: &Route, call: Call, body: Bytes) -> Result<
 
 fn redirect(route: &Route, call: &Call, was_refused: bool) -> Result<Option<Response>> {
     let Some(prefix) = route.template.strip_suffix("/{path}") else { return Ok(None) };
-    let Some((KnownCell { name, addresses, .. }, path)) = owner(call, was_refused)? else { return Ok(None) };
+    let Some((KnownCell { name, addresses, .. }, start, path)) = owner(call, was_refused)? else {
+        return Ok(None);
+    };
     // A client that cannot reach one replica is sent to another on its next connection.
     let port = Connection::of(&call.head.extensions).remote.port();
     let address = &addresses[usize::from(port / 2) % addresses.len()];
@@ -44,20 +54,23 @@ fn redirect(route: &Route, call: &Call, was_refused: bool) -> Result<Option<Resp
     }
     let scheme = if address.starts_with("https://") { "" } else { "http://" };
     let query = call.head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let location =
-        format!("{scheme}{address}{prefix}/ls/{name}{}{query}", utf8_percent_encode(path.as_str(), ESCAPED));
+    let location = format!(
+        "{scheme}{address}{prefix}{start}{name}{}{query}",
+        utf8_percent_encode(path.as_str(), ESCAPED)
+    );
     let problem =
         Problem::invalid(format!("{why}; follow the redirect")).with_status(StatusCode::TEMPORARY_REDIRECT);
     Ok(Some(with_header(problem.into_response(), LOCATION, &location)))
 }
 
-/// The other cell that should get the request, and the path there.
-fn owner(call: &Call, was_refused: bool) -> Result<Option<(KnownCell, Path)>> {
+/// The other cell that should get the request, what precedes its name, and the path there.
+fn owner(call: &Call, was_refused: bool) -> Result<Option<(KnownCell, &'static str, Path)>> {
     let map = call.cell().read(|state| state.cell_map().clone());
     let path = match Path::parse_in_cell(&call.path, call.cell().name()) {
         Ok(path) => path,
         Err(InvalidPath::OtherCell { cell, .. }) => {
-            return Ok(map.cell(&cell).cloned().zip(Path::parse_in_cell(&call.path, &cell).ok()));
+            let found = map.cell(&cell).zip(Path::parse_in_cell(&call.path, &cell).ok());
+            return Ok(found.map(|(cell, path)| (cell.clone(), "/ls/", path)));
         }
         Err(_) => return Ok(None),
     };
@@ -65,14 +78,18 @@ fn owner(call: &Call, was_refused: bool) -> Result<Option<(KnownCell, Path)>> {
     // Only the state machine knows whether it has executed an earlier copy.
     let may_be_copy = [IDEMPOTENCY_KEY.name, CALL.name].iter().any(|name| call.headers().contains_key(*name));
     if mount.state == MountState::Closed {
-        let why = format!("the mount {} is being added or removed; try again", mount.path);
+        let why = format!(
+            "the mount {} is being added or removed, or this cell was restored; try again",
+            mount.path
+        );
         return Err(Problem::new(Code::Unavailable, why));
     }
     // No other cell knows more of a spread directory, and each has its own quota.
     let is_spread = mount.path == path && mount.cells.len() > 1 && mount.state == MountState::Active;
     let stays = is_spread && (call.head.method.is_safe() || call.head.uri.path().starts_with("/v1/quotas/"));
     let owner = mount.owner(&path).filter(|_| !stays && (was_refused || !may_be_copy));
-    Ok(owner.and_then(|owner| map.cell(owner)).cloned().zip(Some(path)))
+    let start = if mount.state == MountState::Active { THROUGH_MOUNT } else { "/ls/" };
+    Ok(owner.and_then(|owner| map.cell(owner)).map(|cell| (cell.clone(), start, path)))
 }
 
 /// What to do instead, if the request would not mean the same in another cell.

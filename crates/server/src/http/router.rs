@@ -29,6 +29,7 @@ use super::response::{JSON, Response, respond, with_header};
 use super::route::{Route, decode_path};
 use super::{body, dashboard, etcd_gateway, health, openapi, redirect};
 use crate::front::connection::Connection;
+use crate::front::translate::THROUGH_MOUNT;
 use crate::identity::authenticator::{Identity, http_token};
 
 /// Answers all requests that are not for a gRPC service of this replica.
@@ -189,7 +190,7 @@ async fn call(
     let mut memory = Connection::of(&head.extensions).memory.empty_charge();
     let body = body::read(&head.headers, body, route.max_body_bytes, &mut memory).await?;
     turn.charge(body.len() as u64);
-    let response = match call.arrival.has_other_cells {
+    let response = match call.arrival.has_other_cells || call.path.starts_with(THROUGH_MOUNT) {
         true => Box::pin(redirect::or_handle(route, call, body)).await?,
         false => (route.handler)(call, body)?.await?,
     };

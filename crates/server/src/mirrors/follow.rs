@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bramah_machine::mirror::{Action, Mirror, MirrorCommand};
@@ -53,7 +54,12 @@ impl Mirrors {
     pub(super) async fn follow_all(self: Arc<Self>) {
         let (cell, leadership) = (&self.front.cell, self.front.cell.leadership());
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
+        let mut applied = cell.applied_index();
         while !*self.front.stop.borrow() {
+            applied.mark_unchanged();
+            let (has_map, has_mirrors) =
+                cell.read(|state| (!state.cell_map().name.is_empty(), state.mirrors().next().is_some()));
+            self.front.has_map.store(has_map, Ordering::Relaxed);
             let leads = leadership.borrow().here;
             let mut wanted: Vec<u64> = cell
                 .read(|state| state.mirrors().filter(|it| leads && !it.is_stopped).map(|it| it.id).collect());
@@ -71,6 +77,14 @@ impl Mirrors {
                         Updater { mirrors, id, turn, last_step: Instant::now(), last_report: None }.run(),
                     )
                 });
+            }
+            if !has_mirrors {
+                // Only a log entry adds one, so an idle replica need not wake.
+                tokio::select! {
+                biased;
+                () = self.front.stopped() => return,
+                Ok(()) = applied.changed() => {}
+                }
             }
             sleep(LOOK_EVERY).await;
         }

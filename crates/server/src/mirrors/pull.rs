@@ -33,7 +33,8 @@ pub(super) struct Step {
 }
 
 impl Step {
-    fn new(difference: Difference, end: &DifferenceEnd, asked_ms: u64) -> Step {
+    fn new(mut difference: Difference, end: &DifferenceEnd, asked_ms: u64) -> Step {
+        difference.has_guarded_keys = end.has_guarded_keys;
         let current_ms = end.current_after_ms.map(|after| asked_ms.saturating_add(after));
         Step { difference, revision: end.revision, current_ms }
     }

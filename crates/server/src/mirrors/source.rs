@@ -189,6 +189,7 @@ impl Served<'_> {
             current_after_ms: current_after.map(|after| after.as_millis() as u64),
             buckets,
             upstream: encode(&difference.upstream)?,
+            has_guarded_keys: difference.has_guarded_keys,
         };
         self.reply(FollowReply { items: items.into(), end: Some(end), restored: false }).await
     }

@@ -115,6 +115,7 @@ async fn readers_see_their_writes_in_reads_watches_and_caches() -> Result<(), Er
     assert!(page.contains(&format!(r#""state":"following","revision":{elsewhere}"#)), "{page}");
     assert_fails(reader.set("/m/a", "x").await, Code::InvalidArgument, "read-only mirror");
     assert_eq!(reader.remove_mirror(&copy()).await?, 2);
+    assert!(west.page("/metrics").await.contains(r#"bramah_mirrors{source="",state="stopped"} 0"#));
     assert_fails(cache.get("/m/a").await, Code::NotFound, "");
     Ok(())
 }
@@ -220,6 +221,7 @@ async fn mistakes_change_nothing_and_a_promotion_names_what_is_missing() -> Resu
             why,
         );
     }
+    assert_fails(reader.remove_cell("east").await, Code::InvalidArgument, "a mirror needs east");
     assert_eq!((reader.list("/").await?.len(), reader.mirrors().await?.len()), (1, 1));
     until(&reader, |mirror| mirror.trouble.contains("quota")).await;
     let compared =
@@ -309,5 +311,23 @@ async fn instances_of_a_mirrored_registry_end_with_their_sessions() -> Result<()
     assert!(west.page("/v1/services/web").await.contains(r#""ephemeral":true"#));
     writer.close().await;
     eventually("it is gone", async || reader.list("/services/web").await.ok().filter(Vec::is_empty)).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_part_of_a_mount_is_mirrored_from_its_owner() -> Result<(), Error> {
+    let (_east, writer, _west, reader) = pair(1).await;
+    reader.mount("/d", ["east", "west"]).await?;
+    let (revision, copy) = (writer.set("/d/a", "1").await?.revision, Mirrored::tree("/n"));
+    for source in ["/", "/d", "/d/b"] {
+        assert_fails(
+            reader.add_mirror("east", &Mirrored::tree(source), &copy).await,
+            Code::InvalidArgument,
+            "mount",
+        );
+    }
+    reader.add_mirror("east", &Mirrored::tree("/d/a"), &copy).await?;
+    reader.wait_for_mirror(&copy, revision).await?;
+    assert_eq!(reader.get("/n").await?.contents, "1");
     Ok(())
 }

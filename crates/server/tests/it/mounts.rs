@@ -276,23 +276,25 @@ async fn a_refused_change_changes_nothing() {
     assert_refused(client.mount("/e", ["south"]).await, "not in the list");
     assert_refused(client.unmount("/d").await, "not empty");
     assert_refused(west.client.unmount("/d").await, "remove it there");
-    assert_refused(west.client.forget_mount("/d").await, "no removed mount");
     assert_refused(client.remove_cell("west").await, "needs west");
     assert_refused(client.delete_tree("/d").await, "is a mount");
     assert_eq!((maps().await, names(client, "/").await), (before, vec!["d".to_owned()]));
 
     client.delete("/d/b").await.unwrap();
     client.unmount("/d").await.unwrap();
-    west.client.forget_mount("/d").await.unwrap();
-    west.client.set("/d", "its own").await.unwrap();
+    west.client.remove_cell("east").await.unwrap();
     client.remove_cell("west").await.unwrap();
 }
 
 #[tokio::test]
 async fn a_mount_keeps_the_acl_names_of_its_directory() {
-    let (east, _west) = pair().await;
+    let (east, west) = pair().await;
     east.client.mkdir("/d").await.unwrap();
     east.client.set_acl_names("/d", AclNames { write: "team".into(), ..AclNames::default() }).await.unwrap();
+    assert_refused(east.client.mount("/d", ["west"]).await, "acl init");
+    assert_eq!((east.state_of("/d").await, west.state_of("/d").await), (None, None));
+    west.client.mkdir("/acl").await.unwrap();
+    west.client.set_acl_names("/acl", AclNames { write: "ops".into(), ..AclNames::default() }).await.unwrap();
     east.client.mount("/d", ["west"]).await.unwrap();
     assert_eq!(east.client.set("/d/b", "").await.unwrap_err().code(), Code::PermissionDenied);
 }
@@ -314,6 +316,17 @@ async fn a_dead_cell_stops_no_other_and_its_successor_must_be_named() {
     client.set("/ls/_map", moved).if_generation(map.stat.content_generation).await.unwrap();
     assert_refused(east.newcomer().await.set("/d/b", "").await, "restored or founded again");
     east.client.add_cell("west", &successor.address).await.unwrap();
+    let early = east.client.with_deadline(Duration::from_millis(100)).unwrap();
+    eventually("the successor refuses what it would take for its own", async || {
+        let errors = [early.lock("/d/b").parents().await.unwrap_err(), early.get("/d/b").await.unwrap_err()];
+        errors.iter().all(|error| error.to_string().contains("no such mount")).then_some(())
+    })
+    .await;
+    Api::of(&successor.replica)
+        .await
+        .ask("PUT /v1/files/ls/_mount.west/d/b?parents=true")
+        .await
+        .fails(503, "no such mount");
     east.client.mount("/d", ["east", "west"]).await.unwrap();
     eventually("the running client follows", async || hasty.set("/d/d", "").await.ok()).await;
     assert_eq!(names(&client, "/d").await, ["a", "d"]);
@@ -338,8 +351,9 @@ async fn a_client_that_does_not_route_gets_a_clear_error() {
 async fn http_redirects_to_the_owner() {
     let (east, west) = spread().await;
     let (here, there) = (Api::of(&east.replica).await, Api::of(&west.replica).await);
-    let target = "/v1/files/ls/west/d/b/x%20y?parents=true";
+    let target = "/v1/files/ls/_mount.west/d/b/x%20y?parents=true";
     for (api, path) in [(&here, "/d"), (&here.with("Idempotency-Key: k"), "/d"), (&here, "/ls/west/d")] {
+        let target = if path == "/d" { target.into() } else { target.replace("_mount.", "") };
         let answer = api.send(&format!("PUT /v1/files{path}/b/x%20y?parents=true"), b"1").await;
         assert_eq!(
             (answer.status, answer.header("location")),
@@ -382,4 +396,38 @@ async fn a_namesake_of_the_owner_gets_no_calls_and_an_orphaned_part_can_be_remov
     west.client.add_cell("east", &namesake.address).await.unwrap();
     west.client.unmount("/d").await.unwrap();
     assert_eq!(west.state_of("/d").await, Some(MountState::Removed));
+}
+
+#[tokio::test]
+async fn a_copy_counts_the_children_in_a_cell_with_lower_revisions() {
+    let (east, west) = spread().await;
+    for _ in 0..10 {
+        east.client.set("/f", "").await.unwrap();
+    }
+    east.client.set("/d/a", "").await.unwrap();
+    let copy = east.client.tree_cache("/d").await.unwrap();
+    west.client.set("/d/b", "").await.unwrap();
+    eventually("both count", async || (copy.tree().get("/d")?.stat.children == 2).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_cache_stays_current_when_its_subtree_moves_and_its_cell_stops() {
+    let (east, west) = pair().await;
+    east.client.mount("/d", ["west"]).await.unwrap();
+    let cache = east.newcomer().await.cache("/d").await.unwrap();
+    eventually("it is cached", async || {
+        (!cache.exists("/d/b").await.unwrap() && cache.usage().paths > 0).then_some(())
+    })
+    .await;
+    east.client.unmount("/d").await.unwrap();
+    east.client.set("/d/b", "1").await.unwrap();
+    assert_eq!(cache.get("/d/b").await.unwrap().contents, "1");
+    west.replica.server.stop().await;
+    east.client.set("/d/b", "2").await.unwrap();
+    in_time(async {
+        for _ in 0..200 {
+            assert_eq!(cache.get("/d/b").await.unwrap().contents, "2");
+        }
+    })
+    .await;
 }

@@ -218,6 +218,9 @@ pub struct DifferenceEnd {
     pub buckets: ::prost::alloc::vec::Vec<u32>,
     #[prost(bytes = "bytes", tag = "4")]
     pub upstream: ::prost::bytes::Bytes,
+    /// The items are keys that not everybody may read at the source.
+    #[prost(bool, tag = "5")]
+    pub has_guarded_keys: bool,
 }
 /// Generated client implementations.
 pub mod mirrors_client {

@@ -19,7 +19,7 @@ class Handle:
         self._lease = session.lease
         self._verified = True
         self.cell = session.cell
-        self.path = canonical(path, session.cell)
+        self.path = canonical(path.removeprefix(f"/ls/_mount.{session.cell}"), session.cell)
         self.number, self.instance, self.created = opened.handle, opened.instance, opened.created
         self.changes = changes
         self.lock_generation: int | None = None

@@ -115,6 +115,8 @@ class Route:
             place.cell, place.sent = self._resolve(name, place.origin), in_cell(name, place.path)
             if mount.state == "active":
                 place.mount = mount
+                if name != place.origin.name:  # An owner that has lost the mount must refuse.
+                    place.sent = in_cell(f"_mount.{name}", place.path)
                 return place
         raise self.refuse(f"the removed mounts of {path} form a cycle: see `bramah mount list`")
 

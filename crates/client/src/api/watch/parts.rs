@@ -148,7 +148,8 @@ impl super::WatchRequest {
                         Err(error) => return inbox.end(error),
                     }
                 }
-                let clients = parts.iter().map(|part| part.client.clone()).collect(); let ended = poll_fn(|context| {
+                let clients = parts.iter().map(|part| part.client.clone()).collect();
+                let ended = poll_fn(|context| {
                     let ended = parts.iter_mut().find_map(|part| part.forward(context, split_cell(&path).0, &inbox));
                     ended.map_or(Poll::Pending, Poll::Ready)
                 });
@@ -159,7 +160,7 @@ impl super::WatchRequest {
                     },
                     () = until_replaced(clients) => {}
                 }
-parts.clear();
+                parts.clear();
                 inbox.interrupted();
             }
         }))

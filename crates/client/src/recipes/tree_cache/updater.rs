@@ -138,7 +138,11 @@ impl Updater {
 
     fn take_event(&mut self, event: WatchEvent) {
         match event {
-            WatchEvent::Gap { .. } => self.must_list = true,
+            WatchEvent::Gap { .. } => {
+                // The listing covers them. After a change of mounts, their revisions could delete newer nodes.
+                self.changed.retain(|_, last| !last.is_deletion);
+                self.must_list = true;
+            }
             WatchEvent::Happened(event) => self.note_change(&event),
         }
     }
@@ -192,6 +196,10 @@ impl Updater {
         let (mut gone, mut unread) = (Vec::new(), Vec::new());
         for (path, last) in &self.changed {
             match tree.get(path).map(|known| known.seen) {
+                // The children of a mount have the revisions of other cells.
+                _ if last.kind == Kind::Directory && self.client.cells.has_others() => {
+                    unread.push((path.clone(), last.kind))
+                }
                 // The node was read since. After a deletion this is a later node with the same name.
                 Some(seen) if seen > last.revision || (seen == last.revision && !last.is_deletion) => {}
                 // One transaction has deleted the node and created another one.

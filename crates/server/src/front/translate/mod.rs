@@ -2,7 +2,6 @@
 //! events to messages.
 
 mod failures;
-
 mod names;
 mod operations;
 mod outcomes;
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 
 pub(crate) use events::{changed_handle, event, handle_states, interest};
 pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused};
-pub(crate) use names::parse_name;
+pub(crate) use names::{THROUGH_MOUNT, parse_name, without_mount};
 pub(crate) use operations::{Read, Work, work};
 pub(crate) use outcomes::{named_sequencer, outcome, sequencer, stat};
 pub(crate) use reads::{Caller, read};
@@ -28,11 +27,11 @@ pub(crate) use reads::{Caller, read};
 /// Translates an operation for this cell, unless some of its members could not read the command.
 pub(crate) fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<Work, v1::Failure> {
     let work = work(operation, cell.name())?;
-    if let Work::Write(Command::DeclareCache(_)) = work {
+    if let Work::Write(Command::DeclareCache(_), _) = work {
         cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
     }
-    if let Work::Write(Command::SetContents(set)) = &work
-        && set.path.is_internal()
+    if let Work::Write(command, mounted) = &work
+        && (mounted.is_some() || matches!(command, Command::SetContents(set) if set.path.is_internal()))
         && cell.read(State::version) < HISTORY_VERSION
     {
         let why = "several cells need version 5, which this cell does not use yet; upgrade all its replicas";

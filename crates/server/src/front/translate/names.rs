@@ -5,8 +5,19 @@ use bramah_wire::v1;
 
 use super::failures::invalid;
 
+/// Precedes the name of a cell if a mount of another cell has led the client there.
+pub(crate) const THROUGH_MOUNT: &str = "/ls/_mount.";
+
+/// The same name without [`THROUGH_MOUNT`], if it has that.
+pub(crate) fn without_mount(text: &str) -> Option<String> {
+    text.strip_prefix(THROUGH_MOUNT).filter(|rest| !rest.starts_with('_')).map(|rest| ["/ls/", rest].concat())
+}
+
 /// Parses a name for the cell `cell`. Also returns the extent that `/ls/_part` or `/ls/_part.<digest>` asks for.
 pub(crate) fn parse_name(text: &str, cell: &str) -> Result<(Path, Option<Extent>), v1::Failure> {
+    if let Some(plain) = without_mount(text) {
+        return parse_name(&plain, cell);
+    }
     let parsed = match Path::parse_in_cell(text, cell) {
         Err(ref error @ InvalidPath::OtherCell { ref cell, .. }) => {
             let digest = cell.strip_prefix("_part.").and_then(|digest| u64::from_str_radix(digest, 16).ok());

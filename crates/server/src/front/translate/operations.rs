@@ -1,5 +1,7 @@
 //! Translates the operations of callers: to a command or a read.
 
+use std::cell::OnceCell;
+
 use bramah_machine::{
     AclNames, Acquire, CancelAcquire, CellMap, CloseHandles, Command, Comparison, CreateDirectory, Creation,
     DeclareCache, Delete, DeleteTree, Extent, Guard, HandleId, Increment, MAP_PATH, MAX_HANDLES_PER_SESSION,
@@ -15,7 +17,7 @@ use bramah_wire::v1::read_on_handle::Verb as WireRead;
 use bramah_wire::v1::txn_operation::Operation as Part;
 
 use super::failures::invalid;
-use super::names::parse_name;
+use super::names::{THROUGH_MOUNT, parse_name};
 
 /// Default number of entries on a page.
 const DEFAULT_PAGE: usize = 1_000;
@@ -31,7 +33,8 @@ const MAX_LIST: u32 = 1_000;
 
 /// What a caller asks for: a change of the state, or a read.
 pub(crate) enum Work {
-    Write(Command),
+    /// The path is for [`Conditions::mounted`](bramah_machine::Conditions::mounted).
+    Write(Command, Option<Path>),
     Read(Read),
 }
 
@@ -40,6 +43,8 @@ pub(crate) enum Work {
 pub(crate) enum Read {
     /// Of a node, by name.
     Node(Path, Extent, NodeRead),
+    /// A read that a mount of another cell has led to this path.
+    Mounted(Path, Box<Read>),
     /// The map of the cell, which has this name.
     Map(String),
     /// Of the node on which a handle is open.
@@ -66,7 +71,10 @@ pub(crate) enum Read {
 impl Read {
     /// Whether the read may visit much more of the state than it returns.
     pub(crate) fn is_long(&self) -> bool {
-        matches!(self, Read::Locks { .. } | Read::Sessions { .. } | Read::Quota(_))
+        match self {
+            Read::Mounted(_, read) => read.is_long(),
+            read => matches!(read, Read::Locks { .. } | Read::Sessions { .. } | Read::Quota(_)),
+        }
     }
 }
 
@@ -101,25 +109,38 @@ pub(crate) fn work(operation: Option<v1::Operation>, cell: &str) -> Translated<W
     let operation = operation.and_then(|operation| operation.operation).ok_or_else(|| {
         invalid("this version does not know the requested operation; is the client newer than the cell?")
     })?;
-    let names = Names { cell };
+    let names = Names { cell, mounted: OnceCell::new() };
     match names.read(operation)? {
-        Ok(read) => Ok(Work::Read(read)),
-        Err(operation) => names.command(operation).map(Work::Write),
+        Ok(read) => Ok(Work::Read(match names.mounted.into_inner() {
+            Some(path) => Read::Mounted(path, Box::new(read)),
+            None => read,
+        })),
+        Err(operation) => Ok(Work::Write(names.command(operation)?, names.mounted.into_inner())),
     }
 }
 
 /// Translates with the name of this cell.
 struct Names<'a> {
     cell: &'a str,
+    /// The first path that came through a mount.
+    mounted: OnceCell<Path>,
 }
 
 impl Names<'_> {
+    fn parse(&self, text: &str) -> Translated<(Path, Option<Extent>)> {
+        let (path, part) = parse_name(text, self.cell)?;
+        if text.starts_with(THROUGH_MOUNT) {
+            self.mounted.get_or_init(|| path.clone());
+        }
+        Ok((path, part))
+    }
+
     fn path(&self, text: &str) -> Translated<Path> {
-        parse_name(text, self.cell).map(|(path, _)| path)
+        self.parse(text).map(|(path, _)| path)
     }
 
     fn node(&self, text: &str, read: NodeRead) -> Translated<Read> {
-        let (path, part) = parse_name(text, self.cell)?;
+        let (path, part) = self.parse(text)?;
         Ok(Read::Node(path, part.unwrap_or(read.extent()), read))
     }
 
@@ -151,7 +172,7 @@ impl Names<'_> {
     }
 
     fn locks(&self, list: &v1::ListLocks) -> Translated<Read> {
-        let (below, part) = parse_name(if list.below.is_empty() { "/" } else { &list.below }, self.cell)?;
+        let (below, part) = self.parse(if list.below.is_empty() { "/" } else { &list.below })?;
         let extent = part.unwrap_or(Extent::Children);
         let after = if list.after.is_empty() { None } else { Some(self.path(&list.after)?) };
         Ok(Read::Locks { below, extent, after, limit: list_limit(list.limit), waited_for: list.waited_for })

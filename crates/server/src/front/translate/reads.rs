@@ -54,6 +54,9 @@ struct StateReader<'a> {
 impl StateReader<'_> {
     fn read(&self, read: &Read) -> Result<Reply, v1::Failure> {
         match read {
+            Read::Mounted(path, read) => {
+                self.state.check_mounted(path).map_err(refuse).and_then(|()| self.read(read))
+            }
             Read::Map(cell) => Ok(self.map(cell)),
             Read::Node(path, extent, node_read) => {
                 self.state.check_owned(path, *extent).map_err(refuse)?;

@@ -355,7 +355,8 @@ impl Session {
             self.cell.note_confirmed(self.id, message.confirmed);
             self.process_keep_alive();
         }
-        if message.open.is_some() || message.keep_alive || !message.watches.is_empty() {
+        let is_due = message.keep_alive && self.front.has_map.load(Ordering::Relaxed);
+        if is_due || message.open.is_some() || !message.watches.is_empty() {
             let news = self.notifier.follow_map();
             if !news.is_empty() {
                 self.send(Outgoing::Notifications(news));
@@ -392,7 +393,7 @@ impl Session {
         let mut reads = Vec::new();
         let mut refused = Vec::new();
         let arrival = self.front.observer.arrival();
-        let conditions = self.front.conditions_of(&self.identity);
+        let mut conditions = self.front.conditions_of(&self.identity);
         let mut refuse = |call: Call, failure: v1::Failure| {
             refused.push(failed(&arrival, call, arrival.elapsed(), failure));
         };
@@ -407,7 +408,8 @@ impl Session {
                     let span = self.front.observer.begin_read(&self.sender, &traceparent);
                     reads.push(PendingRead { call, deadline, read, _span: span });
                 }
-                Ok(Work::Write(command)) => {
+                Ok(Work::Write(command, mounted)) => {
+                    conditions.mounted = mounted;
                     let identity = bramah_machine::Identity::Session { session: self.id, number, confirmed };
                     let request = Request { identity, command };
                     let encoded = match request.encode_with(&conditions) {

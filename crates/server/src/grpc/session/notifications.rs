@@ -142,14 +142,21 @@ impl Notifier {
         // The semaphore is never closed.
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let told = self.follower.next(EVENTS_AT_ONCE).await;
-        let mut notifications = self.notifications(told, turn.ok());
-        notifications.extend(self.follow_map());
+        let view = self.cell.view();
+        let mut notifications = self.notifications(&view, told, turn.ok());
+        if !view.cell_map().name.is_empty() {
+            notifications.extend(self.follow_map());
+        }
         notifications
     }
 
     /// The state of this replica already contains all these changes (guarantee E-2).
-    fn notifications(&self, told: Told, turn: Option<OwnedSemaphorePermit>) -> Vec<Notification> {
-        let view = self.cell.view();
+    fn notifications(
+        &self,
+        view: &State,
+        told: Told,
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> Vec<Notification> {
         let permissions = view.permissions(&self.caller.principal);
         let acls = self.follower.newest_acls(&told.events);
         let mut notifications: Vec<_> =
@@ -161,7 +168,7 @@ impl Notifier {
         for (delivery, acl) in told.events.into_iter().zip(acls) {
             if delivery.own {
                 notifications.extend(
-                    translate::changed_handle(&view, &delivery.event.change).map(Notification::Handle),
+                    translate::changed_handle(view, &delivery.event.change).map(Notification::Handle),
                 );
             }
             // The right to read was checked for the watched node; each event needs a check for its own node
