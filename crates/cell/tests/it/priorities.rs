@@ -153,3 +153,49 @@ async fn an_arbiter_with_the_only_complete_log_leads_until_another_voter_has_it(
     assert!(wait_for_lead(&cell, 0).await < SECOND * 2);
     assert_no_election(&cell, 15).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_arbiter_hands_over_even_to_much_slower_voters() {
+    let cell = settled(3).await;
+    cell.replicas[1..].iter().for_each(|replica| replica.sync_ms.store(250, Ordering::Relaxed));
+    assert_no_election(&cell, 5).await;
+    set_priorities(&cell, &[0, 2, 1]);
+    assert!(wait_for_lead(&cell, 1).await < SECOND * 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_loses_packets_has_no_head_start() {
+    let mut cell = settled(5).await;
+    let [_, lossy] = ids(&cell);
+    set_priorities(&cell, &[4, 3, 2, 1, 1]);
+    set_links(&cell, lossy, Path { loss_percent: 25, ..Path::default() });
+    assert_no_election(&cell, 25).await;
+    // Its campaign would succeed, so only its rank holds it back.
+    cell.wires.heal();
+    sleep(SECOND).await;
+    cell.crash_the_leader().await;
+    assert_eq!(cell.leader().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_cannot_connect_to_the_leader_does_not_get_the_lead() {
+    let cell = settled(3).await;
+    let [leader, preferred] = ids(&cell);
+    cell.wires.set(preferred, leader, Path { refuses: true, ..Path::default() });
+    cell.wires.reset(preferred, leader);
+    set_priorities(&cell, &[1, 2, 1]);
+    assert_no_election(&cell, 15).await;
+    cell.wires.heal();
+    wait_for_lead(&cell, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lead_returns_after_a_move_to_a_lower_priority() {
+    let cell = settled(3).await;
+    let [_, other] = ids(&cell);
+    set_priorities(&cell, &[2, 1, 1]);
+    cell.replicas[0].cell.transfer_leadership(other).await;
+    wait_for_lead(&cell, 1).await;
+    sleep(SECOND).await;
+    assert!(wait_for_lead(&cell, 0).await < SECOND * 12);
+}
