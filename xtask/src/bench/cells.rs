@@ -60,6 +60,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
         Suite { program: &bramah.program, seconds, turns, values: BTreeMap::new(), kept_up: true };
     suite.measure_scale(&cells, rate.unwrap_or(CELL_RATE))?;
     cells.truncate(2);
+    suite.call(&cells[1], &format!("cell add {} {}", CELLS[0], cells[0].addresses()))?;
+    suite.measure_source(&cells[0], &cells[1], rate.unwrap_or(MIRROR_RATE))?;
     suite.measure_mirror(&cells[0], &cells[1], rate.unwrap_or(MIRROR_RATE))?;
 
     let figures = suite.figures();
@@ -134,9 +136,36 @@ impl Suite<'_> {
         )
     }
 
+    /// The same writes without and with a mirror of them, in turns.
+    fn measure_source(&mut self, source: &Cell<'_>, target: &Cell<'_>, rate: usize) -> Result<()> {
+        for _ in 0..self.turns {
+            let alone = self.measure_writes(source, rate, "alone")?;
+            self.call(target, &format!("mirror add /ls/{}/bench /copy", CELLS[0]))?;
+            let mirrored = self.measure_writes(source, rate, "mirrored")?;
+            self.call(target, "mirror remove /copy")?;
+            self.note("source_slowdown", mirrored / alone);
+        }
+        Ok(())
+    }
+
+    /// Returns the median latency.
+    fn measure_writes(&mut self, source: &Cell<'_>, rate: usize, case: &str) -> Result<f64> {
+        eprintln!("xtask: {rate} writes a second at the source, {case}");
+        let load = format!("--rate {rate} --seconds {}", self.seconds);
+        let report = self
+            .call(source, &format!("bench --workload write --route leader --keys 1000 --warmup 1 {load}"))?;
+        self.note_rate(&format!("source_{case}_per_second"), &report, rate)?;
+        for quantile in ["p50", "p99"] {
+            self.note(
+                &format!("source_{case}_{quantile}_ms"),
+                number(&report, &format!("/latency_us/{quantile}"))? / 1e3,
+            );
+        }
+        number(&report, "/latency_us/p50")
+    }
+
     fn measure_mirror(&mut self, source: &Cell<'_>, target: &Cell<'_>, rate: usize) -> Result<()> {
         self.call(source, &format!("mkdir --parents {MIRRORED}"))?;
-        self.call(target, &format!("cell add {} {}", CELLS[0], source.addresses()))?;
         self.call(target, &format!("mirror add /ls/{}{MIRRORED}", CELLS[0]))?;
         for _ in 0..self.turns {
             eprintln!("xtask: {rate} mirrored writes a second");
