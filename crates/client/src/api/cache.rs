@@ -230,12 +230,8 @@ impl Subtree {
             return Ok(hit);
         }
         self.misses.fetch_add(1, Ordering::Relaxed);
-        // The cell of the cache would not register a node of another one, and may be down.
-        let is_here = Arc::ptr_eq(&self.client.known_session_for(&path).shared, &self.client.shared);
-        let (registration, client) = match is_here {
-            true => self.client.runtime().run(self.register_in_time(self.key(&path))).await?,
-            false => (None, self.client.clone()),
-        };
+        let (registration, client) =
+            self.client.runtime().run(self.register_in_time(self.key(&path))).await?;
         let (bytes, answer) = match T::read(&client, &path).await {
             Ok(found) => (found.bytes().map(|bytes| size_of::<T>() + bytes), Ok(Arc::new(found))),
             Err(error @ (Error::NotFound { .. } | Error::WrongKind { .. })) => (

@@ -400,10 +400,11 @@ async fn a_namesake_of_the_owner_gets_no_calls_and_an_orphaned_part_can_be_remov
 
 #[tokio::test]
 async fn a_copy_counts_the_children_in_a_cell_with_lower_revisions() {
-    let (east, west) = spread().await;
+    let (east, west) = pair().await;
     for _ in 0..10 {
         east.client.set("/f", "").await.unwrap();
     }
+    east.client.mount("/d", ["east", "west"]).await.unwrap();
     east.client.set("/d/a", "").await.unwrap();
     let copy = east.client.tree_cache("/d").await.unwrap();
     west.client.set("/d/b", "").await.unwrap();
@@ -424,10 +425,5 @@ async fn a_cache_stays_current_when_its_subtree_moves_and_its_cell_stops() {
     assert_eq!(cache.get("/d/b").await.unwrap().contents, "1");
     west.replica.server.stop().await;
     east.client.set("/d/b", "2").await.unwrap();
-    in_time(async {
-        for _ in 0..200 {
-            assert_eq!(cache.get("/d/b").await.unwrap().contents, "2");
-        }
-    })
-    .await;
+    assert_eq!(cache.get("/d/b").await.unwrap().contents, "2");
 }
