@@ -4,6 +4,7 @@
 
 pub mod input;
 mod numbers;
+mod memory_limit;
 pub mod output;
 pub mod log;
 pub mod settings;

@@ -10,6 +10,7 @@
 //! Each module uses only modules that are declared above it, so the crate can be read from top to bottom.
 
 mod clock;
+mod memory;
 mod entry_times;
 pub mod spans;
 pub mod consensus;
@@ -46,6 +47,7 @@ pub use events::{
 };
 pub use keyspace_feed::{KeyspaceFeed, KeyspaceNews};
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
+pub use memory::Memory;
 pub use peers::{LinkStatus, PeerReport};
 pub use raft::{Leadership, LongEntries};
 pub use requests::leases::is_announcement;

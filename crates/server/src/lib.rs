@@ -13,6 +13,7 @@ mod traces;
 mod options;
 pub mod probe;
 mod mirror_status;
+mod room;
 mod warnings;
 mod metrics;
 mod keep_alive_batcher;

@@ -302,6 +302,7 @@ pub(crate) fn serve_options(
     let plain_text = options.check_plain_text(&config.clients_listen, &config.peers_listen)?;
     let backups = BackupReports::default();
     let mut warnings = Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log());
+    warnings.room.memory_limit = options.memory_limit;
     warnings.admits_strangers = options.identifies_by_certificate() && !options.require_identity;
     if options.require_identity && config.dns.is_some() {
         let why = "DNS cannot authenticate callers, so `dns.listen` cannot be used with `require_identity`: let \

@@ -19,6 +19,7 @@ use crate::identity::certificates::CertificateInfo;
 use crate::mirror_status;
 use crate::options::PortTls;
 use crate::panics;
+use crate::room::{self, Room};
 
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";
@@ -30,8 +31,19 @@ const PANIC: &str = "panic";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 8] =
-    [PLAIN_TEXT, ANONYMOUS, CERTIFICATE, backups::TOPIC, AUDIT_LOG, OTHER_CELL, PANIC, mirror_status::TOPIC];
+pub(crate) const TOPICS: [&str; 11] = [
+    PLAIN_TEXT,
+    ANONYMOUS,
+    CERTIFICATE,
+    backups::TOPIC,
+    AUDIT_LOG,
+    OTHER_CELL,
+    room::MEMORY,
+    room::QUOTA,
+    room::HISTORY,
+    PANIC,
+    mirror_status::TOPIC,
+];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
 const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
@@ -47,6 +59,7 @@ pub(crate) struct Warnings {
     read: Arc<Mutex<Option<FilesRead>>>,
     /// Whether the replica verifies client certificates, and also serves callers without one.
     pub(crate) admits_strangers: bool,
+    pub(crate) room: Room,
 }
 
 /// What the files for TLS gave.
@@ -65,12 +78,21 @@ impl Warnings {
         backups: BackupReports,
         audit: Option<AuditLog>,
     ) -> Self {
-        Self { plain_text, tls_files, backups, audit, read: Arc::default(), admits_strangers: false }
+        Self {
+            plain_text,
+            tls_files,
+            backups,
+            audit,
+            read: Arc::default(),
+            admits_strangers: false,
+            room: Room::default(),
+        }
     }
 
     /// All warnings at this time.
     pub(crate) async fn now(&self, cell: &Cell) -> Vec<Warning> {
         let mut all = self.of_process().await;
+        all.extend(self.room.warnings());
         all.extend(self.backups.warnings(cell).into_iter().map(|text| warning(backups::TOPIC, text)));
         if cell.leadership().borrow().here {
             all.extend(

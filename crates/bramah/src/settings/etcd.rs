@@ -22,7 +22,10 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     })?;
     options.max_txn_ops =
         values.parse("etcd.max_txn_ops", |text| within(value::number(text)?, 1..=65_536, "1 to 65536"))?;
-    options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?;
+    match values.get("etcd.history_bytes") {
+        Some(_) => options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?,
+        None => options.keeps_recent_history = true,
+    }
     options.lease_rate = values.parse("etcd.lease_rate", value::number)?.try_into().unwrap_or(u32::MAX);
     options.progress_interval = values.parse("etcd.progress_interval", progress_interval)?;
     options.token_lifetime = duration("etcd.token_lifetime")?;
@@ -82,8 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_those_of_the_library() {
-        assert_eq!(format!("{:?}", of("").unwrap()), format!("{:?}", EtcdOptions::default()));
+    fn the_defaults_are_those_of_the_library_with_the_recent_history() {
+        assert!(of("").unwrap().keeps_recent_history);
+        assert_eq!(
+            format!("{:?}", of("[etcd]\nhistory_bytes = '512MiB'").unwrap()),
+            format!("{:?}", EtcdOptions::default())
+        );
     }
 
     #[test]

@@ -121,6 +121,10 @@ impl Settings {
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
         options.etcd = etcd::options(&values)?;
+        options.memory_limit = match values.get("memory_limit") {
+            Some(_) => Some(values.parse("memory_limit", value::memory_limit)?),
+            None => crate::memory_limit::of_process("/proc/self"),
+        };
         options.leader_priority = Some(values.parse("leader_priority", value::priority)?);
         callers::add_to(&mut options, &values)?;
         let settings = Settings {

@@ -197,6 +197,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "The leader transfers leadership to a healthy voter with a higher priority. 0 makes this replica an arbiter, which votes but never keeps the lead",
     },
     Setting {
+        key: "memory_limit",
+        kind: Kind::Bytes,
+        default: Default::Derived("the limit of the container, or the memory of the machine"),
+        help: "How much memory the replica may use. The cell refuses data that would not fit into its smallest voter. Set it if the replica shares its machine",
+    },
+    Setting {
         key: "slow_disk",
         kind: Kind::Duration,
         default: Default::Value("1s"),
@@ -277,7 +283,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "etcd.history_bytes",
         kind: Kind::Bytes,
-        default: Default::Value("512MiB"),
+        default: Default::Derived("512MiB, or the last five minutes if that is more"),
         help: "Compact the oldest keyspace history when the whole history uses more memory than this",
     },
     Setting {

@@ -15,6 +15,13 @@ pub(super) fn priority(text: &str) -> Result<u8, String> {
         .map_err(|_| format!("{text:?} is not an integer from 0 to 255; 0 makes an arbiter"))
 }
 
+/// A limit that is too small for a replica would stop the growth of the whole cell.
+pub(super) fn memory_limit(text: &str) -> Result<u64, String> {
+    Some(bytes(text)?)
+        .filter(|limit| *limit >= 128 << 20)
+        .ok_or_else(|| format!("{text:?} is too small for a replica; it must be at least 128MiB"))
+}
+
 /// Checks that `text` is a value of `kind`.
 pub fn check(kind: Kind, text: &str) -> Result<(), String> {
     plain(kind, text).map(drop)

@@ -7,9 +7,18 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use super::Cell;
+use crate::memory::Memory;
 use crate::upkeep::Outage;
 
 impl Cell {
+    /// Reports how many bytes of memory this process may use, and how many it uses. Call it about once a second. The cell
+    /// then refuses writes that would not fit into the memory of a voter.
+    pub fn report_memory(&self, limit: u64, resident: u64) -> Memory {
+        let mut memory = self.inner.replica.network.links.local.gossip.memory.lock();
+        let was_short = memory.is_some_and(|memory| memory.is_short);
+        *memory.insert(Memory::of(limit, resident, was_short))
+    }
+
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.
     pub fn ended(&self) -> Option<String> {
         let replica = &self.inner.replica;

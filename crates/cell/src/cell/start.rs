@@ -118,13 +118,19 @@ async fn open(
     let (config, disk) = (config.clone(), Arc::clone(&world.disk));
     let open_all = move || {
         let mut folder = DataFolder::open_by(Arc::clone(&disk), &config.data, owner, entrance)?;
-        let log = folder.open_log(config.tuning.log.clone())?;
         let snapshots = folder.open_snapshots().map_err(StartError::Snapshot)?;
         let (events, bytes) = (config.tuning.events_kept, config.tuning.events_kept_bytes);
         let bounds = Bounds { events, bytes, ..Bounds::default() };
-        let state_machine =
-            StateMachineAdapter::open(disk, snapshots.clone(), bounds, config.tuning.newest_version)
-                .map_err(StartError::Snapshot)?;
+        let load = || {
+            StateMachineAdapter::open(
+                Arc::clone(&disk),
+                snapshots.clone(),
+                bounds,
+                config.tuning.newest_version,
+            )
+        };
+        let (log, state_machine) = disk::both(&*disk, || folder.open_log(config.tuning.log.clone()), load);
+        let (log, state_machine) = (log?, state_machine.map_err(StartError::Snapshot)?);
         let found = parse_addresses(&folder.addresses());
         Ok(Opened { folder, log, snapshots, state_machine, found })
     };

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use super::Inner;
 use crate::caches::Relay;
 use crate::election::{follow_leadership, place_leader, stand_for_election};
-use crate::leader::{close_handles, end_lock_delays, expire_sessions};
+use crate::leader::{close_handles, end_lock_delays, expire_sessions, set_capacity};
 use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
 use crate::peer_service::{PeerService, serve};
 use crate::raft::Leadership;
@@ -61,6 +61,7 @@ impl Tasks {
         spawn_to_end("the peer port", serve(self.peer_service, listener, max_connections, stop()).boxed());
 
         spawn("session leases", expire_sessions(replica(), Arc::clone(&cell.leases)).boxed());
+        spawn("the capacity", set_capacity(replica()).boxed());
         spawn("lock-delays", end_lock_delays(replica()).boxed());
         spawn("revoked handles", close_handles(replica()).boxed());
         spawn(

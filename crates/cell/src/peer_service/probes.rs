@@ -39,6 +39,7 @@ impl PeerService {
         let majority_cost = cost.filter(|_| !self.disk_health.is_worse_than(their_sync));
         let is_fit = |link: &Link| link.carries_entries() && link.condition().fit_to_commit;
         let fit_voters = links.to_voters().into_iter().filter(|(_, link)| is_fit(link));
+        let memory = *gossip.memory.lock();
         let backups = *gossip.backups.lock();
         Ok(IntroduceReply {
             cell_id: *cell_id,
@@ -53,6 +54,8 @@ impl PeerService {
             fit_to_commit: may_stand && takes_entries && links.of_majority(Link::cost).is_some(),
             fit_voters: fit_voters.map(|(id, _)| id).collect(),
             streams_heartbeats: true,
+            capacity_bytes: memory.map(|memory| memory.capacity),
+            is_short_of_memory: memory.is_some_and(|memory| memory.is_short),
             makes_backups: Some(backups.is_some()),
             backups: backups.map(Into::into),
             leader_priority: Some(links.local.priority()).filter(|it| *it != DEFAULT_PRIORITY).map(u32::from),

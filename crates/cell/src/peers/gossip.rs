@@ -11,6 +11,7 @@ use tonic::metadata::MetadataValue;
 
 use crate::backup::BackupProgress;
 use crate::clock::WallClock;
+use crate::memory::Memory;
 
 /// Marks the refusal of a replica whose cell has the same name as the caller's.
 const NAMESAKE: &str = "bramah-namesake";
@@ -28,13 +29,21 @@ pub(crate) struct Gossip {
     clock: WallClock,
     /// `None` if this replica makes no backups.
     pub(crate) backups: Mutex<Option<BackupProgress>>,
+    /// `None` if this replica has no memory limit.
+    pub(crate) memory: Mutex<Option<Memory>>,
     namesake: Mutex<Option<(String, Instant)>>,
     lossy_leader: Mutex<Option<Instant>>,
 }
 
 impl Gossip {
     pub(crate) fn new(clock: WallClock) -> Self {
-        Self { clock, backups: Mutex::default(), namesake: Mutex::default(), lossy_leader: Mutex::default() }
+        Self {
+            clock,
+            backups: Mutex::default(),
+            memory: Mutex::default(),
+            namesake: Mutex::default(),
+            lossy_leader: Mutex::default(),
+        }
     }
 
     pub(super) fn hear_of_lossy_leader(&self) {

@@ -16,6 +16,7 @@ use super::connection::{Failure, Local, Probed, Target};
 use super::round_trips::RoundTrips;
 use super::stalls::Stalls;
 use crate::consensus::ReplicaId;
+use crate::memory::Memory;
 
 /// How long a call waits for a link that is down, in case it is about to come up.
 const CONNECT_WAIT: Duration = Duration::from_millis(500);
@@ -90,6 +91,8 @@ pub(crate) struct Condition {
     pub(crate) streams_heartbeats: bool,
     /// Whether it makes backups when it leads.
     pub(crate) makes_backups: Option<bool>,
+    /// `None` if it has no memory limit.
+    pub(crate) memory: Option<Memory>,
     /// It has many committed entries left to apply.
     pub(crate) applies_late: bool,
     leader_priority: Option<u8>,
@@ -383,6 +386,9 @@ impl Link {
             fit_voters: reply.fit_voters.as_slice().into(),
             streams_heartbeats: reply.streams_heartbeats,
             makes_backups: reply.makes_backups,
+            memory: reply
+                .capacity_bytes
+                .map(|capacity| Memory { capacity, is_short: reply.is_short_of_memory }),
             applies_late: reply.applies_late,
             leader_priority: reply.leader_priority.map(|priority| priority.try_into().unwrap_or(u8::MAX)),
         };

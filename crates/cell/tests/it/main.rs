@@ -14,6 +14,7 @@ mod health;
 mod histories;
 mod late_answers;
 mod links;
+mod large_states;
 mod membership;
 mod outages;
 mod paused;

@@ -197,13 +197,18 @@ impl Store {
 
     /// The revision up to which to compact in order to free this much. This may scan the whole history.
     pub fn revision_that_frees(&self, bytes: u64) -> i64 {
+        self.revision_that_frees_up_to(bytes, self.revision)
+    }
+
+    /// The same, but at most `newest`.
+    pub fn revision_that_frees_up_to(&self, bytes: u64, newest: i64) -> i64 {
         let mut freed = 0;
         let last = self.events_from(self.compacted, |_| true).find(|KeyEvent { version, previous }| {
             freed += previous.as_ref().map_or(0, |previous| previous.bytes());
             freed += if version.is_deletion() { version.bytes() } else { 0 };
-            freed >= bytes
+            freed >= bytes || version.revision >= newest
         });
-        last.map_or(self.revision, |event| (event.version.revision + 1).min(self.revision))
+        last.map_or(newest, |event| (event.version.revision + 1).min(newest))
     }
 
     /// All versions that the compaction has left, in the order of their revisions. This sorts all keys.

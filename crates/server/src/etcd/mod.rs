@@ -16,6 +16,7 @@ mod lease_pacing;
 mod write_delay;
 mod service;
 mod door;
+mod history;
 mod upkeep;
 mod translate;
 mod long_responses;

@@ -15,6 +15,8 @@ pub struct EtcdOptions {
     pub history_age: Duration,
     /// The oldest history is compacted when the total history exceeds this size.
     pub history_bytes: u64,
+    /// Whether the last five minutes of history are kept beyond `history_bytes`, as far as the quota allows.
+    pub keeps_recent_history: bool,
     /// How long an etcd Auth token stays valid after its last use.
     pub token_lifetime: Duration,
     /// How many leases a connection may grant or revoke per second while other clients are using the replica. It may
@@ -37,6 +39,7 @@ impl Default for EtcdOptions {
             progress_interval: Duration::from_secs(10 * 60),
             history_age: Duration::MAX,
             history_bytes: 512 << 20,
+            keeps_recent_history: false,
             token_lifetime: Duration::from_secs(24 * 60 * 60),
             lease_rate: 4_000,
             batch_prefix: None,

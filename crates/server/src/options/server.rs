@@ -51,6 +51,8 @@ pub struct ServerOptions {
     pub principal_rates: Vec<(String, u32)>,
     /// Reverse proxies whose `X-Forwarded-For` header is trusted to give the client address.
     pub trusted_proxies: Vec<IpAddr>,
+    /// How many bytes of memory the process may use. The cell refuses data that would not fit. `None` sets no limit.
+    pub memory_limit: Option<u64>,
     /// The number of front-end threads, which serve clients. `None` means one.
     pub client_threads: Option<NonZeroUsize>,
     /// How much this replica is preferred as the leader. 0 makes it an arbiter, which votes but never keeps the lead.

@@ -150,10 +150,13 @@ impl Replica {
         let (slot, number) = (Arc::clone(&self.slot), self.number);
         let priority = Arc::clone(&self.priority);
         async move {
+            // Ample, but different in each process, so that the capacity changes with the faults.
+            let memory_limit = (1 << 40) + (clock.now_ms() % 1_000) * 1_000;
             let world = World { disk: disk.begin(), transport, clock };
             match InPlace::start_with_backups(config, world, backups).await {
                 Ok(replica) => {
                     replica.cell().set_leader_priority(priority.load(Ordering::Relaxed));
+                    replica.cell().report_memory(memory_limit, 0);
                     serve(replica, &slot, number, watch).await;
                 }
                 Err(error) => slot.lock().ended = Some(error.to_string()),

@@ -2411,6 +2411,12 @@ pub struct IntroduceReply {
     /// For probes: it has many committed entries left to apply.
     #[prost(bool, tag = "23")]
     pub applies_late: bool,
+    /// The size of the largest state that fits into its memory, if it has a limit.
+    #[prost(uint64, optional, tag = "24")]
+    pub capacity_bytes: ::core::option::Option<u64>,
+    /// Its process is near its memory limit.
+    #[prost(bool, tag = "25")]
+    pub is_short_of_memory: bool,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::finding::Finding;
 use crate::command::status::bytes;
+use crate::memory_limit;
 use crate::settings::Settings;
 
 /// File descriptors for everything but clients: files, the other replicas, DNS.
@@ -43,9 +44,7 @@ pub(super) fn limits(process: Option<u32>) -> Limits {
     let folder = process.map_or_else(|| "/proc/self".to_owned(), |process| format!("/proc/{process}"));
     let read = |name: &str| read_to_string(format!("{folder}/{name}")).unwrap_or_default();
     let limits = read("limits");
-    let machine = read_to_string("/proc/meminfo").unwrap_or_default();
-    let memory =
-        [memory_total(&machine), soft_limit(&limits, "Max address space"), group_limit(&read("cgroup"))];
+    let memory = [memory_limit::of_process(&folder), soft_limit(&limits, "Max address space")];
     Limits {
         open_files: soft_limit(&limits, "Max open files"),
         memory_bytes: memory.into_iter().flatten().min(),
@@ -56,22 +55,6 @@ pub(super) fn limits(process: Option<u32>) -> Limits {
 fn soft_limit(limits: &str, name: &str) -> Option<u64> {
     let values = limits.lines().find_map(|line| line.strip_prefix(name))?;
     values.split_ascii_whitespace().next()?.parse().ok()
-}
-
-fn memory_total(meminfo: &str) -> Option<u64> {
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = total.split_ascii_whitespace().next()?.parse().ok()?;
-    Some(kibibytes.saturating_mul(1_024))
-}
-
-/// The smallest memory limit of the control groups that contain a process (version 2, cgroups(7)).
-fn group_limit(groups: &str) -> Option<u64> {
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let limits = Path::new(group).ancestors().filter_map(|group| {
-        let file = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
-        read_to_string(file).ok()?.trim().parse().ok()
-    });
-    limits.min()
 }
 
 impl Limits {
@@ -104,7 +87,7 @@ impl Limits {
                 "compare it with the size of the data",
             );
         };
-        // While a snapshot from another replica is installed, there are two states.
+        // A replica warns when its data takes half of its memory.
         let needed = snapshot_bytes.saturating_mul(2).saturating_add(MEMORY_WITHOUT_DATA);
         let found = format!("{} for the replica, and the data takes {}", bytes(limit), bytes(snapshot_bytes));
         let advice = format!("under full load the replica may need {}: allow it that much", bytes(needed));
@@ -141,8 +124,6 @@ mod tests {
                       Max address space         unlimited            unlimited            bytes     \n";
         assert_eq!(soft_limit(limits, "Max open files"), Some(1_024));
         assert_eq!(soft_limit(limits, "Max address space"), None);
-        assert_eq!(memory_total("MemTotal:       16 kB\nMemFree: 1 kB\n"), Some(16_384));
-        assert_eq!(group_limit("1:name=systemd:/x\n"), None);
     }
 
     #[test]

@@ -182,6 +182,21 @@ pub async fn run<R: Send + 'static>(
     tokio::spawn(slowly).await.map_err(io::Error::other)?
 }
 
+/// Does two blocking jobs, in parallel if the disk takes real time.
+pub(crate) fn both<A: Send, B>(
+    disk: &dyn Disk,
+    first: impl FnOnce() -> A + Send,
+    second: impl FnOnce() -> B,
+) -> (A, B) {
+    if !disk.blocks() {
+        return (first(), second());
+    }
+    std::thread::scope(|scope| {
+        let (first, second) = (scope.spawn(first), second());
+        (first.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), second)
+    })
+}
+
 /// Drops a value that takes long to free, without delaying the calling task.
 pub(crate) fn drop_in_background(disk: &dyn Disk, value: impl Send + 'static) {
     if disk.blocks() {

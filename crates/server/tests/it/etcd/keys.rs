@@ -168,13 +168,42 @@ async fn the_history_is_compacted_by_its_age() {
 
 #[tokio::test]
 async fn the_oldest_history_is_compacted_when_there_is_too_much() {
-    let (_replica, etcd) = alone_with(|options| options.history_bytes = 1 << 20).await;
+    let (replica, etcd) = alone_with(|options| options.history_bytes = 1 << 20).await;
     let mut newest = 0;
     for _ in 0..30 {
         newest = etcd.put("a", &"x".repeat(100 << 10)).await;
     }
     until(async || etcd.must(methods::STATUS, pb::Empty {}).await.db_size < 1_200 << 10).await;
     assert!(is_compacted(&etcd, 2).await && !is_compacted(&etcd, newest - 3).await);
+    until(async || etcd.put("a", &"x".repeat(10 << 10)).await > 0 && warns(&replica, "history").await).await;
+}
+
+async fn warns(replica: &Alone, about: &str) -> bool {
+    let status =
+        replica.client().await.status(bramah_wire::v1::StatusRequest::default()).await.expect("a status");
+    status.into_inner().warnings.iter().any(|warning| warning.about == about)
+}
+
+#[tokio::test]
+async fn a_replica_that_is_short_of_memory_warns_and_refuses_puts() {
+    let mut options = with_threads();
+    options.memory_limit = Some(1 << 20);
+    let replica = alone_with_options(options).await;
+    let etcd = Etcd::at(&replica.server.client_address().to_string()).await;
+    let no_space = Status::from(bramah_machine::keyspace::Error::NoSpace);
+    until(async || etcd.call(methods::PUT, put("a", &"x".repeat(100 << 10))).await == Err(no_space.clone()))
+        .await;
+    assert!(warns(&replica, "memory").await && !warns(&replica, "quota").await);
+}
+
+#[tokio::test]
+async fn a_replica_warns_before_the_quota_is_reached() {
+    let (replica, etcd) = alone_with(|_| {}).await;
+    let quota =
+        bramah_wire::v1::SetQuota { path: "/".to_owned(), bytes: Some(100_000), ..Default::default() };
+    replica.single("", bramah_wire::v1::operation::Operation::SetQuota(quota)).await;
+    etcd.put("a", &"x".repeat(75_000)).await;
+    until(async || warns(&replica, "quota").await).await;
 }
 
 #[tokio::test]

@@ -1,0 +1,49 @@
+//! Keeps the capacity in the state at what the smallest voter can hold.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_machine::{HISTORY_VERSION, Request, State};
+use tokio::time::{Instant, sleep};
+
+use crate::memory::Memory;
+use crate::replica::Replica;
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// Runs for as long as it is polled.
+pub(crate) async fn set_capacity(replica: Arc<Replica>) {
+    let mut leadership = replica.leadership.clone();
+    while leadership.wait_for(|now| now.here).await.is_ok() {
+        let voters = memory_of_voters(&replica);
+        let change = replica.machine.read(|state| {
+            Some(wanted(&voters, state))
+                .filter(|wanted| *wanted != state.capacity() && state.version() >= HISTORY_VERSION)
+        });
+        if let Some(capacity) = change
+            && let Err(error) =
+                replica.propose_detached(&Request::set_capacity(capacity), Instant::now() + TICK)
+        {
+            tracing::error!(%error, "cannot encode the capacity");
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// A voter that is down still limits the capacity, because it has to catch up later.
+fn memory_of_voters(replica: &Replica) -> Vec<Memory> {
+    let links = &replica.network.links;
+    let own = *links.local.gossip.memory.lock();
+    let others = links.to_voters().into_iter().filter_map(|(_, link)| {
+        link.condition().memory.map(|memory| Memory { is_short: memory.is_short && link.is_up(), ..memory })
+    });
+    others.chain(own).collect()
+}
+
+/// While a voter is short of memory, the capacity stays at the size that the state had then. Writes can still reuse
+/// the room that deletions and compactions free.
+fn wanted(voters: &[Memory], state: &State) -> Option<u64> {
+    let smallest = voters.iter().map(|memory| memory.capacity).min()?;
+    let frozen = state.capacity().filter(|capacity| *capacity < smallest).unwrap_or(state.memory_bytes());
+    Some(if voters.iter().any(|memory| memory.is_short) { frozen.min(smallest) } else { smallest })
+}

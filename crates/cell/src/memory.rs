@@ -1,0 +1,28 @@
+//! What a replica tells the others about its memory.
+
+/// The memory that a replica needs besides its data, unless that is more than half of its limit.
+const RESERVE_BYTES: u64 = 256 << 20;
+/// The share of the rest that the data may take. The remainder is for the allocator and for snapshots.
+const DATA_PERCENT: u64 = 70;
+/// A replica becomes short of memory at the first share of its limit, and stays so down to the second.
+const SHORT_PERCENT: (u64, u64) = (90, 85);
+
+/// The memory of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Memory {
+    /// The size of the largest state that it can hold.
+    pub capacity: u64,
+    /// Whether the process is near its limit, whatever the size of the state.
+    pub is_short: bool,
+}
+
+impl Memory {
+    pub(crate) fn of(limit: u64, resident: u64, was_short: bool) -> Memory {
+        let percent = if was_short { SHORT_PERCENT.1 } else { SHORT_PERCENT.0 };
+        Memory {
+            capacity: (limit - RESERVE_BYTES.min(limit / 2)) / 100 * DATA_PERCENT,
+            is_short: resident > limit / 100 * percent,
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! States that are large, or too large for a member's memory.
+
+use std::time::Duration;
+
+use bramah_cell::{Cell, LogOptions, Tuning};
+use bramah_machine::{Command, Identity, MAX_CONTENTS_BYTES, Outcome, Refusal, Request, SetContents, State};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::trio::{LIMIT, Trio, path, patient};
+
+async fn write(cell: &Cell, file: usize, bytes: usize) -> Outcome {
+    let (path, contents) = (path(&format!("/file-{file}")), vec![1; bytes].into());
+    let command = Command::SetContents(SetContents { path, contents, if_generation: None, parents: false });
+    let request = Request { identity: Identity::Key(format!("{file} {bytes}").into_bytes()), command };
+    cell.propose(&request, Instant::now() + LIMIT).await.expect("a majority runs")
+}
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let waiting = async {
+        while !is_so() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(LIMIT * 4, waiting).await.expect(what);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_memory_of_a_follower_limits_the_growth_of_the_cell() {
+    let mut trio = Trio::start(patient(Tuning::default())).await;
+    let (cell, small) = (trio.cell(trio.leader_id().await).clone(), trio.follower_id().await);
+    let capacity = || cell.read(State::capacity);
+    cell.report_memory(1 << 30, 0);
+    trio.cell(small).report_memory(100_000, 0);
+    until("the smallest voter counts", || capacity() == Some(35_000)).await;
+    write(&cell, 1, 20_000).await.expect("it fits");
+    assert!(matches!(write(&cell, 2, 20_000).await, Err(Refusal::QuotaExceeded { allowed: 35_000, .. })));
+
+    let short =
+        [88_000, 91_000, 88_000].map(|resident| trio.cell(small).report_memory(100_000, resident).is_short);
+    assert_eq!(short, [false, true, true]);
+    until("growth stops", || capacity() < Some(35_000)).await;
+    write(&cell, 2, 1).await.expect_err("the follower is short of memory");
+    write(&cell, 1, 0).await.expect("a file may shrink");
+    write(&cell, 2, 10_000).await.expect("freed room is reused");
+
+    trio.kill(small).await;
+    until("a dead voter is not short of memory", || capacity() == Some(35_000)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_missed_less_than_a_large_snapshot_catches_up_from_the_log() {
+    let log = LogOptions { segment_bytes: 16 << 20, ..LogOptions::default() };
+    let tuning = Tuning { snapshot_log_bytes: 66 << 20, log_keep_bytes: 1 << 20, log, ..Tuning::default() };
+    let mut trio = Trio::start(patient(tuning)).await;
+    let (cell, away) = (trio.cell(trio.leader_id().await).clone(), trio.follower_id().await);
+    trio.kill(away).await;
+    for file in 0..270 {
+        write(&cell, file, MAX_CONTENTS_BYTES).await.expect("there is no limit");
+    }
+    until("a snapshot is written", || cell.counts().snapshots > 0).await;
+    // A purge would follow within half a second.
+    sleep(Duration::from_secs(1)).await;
+    let without_snapshots =
+        |config: &mut bramah_cell::CellConfig| config.tuning.snapshot_log_bytes = u64::MAX;
+    trio.start_replica_with(away, without_snapshots).await.expect("it starts");
+    until("it catches up", || trio.cell(away).read(State::node_count) == 271).await;
+    assert_eq!(trio.cell(away).counts().snapshots, 0);
+}

@@ -1,0 +1,191 @@
+//! Decides how much of the keyspace's history is kept.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bramah_machine::State;
+use bramah_machine::keyspace::Store;
+use tokio::time::Instant;
+
+use crate::options::EtcdOptions;
+use crate::room::{is_nearly_full, mebibytes};
+
+/// Kubernetes reads and compacts at revisions that are five minutes old.
+const RECENT: Duration = Duration::from_secs(330);
+
+/// The history is compacted by age this many times while it gets that old.
+const STEPS_PER_AGE: u32 = 60;
+
+/// The ages of revisions. Every replica notes them, so that a new leader knows them.
+pub(super) struct Retention {
+    by_age: Ages,
+    recent: Ages,
+    bytes: u64,
+    keeps_recent: bool,
+}
+
+/// A compaction by size, whose revision takes long to find.
+pub(super) struct Excess {
+    /// What has to be freed, however recent it is.
+    required: u64,
+    /// What should be freed, up to the revision `old`.
+    wanted: u64,
+    old: i64,
+}
+
+impl Retention {
+    pub(super) fn new(options: &EtcdOptions) -> Retention {
+        Retention {
+            by_age: Ages::new(options.history_age),
+            recent: Ages::new(RECENT),
+            bytes: options.history_bytes,
+            keeps_recent: options.keeps_recent_history,
+        }
+    }
+
+    pub(super) fn note(&mut self, state: &State, now: Instant) {
+        self.by_age.note(state, now);
+        self.recent.note(state, now);
+    }
+
+    /// The history before this revision is older than its limit.
+    pub(super) fn too_old(&self) -> i64 {
+        self.by_age.old
+    }
+
+    /// The history never takes the room that the next writes need.
+    fn hard_limit(&self, state: &State) -> u64 {
+        let keyspace = state.keyspace();
+        let room = state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes());
+        if self.keeps_recent { room / 2 } else { self.bytes.min(room / 2) }
+    }
+
+    pub(super) fn excess(&self, state: &State) -> Option<Excess> {
+        let (store, old) = (state.keyspace().store(), self.recent.old);
+        let over = |limit: u64| {
+            if store.history_bytes() > limit { store.history_bytes() - limit / 4 * 3 } else { 0 }
+        };
+        let wanted = if old > store.compacted().max(1) { over(self.bytes) } else { 0 };
+        let required = over(self.hard_limit(state));
+        (required + wanted > 0 && store.compacted() < store.revision()).then_some(Excess {
+            required,
+            wanted,
+            old,
+        })
+    }
+
+    /// Warns if the recent writes nearly fill the history.
+    pub(super) fn warning(&self, state: &State) -> Option<String> {
+        let (store, limit) = (state.keyspace().store(), self.hard_limit(state));
+        let kept = (store.revision() - store.compacted().max(1)).max(1);
+        let recent = (store.revision() - self.recent.seen.front()?.1).min(kept);
+        let bytes = (store.history_bytes() as f64 * recent as f64 / kept as f64) as u64;
+        is_nearly_full(bytes, limit).then(|| {
+            let advice = if limit == self.bytes { "raise or remove `etcd.history_bytes`" } else { "add memory, or raise the quota of /" };
+            format!(
+                "the keyspace's history of the last five minutes is near or above its limit of {}. Beyond it, watches and \
+                 paged lists fail as compacted, and Kubernetes lists again and again: {advice}",
+                mebibytes(limit)
+            )
+        })
+    }
+}
+
+impl Excess {
+    /// The revision up to which to compact.
+    pub(super) fn revision(&self, store: &Store) -> i64 {
+        let frees =
+            |bytes, newest| if bytes > 0 { store.revision_that_frees_up_to(bytes, newest) } else { 0 };
+        frees(self.required, store.revision()).max(frees(self.wanted, self.old))
+    }
+}
+
+/// Which revision the keyspace had when.
+struct Ages {
+    age: Duration,
+    seen: VecDeque<(Instant, i64)>,
+    /// The newest revision that is older than `age`; 0 if none is known to be.
+    old: i64,
+}
+
+impl Ages {
+    fn new(age: Duration) -> Ages {
+        Ages { age, seen: VecDeque::new(), old: 0 }
+    }
+
+    fn note(&mut self, state: &State, now: Instant) {
+        let keyspace = state.keyspace();
+        if !keyspace.is_importing()
+            && self.seen.back().is_none_or(|(last, _)| now - *last >= self.age / STEPS_PER_AGE)
+        {
+            self.seen.push_back((now, keyspace.store().revision()));
+        }
+        let is_old = |(seen, _): &&(Instant, i64)| now - *seen >= self.age;
+        while self.seen.get(1).filter(is_old).is_some() {
+            self.seen.pop_front();
+        }
+        self.old = self.seen.front().filter(is_old).map_or(0, |(_, revision)| *revision);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bramah_machine::keyspace::{Call, Operation, Origin, Put, Step};
+    use bramah_machine::{Command, Identity, Moment, NEWEST_VERSION, RaiseVersion, Request};
+
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// Puts 1,000 bytes 100 times at this interval. Returns how many revisions are to be kept, and the warning.
+    fn kept(
+        interval: Duration,
+        capacity: u64,
+        change: impl FnOnce(&mut EtcdOptions),
+    ) -> (i64, Option<String>) {
+        let mut options = EtcdOptions::default();
+        change(&mut options);
+        let (mut state, mut retention, began) = (State::new(), Retention::new(&options), Instant::now());
+        let apply = |state: &mut State, request| {
+            state.apply(request, Moment { time_ms: 0, term: 1 }, &mut Vec::new()).unwrap()
+        };
+        let request = |command| Request { identity: Identity::Anonymous, command };
+        apply(&mut state, request(Command::RaiseVersion(RaiseVersion { to: NEWEST_VERSION })));
+        for number in 1..=100 {
+            let put = Put {
+                key: "k".into(),
+                value: Some(vec![0; 807].into()),
+                lease: Some(0),
+                returns_previous: false,
+            };
+            let origin = Origin { sender: 1, number: number.into(), settled: 0 };
+            let call = Call { origin, token: None, operation: Operation::Step(Step::Put(put)) };
+            apply(&mut state, request(Command::Keyspace(Box::new(call))));
+            retention.note(&state, began + number * interval);
+        }
+        apply(&mut state, Request::set_capacity(Some(capacity)));
+        let store = state.keyspace().store();
+        let by_size = retention.excess(&state).map_or(1, |excess| excess.revision(store));
+        (store.revision() - by_size.max(retention.too_old()), retention.warning(&state))
+    }
+
+    /// As in etcd, a watch of quiet keys can therefore resume after any time.
+    #[test]
+    fn by_default_no_history_is_too_old_after_a_week() {
+        assert_eq!(kept(120 * MINUTE, 1 << 30, |_| {}), (100, None));
+        assert_eq!(kept(120 * MINUTE, 1 << 30, |options| options.history_age = 24 * 60 * MINUTE), (12, None));
+    }
+
+    #[test]
+    fn recent_history_is_kept_beyond_the_size_while_there_is_room() {
+        let soft = |options: &mut EtcdOptions| {
+            (options.history_bytes, options.keeps_recent_history) = (20_000, true)
+        };
+        assert_eq!(kept(MINUTE, 1 << 30, soft), (14, None));
+        assert_eq!(kept(MINUTE / 6, 1 << 30, soft), (33, None));
+        let (revisions, warning) = kept(MINUTE / 6, 81_000, soft);
+        assert!(revisions == 29 && warning.unwrap().contains("add memory"), "{revisions}");
+        let (revisions, warning) = kept(MINUTE / 6, 1 << 30, |options| options.history_bytes = 20_000);
+        assert!(revisions == 14 && warning.unwrap().contains("etcd.history_bytes"), "{revisions}");
+    }
+}

@@ -1,0 +1,99 @@
+//! Reports the replica's memory to the cell, and warns before memory, quota or history run out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::{Cell, Memory};
+use bramah_machine::{Path, State};
+use bramah_wire::v1::Warning;
+use parking_lot::Mutex;
+
+use crate::process;
+
+/// The topics of the warnings.
+pub(crate) const MEMORY: &str = "memory";
+pub(crate) const QUOTA: &str = "quota";
+pub(crate) const HISTORY: &str = "history";
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// The current warnings by topic. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Room {
+    pub(crate) memory_limit: Option<u64>,
+    warnings: Arc<Mutex<BTreeMap<&'static str, String>>>,
+}
+
+impl Room {
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
+        self.warnings
+            .lock()
+            .iter()
+            .map(|(about, text)| Warning { about: (*about).to_owned(), text: text.clone() })
+            .collect()
+    }
+
+    /// Sets or ends a warning. The log gets its beginning and its end.
+    pub(crate) fn note(&self, about: &'static str, warning: Option<String>) {
+        let mut warnings = self.warnings.lock();
+        match (warnings.remove(about), &warning) {
+            (None, Some(text)) => tracing::warn!(about, "{text}"),
+            (Some(_), None) => tracing::info!(about, "there is enough room again"),
+            _ => {}
+        }
+        warnings.extend(warning.map(|text| (about, text)));
+    }
+
+    /// Runs for as long as it is polled.
+    pub(crate) async fn watch(self, cell: Cell) {
+        loop {
+            if let Some(limit) = self.memory_limit {
+                let resident = process::resident_bytes();
+                let memory = cell.report_memory(limit, resident);
+                self.note(MEMORY, cell.read(|state| about_memory(state, memory, limit, resident)));
+            }
+            self.note(QUOTA, cell.read(about_quota));
+            tokio::time::sleep(TICK).await;
+        }
+    }
+}
+
+/// Whether it is time to warn.
+pub(crate) fn is_nearly_full(used: u64, limit: u64) -> bool {
+    used as f64 > 0.7 * limit as f64
+}
+
+pub(crate) fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+/// The history does not count here, because it is compacted to make room.
+fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Option<String> {
+    const ADVICE: &str = "delete data, or restart this replica with more memory";
+    let data = state.memory_bytes() - state.keyspace().store().history_bytes();
+    if memory.is_short {
+        let [resident, limit] = [resident, limit].map(mebibytes);
+        return Some(format!(
+            "the process uses {resident} of its memory limit of {limit}, so the data may not grow: {ADVICE}"
+        ));
+    }
+    is_nearly_full(data, memory.capacity).then(|| {
+        let [data, capacity, limit] = [data, memory.capacity, limit].map(mebibytes);
+        format!("the data takes {data}, and may not grow beyond {capacity} with a memory limit of {limit}: {ADVICE}")
+    })
+}
+
+fn about_quota(state: &State) -> Option<String> {
+    let (root, keyspace) = (Path::root(), state.keyspace());
+    let (used, quota) = match state.quota(&root).ok()?.bytes {
+        Some(quota) => (state.usage(&root).ok()?.bytes, quota),
+        None if state.capacity().is_none() => (keyspace.bytes(), state.keyspace_quota()),
+        None => return None,
+    };
+    let data = used - keyspace.store().history_bytes();
+    is_nearly_full(data, quota).then(|| {
+        let [data, quota] = [data, quota].map(mebibytes);
+        format!("the data takes {data} of its quota of {quota}: delete data, or raise the quota with `bramah quota set / --bytes`")
+    })
+}
