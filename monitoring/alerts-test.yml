@@ -66,6 +66,8 @@ tests:
         values: '1+0x60'
       - series: 'bramah_mounts{job="bramah", instance="a", state="closed"}'
         values: '1+0x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="history"}'
+        values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="panic"}'
         values: '1+0x60'
       - series: 'bramah_backup_interval_seconds{job="bramah", instance="a"}'
@@ -115,6 +117,8 @@ tests:
           - labels: '{alertname="BramahMirrorBehind"}'
             value: 1
           - labels: '{alertname="BramahMirrorStopped"}'
+            value: 1
+          - labels: '{alertname="BramahRoomRunsOut"}'
             value: 1
           - labels: '{alertname="BramahTwoCells"}'
             value: 1

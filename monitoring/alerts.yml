@@ -93,6 +93,15 @@ groups:
           summary: "The keyspace at {{ $labels.instance }} has more than 80 % of its quota"
           runbook: docs/monitoring.md#bramahkeyspacenearlyfull
 
+      - alert: BramahRoomRunsOut
+        expr: bramah_warnings{about=~"memory|quota|history"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is running out of {{ $labels.about }}"
+          runbook: docs/monitoring.md#bramahroomrunsout
+
       - alert: BramahRequestsFail
         # KeepAlives also succeed if the disk is full, and in a quiet cell they are nearly all requests.
         expr: >-
