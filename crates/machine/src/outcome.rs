@@ -373,8 +373,9 @@ pub enum Refusal {
     },
     /// A quota does not allow the change (guarantee N-10).
     #[error(
-        "{path} would take {directory} {}; delete something in that directory, or raise the quota",
-        past_quota(*would_be, *allowed, *what)
+        "{path} would take {directory} {}; delete something in that directory, or raise the quota{}",
+        past_quota(*would_be, *allowed, *what),
+        if directory.is_root() && *what == QuotaKind::Bytes { ". The memory of the replicas also limits /: see `bramah status`" } else { "" }
     )]
     QuotaExceeded {
         /// The node to write.

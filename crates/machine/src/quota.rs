@@ -6,8 +6,11 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Kind, Node};
 use crate::{Invalid, MAX_QUOTAS, Path, QuotaKind, Refusal};
 
-/// About how much memory a node takes besides its contents.
+/// About how much memory a node takes besides its path and its contents.
 const NODE_BYTES: u64 = 320;
+
+/// The memory for a key besides its versions: its place in the index, and a reserve for deleting all keys at once.
+const KEY_BYTES: u64 = 448;
 
 /// Limits for a directory with everything below it. Those of the root apply to the cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +43,7 @@ impl Usage {
         Usage { nodes: 1, bytes }
     }
 
-    pub(crate) fn memory_bytes(self) -> u64 {
+    fn memory_bytes(self) -> u64 {
         self.bytes + self.nodes * NODE_BYTES
     }
 
@@ -61,6 +64,9 @@ pub(crate) struct Quotas {
     pub(crate) cell: Usage,
     /// The size of the keyspace, which counts towards the quota of the root.
     pub(crate) keyspace_bytes: u64,
+    pub(crate) keyspace_keys: u64,
+    /// The length of all paths.
+    path_bytes: u64,
     /// Maximum of [`Quotas::memory_bytes`].
     pub(crate) capacity: Option<u64>,
 }
@@ -83,7 +89,14 @@ impl Quotas {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.of_root().memory_bytes()
+        self.of_root().memory_bytes() + self.path_bytes + self.keyspace_keys * KEY_BYTES
+    }
+
+    /// How much of the capacity the keyspace may use. The last hundredth is for the tree, so that locks and
+    /// registrations still work when the keyspace is full.
+    pub(crate) fn capacity_for_keyspace(&self) -> Option<u64> {
+        let others = self.memory_bytes() - self.keyspace_bytes;
+        self.capacity.map(|bytes| (bytes - bytes / 100).saturating_sub(others))
     }
 
     /// Refuses another quota if there are too many.
@@ -158,6 +171,8 @@ impl Quotas {
     pub(crate) fn count(&mut self, path: &Path, before: Usage, after: Usage) {
         if !path.is_root() {
             self.cell = self.cell.plus(after).minus(before);
+            let length = path.as_str().len() as u64;
+            self.path_bytes = (self.path_bytes + after.nodes * length).saturating_sub(before.nodes * length);
         }
         if self.table.is_empty() {
             return;

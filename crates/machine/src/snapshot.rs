@@ -340,6 +340,7 @@ impl State {
             Keyspace::default()
         };
         tree.quotas.keyspace_bytes = keyspace.bytes();
+        tree.quotas.keyspace_keys = keyspace.store().key_count();
         let declarations = match rules.version {
             CACHING_VERSION.. => declarations::read(&mut records)?,
             _ => Declarations::default(),

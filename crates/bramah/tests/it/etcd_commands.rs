@@ -72,7 +72,7 @@ fn keys_of_any_bytes_are_listed_and_read() {
         json!(["revision", "compacted", "keys", "leases"].map(|name| &status[name])),
         json!([6, 3, 3, 1])
     );
-    assert!(stdout(&cell.run(&["etcd", "status"])).contains("1.4 MiB of 2.0 GiB"));
+    assert!(stdout(&cell.run(&["etcd", "status"])).contains("1.4 MiB of "));
     assert!(stdout(&cell.run(&["status"])).contains("\netcd keyspace: 3 keys, 1 lease, revision 6;"));
 }
 
@@ -168,10 +168,10 @@ fn an_import_names_the_limits_that_the_cell_lacks() {
     let limits = ["--etcd-max-txn-ops", "1000", "--etcd-max-request-bytes", "4MiB"];
     let source = ProcessCell::spawn(tempfile::tempdir().expect("a folder"), 1, 1, &limits);
     let from = source.layout.addresses();
-    crate::support::until_success(|| {
-        crate::support::run(&["--addresses", &from, "quota", "set", "/", "--bytes", "8GiB"])
-    });
-    let losses = new_cell().json(&["etcd", "import", "--from", &from])["losses"].to_string();
+    crate::support::until_success(|| crate::support::run(&["--addresses", &from, "etcd", "status"]));
+    let cell = new_cell();
+    cell.json(&["quota", "set", "/", "--bytes", "8MiB"]);
+    let losses = cell.json(&["etcd", "import", "--from", &from])["losses"].to_string();
     for advice in ["quota set / --bytes", "`etcd.max_request_bytes` to 4194304", "`etcd.max_txn_ops` to 1000"]
     {
         assert!(losses.contains(advice), "{losses}");

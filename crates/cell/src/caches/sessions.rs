@@ -163,7 +163,8 @@ impl CachingSessions {
         let inherits = state.has_cached_subtrees() && !planted::is(Bug::CachesForgotten);
         Self {
             epochs: BTreeMap::new(),
-            inherited: inherits.then(|| Inherited::new(state.clone(), lease_end(now, MAX_CACHE_LEASE_MS))),
+            inherited: inherits
+                .then(|| Inherited::new(state.without_keyspace(), lease_end(now, MAX_CACHE_LEASE_MS))),
             inbox: VecDeque::new(),
             writes: BTreeMap::new(),
             runnable: VecDeque::new(),

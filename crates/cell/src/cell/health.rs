@@ -14,6 +14,8 @@ impl Cell {
     /// Reports how many bytes of memory this process may use, and how many it uses. Call it about once a second. The cell
     /// then refuses writes that would not fit into the memory of a voter.
     pub fn report_memory(&self, limit: u64, resident: u64) -> Memory {
+        // A replica that installs a snapshot gains nothing if the others refuse writes meanwhile.
+        let resident = if self.stall().is_some() { 0 } else { resident };
         let mut memory = self.inner.replica.network.links.local.gossip.memory.lock();
         let was_short = memory.is_some_and(|memory| memory.is_short);
         *memory.insert(Memory::of(limit, resident, was_short))

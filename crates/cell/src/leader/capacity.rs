@@ -11,6 +11,9 @@ use crate::replica::Replica;
 
 const TICK: Duration = Duration::from_millis(500);
 
+/// The growth that remains possible while a voter is short of memory. Even overwriting a key needs some room.
+const MARGIN_PERCENT: u64 = 3;
+
 /// Runs for as long as it is polled.
 pub(crate) async fn set_capacity(replica: Arc<Replica>) {
     let mut leadership = replica.leadership.clone();
@@ -40,10 +43,13 @@ fn memory_of_voters(replica: &Replica) -> Vec<Memory> {
     others.chain(own).collect()
 }
 
-/// While a voter is short of memory, the capacity stays at the size that the state had then. Writes can still reuse
-/// the room that deletions and compactions free.
+/// While a voter is short of memory, the capacity stays just above the size that the state had then. Writes can still
+/// reuse the room that deletions and compactions free.
 fn wanted(voters: &[Memory], state: &State) -> Option<u64> {
     let smallest = voters.iter().map(|memory| memory.capacity).min()?;
-    let frozen = state.capacity().filter(|capacity| *capacity < smallest).unwrap_or(state.memory_bytes());
+    let frozen = state
+        .capacity()
+        .filter(|capacity| *capacity < smallest)
+        .unwrap_or(state.memory_bytes() + smallest / 100 * MARGIN_PERCENT);
     Some(if voters.iter().any(|memory| memory.is_short) { frozen.min(smallest) } else { smallest })
 }

@@ -439,7 +439,7 @@ impl Reconfiguration {
             |now: &RaftMetrics<TypeConfig>| now.replication.is_none() || has_caught_up(now, id, added);
         let close = wait.metrics(is_settled, "a replica is catching up");
         match timeout_at(deadline, close).await {
-            Ok(Ok(seen)) if seen.replication.is_some() => Ok(()),
+            Ok(Ok(seen)) if seen.replication.is_some() => self.check_memory(id),
             Ok(_) => Err(ChangeError::NotLeader),
             Err(_) => {
                 let now = self.raft.metrics().borrow_watched().clone();
@@ -447,6 +447,20 @@ impl Reconfiguration {
                 Err(ChangeError::NotCaughtUp { id, behind })
             }
         }
+    }
+
+    /// A voter that is too small for the data would stop all growth, and have the history compacted.
+    fn check_memory(&self, id: ReplicaId) -> Result<(), ChangeError> {
+        let memory = self.leader_transfer.network.links.to(id).ok().and_then(|link| link.condition().memory);
+        let needed =
+            self.machine.read(|state| state.memory_bytes().min(state.capacity().unwrap_or(u64::MAX)));
+        let Some(memory) = memory.filter(|memory| memory.capacity < needed) else { return Ok(()) };
+        let why = format!(
+            "replica {id} has memory for {} MiB of data, but the cell has {} MiB: restart it with more memory",
+            memory.capacity >> 20,
+            needed.div_ceil(1 << 20)
+        );
+        Err(ChangeError::Refused { why })
     }
 
     /// Hands leadership over to the most suitable of these members, which is then asked to go on with the

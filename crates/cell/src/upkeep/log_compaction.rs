@@ -1,9 +1,11 @@
 //! Limits the size of the log: writes a snapshot after a certain number of bytes, then deletes the entries
-//! that it covers (guarantee G-5). Also writes a new snapshot if the newest one was found to be damaged.
+//! that it covers (guarantee G-5). Also writes a new snapshot if the newest one was found to be damaged, or
+//! if most of the data was deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::State;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
 
@@ -46,12 +48,23 @@ impl Budget {
     }
 }
 
+/// The largest size of the state since its last snapshot. A restart would need that much memory again.
+struct Peak(u64);
+
+impl Peak {
+    fn is_far_above(&mut self, state: &State) -> bool {
+        self.0 = self.0.max(state.memory_bytes());
+        self.0 >= 3 * state.memory_bytes() + LARGE_SNAPSHOT_BYTES
+            && !state.keyspace().store().needs_sweeping()
+    }
+}
+
 /// Runs for as long as it is polled.
 pub(crate) async fn compact_log(replica: Arc<Replica>) {
     // Not at once, because the replica does not know yet whether it has an archive.
     let mut tick = tokio::time::interval_at(tokio::time::Instant::now() + TICK, TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut asked_at = None;
+    let (mut asked_at, mut peak) = (None, Peak(replica.machine.snapshot_bytes()));
     loop {
         tick.tick().await;
         let (purged, snapshot, applied) = {
@@ -64,11 +77,12 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
         let pending = asked_at.is_some_and(|asked| snapshot < asked);
         let Budget { limit, keep } =
             Budget::of(&replica.config.tuning, replica.id(), replica.machine.snapshot_bytes());
-        let is_due = applied > snapshot && replica.log.bytes_since(snapshot) >= limit;
+        let has_shrunk = replica.machine.read(|state| peak.is_far_above(state));
+        let is_due = applied > snapshot && (has_shrunk || replica.log.bytes_since(snapshot) >= limit);
         // If a snapshot is being written, openraft finishes that first.
         if !pending && (is_due || replica.network.snapshots.damage().is_some()) {
             tracing::info!(applied, log_bytes = replica.log.bytes_on_disk(), "writing a snapshot");
-            asked_at = Some(applied);
+            (asked_at, peak) = (Some(applied), Peak(replica.machine.read(State::memory_bytes)));
             if replica.raft.trigger().snapshot().await.is_err() {
                 return;
             }

@@ -148,7 +148,7 @@ pub(crate) async fn compare_states(replica: Arc<Replica>, digests: Arc<StateDige
         if replica.leads() && compared != Some(index) {
             let answers = collect(&replica, &digests, index, version).await;
             let all_agree = report_differences(&replica, &digests, index, &answers).await;
-            if version == DIGEST_VERSION && !answers.is_empty() {
+            if version == DIGEST_VERSION && answers.len() >= members(&replica).len().min(2) {
                 allowance.bytes = 0;
                 compared = all_agree.then_some(index);
             }

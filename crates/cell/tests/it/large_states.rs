@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use bramah_cell::{Cell, LogOptions, Tuning};
+use bramah_cell::{Cell, Change, LogOptions, Tuning};
 use bramah_machine::{Command, Identity, MAX_CONTENTS_BYTES, Outcome, Refusal, Request, SetContents, State};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::membership::change;
 use crate::trio::{LIMIT, Trio, path, patient};
 
 async fn write(cell: &Cell, file: usize, bytes: usize) -> Outcome {
@@ -39,9 +40,16 @@ async fn the_memory_of_a_follower_limits_the_growth_of_the_cell() {
         [88_000, 91_000, 88_000].map(|resident| trio.cell(small).report_memory(100_000, resident).is_short);
     assert_eq!(short, [false, true, true]);
     until("growth stops", || capacity() < Some(35_000)).await;
-    write(&cell, 2, 1).await.expect_err("the follower is short of memory");
+    write(&cell, 3, 1).await.expect("there is a small margin");
+    write(&cell, 2, 1_000).await.expect_err("the follower is short of memory");
     write(&cell, 1, 0).await.expect("a file may shrink");
     write(&cell, 2, 10_000).await.expect("freed room is reused");
+
+    trio.start_replica(4).await.expect("it finds its cell");
+    trio.cell(4).report_memory(10_000, 0);
+    change(&cell, Change::Add { id: 4, member: trio.member(4) }).await.expect("a learner may be small");
+    let promotion = cell.change_members(Change::Promote { ids: [4].into() }, Instant::now() + LIMIT).await;
+    assert!(promotion.expect_err("the data does not fit").to_string().contains("more memory"));
 
     trio.kill(small).await;
     until("a dead voter is not short of memory", || capacity() == Some(35_000)).await;
@@ -65,4 +73,9 @@ async fn a_member_that_missed_less_than_a_large_snapshot_catches_up_from_the_log
     trio.start_replica_with(away, without_snapshots).await.expect("it starts");
     until("it catches up", || trio.cell(away).read(State::node_count) == 271).await;
     assert_eq!(trio.cell(away).counts().snapshots, 0);
+
+    for file in 0..270 {
+        write(&cell, file, 0).await.expect("a file may shrink");
+    }
+    until("a snapshot frees the disk", || cell.counts().snapshots > 1).await;
 }

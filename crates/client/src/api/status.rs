@@ -135,7 +135,8 @@ pub struct KeyspaceStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Warning {
-    /// `plain_text`, `certificate`, `backup`, `audit_log`, `other_cell` or `panic`; later versions may add others.
+    /// `plain_text`, `certificate`, `backup`, `audit_log`, `other_cell`, `memory`, `quota`, `history`, `mirror` or
+    /// `panic`; later versions may add others.
     pub about: String,
     /// The human-readable message.
     pub text: String,

@@ -12,6 +12,7 @@ use super::store::Store;
 use super::txn::{Applied, Context, Reply, Step, Txn};
 use super::version::{KeyEvent, Version};
 use super::{Alarm, Import, Keyspace};
+use crate::HISTORY_VERSION;
 use crate::acl::Principal;
 use crate::mirror_table::Mirrors;
 use crate::planted::{self, Bug};
@@ -85,7 +86,8 @@ pub enum Operation {
     Upkeep {
         /// Also revoke some of the expired leases.
         ends_leases: bool,
-        /// First compact up to this revision, unless that was done.
+        /// First compact up to this revision, unless that was done. From [`HISTORY_VERSION`] on it may be the next
+        /// revision, which is then created without changes. Nothing else frees what the newest revision has deleted.
         compacts_to: Option<i64>,
     },
 }
@@ -122,6 +124,7 @@ pub(crate) struct Surroundings<'a> {
     /// The token that proves the principal was revoked.
     pub(crate) is_revoked: bool,
     pub(crate) acls_allow: bool,
+    pub(crate) version: u32,
     pub(crate) mirrors: &'a Mirrors,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
@@ -157,6 +160,13 @@ impl Keyspace {
         let permitted = self.permit(&operation, token.as_ref(), &around);
         if permitted.is_ok() && matches!(operation, Operation::Import(_, ImportStep::Begin)) {
             self.rewind_if_unused(around.first_revision);
+        }
+        if let Operation::Upkeep { compacts_to: Some(next), .. } = operation
+            && next == self.store.revision + 1
+            && around.version >= HISTORY_VERSION
+            && !self.is_importing()
+        {
+            self.store.revision = next;
         }
         let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
         *around.work_left = context.work_left;
@@ -344,7 +354,7 @@ impl Keyspace {
         let mut old = std::mem::take(&mut self.store);
         old.compacted = revision;
         for version in old.versions() {
-            self.store.restore(Version { lease: renamed(version.lease), ..(**version).clone() })?;
+            self.store.restore(Version { lease: renamed(version.lease), ..(**version).clone() }.into())?;
         }
         self.store.restore_revisions(revision, revision)
     }

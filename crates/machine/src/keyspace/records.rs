@@ -68,7 +68,7 @@ impl Keyspace {
             Record::Version(version) if version.revision.max(version.puts) > MAX_IMPORTED => {
                 Err(Error::OutOfOrder)
             }
-            Record::Version(version) => self.store.restore(version),
+            Record::Version(version) => self.store.restore(version.into()),
             Record::Lease { id, ttl } => self.leases.grant(id, ttl, now_ms).map(drop),
             Record::User(name, mut user) => {
                 user.roles.sort_unstable();

@@ -247,7 +247,7 @@ impl Store {
 
     pub(super) fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> KeyEvent {
         let version = Version { key, value, lease, ..self.next_version() };
-        self.append(version, |version, previous| {
+        self.append(Arc::new(version), |version, previous| {
             version.created = previous.map_or(version.revision, |previous| previous.created);
             version.puts = previous.map_or(1, |previous| previous.puts + 1);
         })
@@ -256,30 +256,39 @@ impl Store {
     /// Deletes a key that exists.
     pub(super) fn delete(&mut self, key: Bytes) -> KeyEvent {
         let version = Version { key, ..self.next_version() };
-        self.append(version, |_, _| {})
+        self.append(Arc::new(version), |_, _| {})
     }
 
-    /// Adds a version to the log, after `complete` has seen the live version before it.
+    /// Adds a version to the log, after `complete` has seen the live version before it. A version that another store
+    /// shares is complete already.
     fn append(
         &mut self,
-        mut version: Version,
+        mut version: Arc<Version>,
         complete: impl Fn(&mut Version, Option<&Version>),
     ) -> KeyEvent {
         let position = self.first + self.log.len() as u64;
-        let name = std::mem::take(&mut version.key);
+        let name = Arc::get_mut(&mut version).map(|version| std::mem::take(&mut version.key));
+        let name = name.unwrap_or_else(|| version.key.clone());
+        let mut completed = |name: &Bytes, previous: Option<&Version>| {
+            if let Some(version) = Arc::get_mut(&mut version) {
+                // All versions of a key share its bytes.
+                version.key = name.clone();
+                complete(version, previous);
+            }
+            Arc::clone(&version)
+        };
         let superseded = self.keys.update(&name, |key| {
-            // All versions of a key share its bytes.
-            version.key = key.newest.key.clone();
-            complete(&mut version, key.is_live.then_some(&*key.newest));
-            key.supersede(Arc::new(std::mem::take(&mut version)), position, self.first)
+            key.supersede(
+                completed(&key.newest.key, key.is_live.then_some(&*key.newest)),
+                position,
+                self.first,
+            )
         });
         let (logged, previous) = superseded.unwrap_or_else(|| {
-            complete(&mut version, None);
-            let version = Arc::new(Version { key: name.clone(), ..version });
+            let version = completed(&name, None);
             self.keys.insert(name, Key::of(Arc::clone(&version), position));
             (Logged { version, previous: SWEPT, shortcut: SWEPT }, None)
         });
-        let version = Arc::clone(&logged.version);
         self.log.push_back(logged);
         self.count(&version, previous.as_deref());
         KeyEvent { version, previous }
@@ -349,13 +358,11 @@ impl Store {
         self.log.iter().map(|logged| &logged.version)
     }
 
-    /// Makes a version share the memory of its value with this store, if that has the same version.
-    pub(crate) fn share_value(&self, version: &mut Version) {
+    /// This store's own copy of a version, if it has one.
+    pub(crate) fn share(&self, version: Version) -> Arc<Version> {
         let key = (version.revision <= self.revision).then(|| self.keys.get(&version.key)).flatten();
         let own = key.and_then(|key| self.version_at(key, version.revision));
-        if let Some(own) = own.filter(|own| own.value == version.value) {
-            version.value = own.value.clone();
-        }
+        own.filter(|own| ***own == version).cloned().unwrap_or_else(|| Arc::new(version))
     }
 
     /// Compacts up to a revision, or as far as possible, and frees the memory at once.
@@ -365,19 +372,19 @@ impl Store {
     }
 
     /// Adds the next of [`Store::swept`].
-    pub(crate) fn restore_swept(&mut self, version: Version) -> Result<(), Error> {
+    pub(crate) fn restore_swept(&mut self, version: Arc<Version>) -> Result<(), Error> {
         let in_order = self.keys.last_key().is_none_or(|last| *last < version.key);
         if !in_order || !is_well_formed(&version) || version.is_deletion() {
             return Err(Error::OutOfOrder);
         }
         self.revision = self.revision.max(version.revision);
         self.count(&version, None);
-        self.keys.insert(version.key.clone(), Key::of(Arc::new(version), SWEPT));
+        self.keys.insert(version.key.clone(), Key::of(version, SWEPT));
         Ok(())
     }
 
     /// Adds the next of [`Store::unswept`].
-    pub(crate) fn restore(&mut self, version: Version) -> Result<(), Error> {
+    pub(crate) fn restore(&mut self, version: Arc<Version>) -> Result<(), Error> {
         let last = self
             .log
             .back()

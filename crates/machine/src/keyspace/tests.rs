@@ -79,6 +79,7 @@ impl Replicas {
         self.other.write_snapshot(&mut bytes).unwrap();
         self.other = State::read_snapshot(&mut &bytes[..]).unwrap();
         assert_eq!(self.other.digest(), self.state.digest());
+        assert_eq!(self.other.memory_bytes(), self.state.memory_bytes());
         assert_eq!(self.other.keyspace().bytes(), self.state.keyspace().bytes());
     }
 }

@@ -23,16 +23,15 @@ impl Outdated<'_> {
         }
     }
 
-    pub(super) fn share_value(&self, mut version: Version) -> Version {
-        self.state.keyspace.store.share_value(&mut version);
-        version
+    pub(super) fn share_version(&self, version: Version) -> Arc<Version> {
+        self.state.keyspace.store.share(version)
     }
 
     /// Frees the history that the cell has compacted meanwhile.
     pub(super) fn compact(&mut self, revision: i64) {
         if self.state.keyspace.store.history_bytes() > MUCH_HISTORY_BYTES {
             self.state.keyspace.store.drop_history(revision);
-            self.state.tree.quotas.keyspace_bytes = self.state.keyspace.bytes();
+            self.state.count_keyspace();
             (self.shrink)(self.state.clone());
         }
     }

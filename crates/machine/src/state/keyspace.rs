@@ -47,8 +47,18 @@ impl State {
         let quotas = &self.tree.quotas;
         let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();
         let of_root = of_root.map(|bytes| bytes.saturating_sub(quotas.cell.bytes));
-        let of_memory = quotas.capacity.map(|bytes| bytes.saturating_sub(quotas.cell.memory_bytes()));
-        of_root.into_iter().chain(of_memory).min().unwrap_or(DEFAULT_QUOTA_BYTES)
+        of_root.into_iter().chain(quotas.capacity_for_keyspace()).min().unwrap_or(DEFAULT_QUOTA_BYTES)
+    }
+
+    /// A view of everything else. While it is kept, it holds no memory that the keyspace has freed.
+    pub fn without_keyspace(&self) -> State {
+        State { keyspace: Keyspace::default(), ..self.clone() }
+    }
+
+    /// Updates the quotas after a change of the keyspace.
+    pub(crate) fn count_keyspace(&mut self) {
+        self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
+        self.tree.quotas.keyspace_keys = self.keyspace.store().key_count();
     }
 
     fn acls_open_keyspace(&self, principal: &Principal) -> bool {
@@ -69,6 +79,7 @@ impl State {
         let around = Surroundings {
             principal,
             is_revoked,
+            version: self.version,
             acls_allow: self.acls_open_keyspace(principal),
             mirrors: &self.mirrors,
             now_ms: self.time_ms,
@@ -77,7 +88,7 @@ impl State {
             work_left: &mut self.compares_left,
         };
         let ttl = self.keyspace.apply(call, around, effects);
-        self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
+        self.count_keyspace();
         // With this, a replica that cannot apply the entry can still answer its client. The state does not keep it.
         let revision = self.keyspace.store().revision().unsigned_abs();
         Ok(ttl.map_or(Answer::Done, |value| Answer::Counter { value, revision }))

@@ -13,6 +13,9 @@ const TOPICS = {
   mirror: "a mirror that is not being updated",
   audit_log: "a problem with the audit log",
   other_cell: "found another cell with this name",
+  memory: "is running out of memory",
+  quota: "is running out of quota",
+  history: "too little room for history",
   panic: "had an internal error",
 };
 

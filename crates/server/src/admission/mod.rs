@@ -17,8 +17,9 @@ pub(crate) use submission::Submission;
 
 use std::sync::Arc;
 
-/// How much memory all clients together may make a replica hold.
-const MEMORY_BYTES: usize = 384 << 20;
+/// All clients together may make a replica hold a quarter of its memory limit, within these bounds. The lower one
+/// admits the largest request.
+const MEMORY_BYTES: (u64, u64) = (96 << 20, 384 << 20);
 
 /// A request takes this many times its size: as it arrives, decoded, and encoded for the log.
 pub(crate) const REQUEST_COPIES: usize = 3;
@@ -35,11 +36,27 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
+    pub(crate) fn with_memory_limit(self, limit: Option<u64>) -> Self {
+        let bytes = limit.map_or(u64::MAX, |limit| limit / 4).clamp(MEMORY_BYTES.0, MEMORY_BYTES.1);
+        Self { memory: Budget::new(bytes as usize), ..self }
+    }
+
     pub(crate) fn new(principal_rates: &[(String, u32)]) -> Self {
         Self {
-            memory: Budget::new(MEMORY_BYTES),
+            memory: Budget::new(MEMORY_BYTES.1 as usize),
             long_reads: Pool::new(LONG_READS),
             rates: PrincipalRates::new(principal_rates),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_replica_gives_its_clients_less_memory() {
+        let budget = |limit| Admission::new(&[]).with_memory_limit(limit).memory.figures().0 >> 20;
+        assert_eq!([Some(128 << 20), Some(512 << 20), Some(8 << 30), None].map(budget), [96, 128, 384, 384]);
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bramah_machine::State;
 use bramah_machine::keyspace::Store;
+use bramah_machine::{HISTORY_VERSION, State};
 use tokio::time::Instant;
 
 use crate::options::EtcdOptions;
@@ -53,11 +53,13 @@ impl Retention {
         self.by_age.old
     }
 
-    /// The history never takes the room that the next writes need.
+    /// Forgets the recent revisions, because old ones have arrived meanwhile from the log or in a snapshot.
+    pub(super) fn note_catching_up(&mut self) {
+        self.recent = Ages::new(RECENT);
+    }
+
     fn hard_limit(&self, state: &State) -> u64 {
-        let keyspace = state.keyspace();
-        let room = state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes());
-        if self.keeps_recent { room / 2 } else { self.bytes.min(room / 2) }
+        if self.keeps_recent { room(state) } else { self.bytes.min(room(state)) }
     }
 
     pub(super) fn excess(&self, state: &State) -> Option<Excess> {
@@ -89,6 +91,21 @@ impl Retention {
             )
         })
     }
+}
+
+/// The history never takes the room that the next writes need.
+fn room(state: &State) -> u64 {
+    let keyspace = state.keyspace();
+    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
+}
+
+/// Whether the changes of the newest revision alone take too much room. A compaction keeps them until another revision
+/// follows, and a full keyspace refuses the put that would make one.
+pub(super) fn needs_empty_revision(state: &State) -> bool {
+    let store = state.keyspace().store();
+    state.version() >= HISTORY_VERSION
+        && store.compacted() == store.revision()
+        && store.history_bytes() > room(state)
 }
 
 impl Excess {
@@ -183,7 +200,7 @@ mod tests {
         };
         assert_eq!(kept(MINUTE, 1 << 30, soft), (14, None));
         assert_eq!(kept(MINUTE / 6, 1 << 30, soft), (33, None));
-        let (revisions, warning) = kept(MINUTE / 6, 81_000, soft);
+        let (revisions, warning) = kept(MINUTE / 6, 82_300, soft);
         assert!(revisions == 29 && warning.unwrap().contains("add memory"), "{revisions}");
         let (revisions, warning) = kept(MINUTE / 6, 1 << 30, |options| options.history_bytes = 20_000);
         assert!(revisions == 14 && warning.unwrap().contains("etcd.history_bytes"), "{revisions}");

@@ -102,9 +102,14 @@ impl LongResponse {
         put_prefix(length, &mut pieces.open);
         // The port takes the first piece at once, and the others only while the connection has room.
         let first = (length > CHUNK_BYTES).then(|| pieces.pop()).flatten();
+        let mut last_bytes = 0;
         let rest = std::iter::from_fn(move || {
             let _until_the_end = &charge;
-            next_piece(&mut parts, &mut pieces)
+            if last_bytes > CHUNK_BYTES && !pieces.is_full() {
+                // Growing in steps would copy each byte once more.
+                pieces.open.reserve(last_bytes + last_bytes / 8);
+            }
+            next_piece(&mut parts, &mut pieces).inspect(|piece| last_bytes = piece.len())
         });
         Ok(Answer::Pieces(Box::pin(stream::iter(first.into_iter().chain(rest).map(Ok)))))
     }

@@ -7,6 +7,7 @@
 mod caller;
 mod failures;
 mod audit;
+mod congestion;
 mod writer;
 mod exchange;
 mod pieces;

@@ -100,6 +100,10 @@ impl Etcd {
         }
     }
 
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(Relaxed)
+    }
+
     /// Passes on what happens in the keyspace.
     pub(super) async fn follow(self: Arc<Self>, mut feed: KeyspaceFeed) {
         let passing = async {

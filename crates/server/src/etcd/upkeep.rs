@@ -8,7 +8,7 @@ use bramah_machine::keyspace::Operation;
 use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
-use super::history::Retention;
+use super::history::{Retention, needs_empty_revision};
 use super::service::Etcd;
 use crate::front::calls::Front;
 use crate::options::EtcdOptions;
@@ -23,6 +23,9 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// While there are leases, the time of the state is never further behind. A new leader continues from there.
 const TIME_STEP_MS: u64 = 5_000;
+
+/// How long the next step of a compaction waits while writes are late.
+const MAX_STEP_PAUSE: Duration = Duration::from_millis(40);
 
 impl Etcd {
     /// Starts the tasks of the front on this runtime, with which they end. A cell can have only one such front.
@@ -54,10 +57,13 @@ impl Etcd {
         let replica = Caller::internal(self.front.admission.memory.share());
         let (mut retention, mut leadership) = (Retention::new(&self.options), self.leadership.clone());
         let (mut reachable_since, mut looked) = (Instant::now(), Instant::now());
-        let mut long_entries = self.front.cell.long_entries();
+        let (mut long_entries, outage) = (self.front.cell.long_entries(), self.front.cell.outage());
         loop {
             long_entries.wait().await;
             let (now, state) = (Instant::now(), self.front.cell.view());
+            if !self.has_caught_up() || outage.borrow().is_some_and(|outage| outage.is_stall()) {
+                retention.note_catching_up();
+            }
             retention.note(&state, now);
             self.front.sources.warnings.room.note(HISTORY, retention.warning(&state));
             if leadership.has_changed().unwrap_or(true) || now - looked > GRACE {
@@ -78,6 +84,9 @@ impl Etcd {
             };
             // There may be more to do at once. The short pause lets the time of the cell advance.
             sleep(if has_worked { Duration::from_millis(1) } else { TICK }).await;
+            if has_worked {
+                self.writer.congestion.wait(MAX_STEP_PAUSE).await;
+            }
         }
     }
 
@@ -96,6 +105,8 @@ impl Etcd {
         }
         let compacts_to = Some(compacts_to).filter(|revision| *revision > store.compacted().max(1));
         let compacts_to = compacts_to.filter(|revision| *revision <= store.revision());
+        let compacts_to =
+            compacts_to.or((!is_busy && needs_empty_revision(&state)).then(|| store.revision() + 1));
         (leases_need_it || is_busy || compacts_to.is_some())
             .then_some(Operation::Upkeep { ends_leases, compacts_to })
     }

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::audit::Audited;
 use super::caller::Caller;
+use super::congestion::Congestion;
 use super::failures;
 use crate::admission::Submission;
 use crate::front::observer::Observer;
@@ -47,6 +48,7 @@ pub(super) struct Writer {
     /// Tells the task that sends calls that there are some.
     unsent: Notify,
     failures: AtomicU64,
+    pub(super) congestion: Arc<Congestion>,
 }
 
 struct Calls {
@@ -63,6 +65,7 @@ struct Waiting {
     reply: oneshot::Sender<Result<Applied, Status>>,
     deadline: Instant,
     is_renewal: bool,
+    is_upkeep: bool,
     /// The time to live and the revision in the leader's outcome of a renewal.
     renewed: Option<(i64, i64)>,
     audited: Option<Box<Audited>>,
@@ -114,12 +117,14 @@ impl Writer {
             calls: Mutex::new(calls),
             unsent: Notify::new(),
             failures: AtomicU64::new(0),
+            congestion: Arc::default(),
         })
     }
 
     /// Has the cell do an operation, whether or not anybody waits for the reply. The cell must have a keyspace.
     pub(super) fn send(self: &Arc<Self>, caller: &Caller, operation: Operation) -> Result<Awaited, Status> {
         let is_renewal = matches!(operation, Operation::Renew(_));
+        let is_upkeep = matches!(operation, Operation::Upkeep { .. });
         let limit = match operation {
             Operation::Renew(_) => MAX_RENEWALS,
             // There is one at a time, and it ends leases however busy the replica is.
@@ -146,7 +151,14 @@ impl Writer {
             self.unsent.notify_one();
         }
         let ((reply, awaited), deadline) = (oneshot::channel(), Instant::now() + CALL_LIMIT);
-        calls.waiting.push_back(Some(Waiting { reply, deadline, is_renewal, renewed: None, audited }));
+        calls.waiting.push_back(Some(Waiting {
+            reply,
+            deadline,
+            is_renewal,
+            is_upkeep,
+            renewed: None,
+            audited,
+        }));
         *calls.count_of(is_renewal) += 1;
         drop(calls);
         if let Some(full) = full {
@@ -219,6 +231,10 @@ impl Writer {
             replies.into_iter().map(|(number, result)| (calls.take(number), result)).collect();
         // New calls and the consensus thread need the lock, and must not wait for logging or wake-ups.
         drop(calls);
+        // The upkeep must not wait because of its own latency.
+        if let Some(oldest) = answered.iter().flat_map(|(waiting, _)| waiting).find(|call| !call.is_upkeep) {
+            self.congestion.note_answer(oldest.deadline - CALL_LIMIT);
+        }
         for (waiting, result) in answered {
             let Some(Waiting { reply, audited, .. }) = waiting else { continue };
             if let (Some(audited), Ok(applied)) = (audited, &result) {

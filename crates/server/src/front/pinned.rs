@@ -48,7 +48,11 @@ impl PinnedStates {
         pins.drop_expired();
         pins.evict_for_session(session, state.revision());
         pins.evict(state.revision());
-        let pin = || PinnedState { state: state.clone(), last_used: Instant::now(), users: BTreeSet::new() };
+        let pin = || PinnedState {
+            state: state.without_keyspace(),
+            last_used: Instant::now(),
+            users: BTreeSet::new(),
+        };
         let pin = pins.states.entry(state.revision()).or_insert_with(pin);
         pin.last_used = Instant::now();
         pin.users.insert(session);

@@ -137,7 +137,7 @@ impl Import {
         Err(match () {
             () if is(&status, Error::NoSpace) => {
                 Failure::refused("the data exceeds the keyspace quota").with_next(
-                    "compact etcd first, or raise the quota with `bramah quota set / --bytes SIZE`; `bramah etcd status` shows it",
+                    "compact etcd first, give the replicas more memory, or raise a quota of / with `bramah quota set / --bytes SIZE`; `bramah etcd status` shows it",
                 )
             }
             () if is(&status, Error::TooLarge) || status.message.contains("larger than max") => {

@@ -23,7 +23,7 @@ pub(super) async fn of_limits(etcd: &Connection, cell: &Connection) -> Vec<Strin
     if let Some((theirs, ours)) = more(quota(etcd).await, quota(cell).await) {
         let (shown, ours) = (bytes(theirs as u64), bytes(ours as u64));
         losses.push(format!(
-            "etcd may hold {shown}, and the cell {ours}: run `bramah quota set / --bytes {theirs}`"
+            "etcd may hold {shown}, and the cell {ours}: give the replicas more memory or, if / has a quota, run `bramah quota set / --bytes {theirs}`"
         ));
     }
     if let Some((theirs, ours)) = more(request_limit(etcd).await, request_limit(cell).await) {

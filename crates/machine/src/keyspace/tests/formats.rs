@@ -116,7 +116,8 @@ fn a_later_snapshot_reuses_the_memory_of_the_state_that_it_replaces() {
 
     assert_eq!((new.digest(), new.summary_digest()), (cell.state.digest(), cell.state.summary_digest()));
     let value = |state: &State, key: &[u8]| state.keyspace().store().get(key).unwrap().value.clone();
-    assert_eq!(value(&new, b"same").as_ptr(), value(&old, b"same").as_ptr());
+    let same = |state: &State| state.keyspace().store().get(b"same").map(std::sync::Arc::as_ptr);
+    assert_eq!(same(&new), same(&old));
     assert!(std::ptr::eq(new.node(&file).unwrap(), old.node(&file).unwrap()));
     assert_eq!((shrunk.keyspace().store().history_bytes(), value(&shrunk, b"changed")), (0, bytes("2")));
 }

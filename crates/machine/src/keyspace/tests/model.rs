@@ -32,8 +32,8 @@ fn key(number: u8) -> Bytes {
 
 fn restored(store: &Store) -> Store {
     let mut copy = Store::default();
-    store.swept().for_each(|version| copy.restore_swept((**version).clone()).unwrap());
-    store.unswept().for_each(|version| copy.restore((**version).clone()).unwrap());
+    store.swept().for_each(|version| copy.restore_swept((**version).clone().into()).unwrap());
+    store.unswept().for_each(|version| copy.restore((**version).clone().into()).unwrap());
     copy.restore_revisions(store.revision(), store.compacted()).unwrap();
     assert_eq!((copy.bytes(), copy.history_bytes()), (store.bytes(), store.history_bytes()));
     copy

@@ -313,10 +313,11 @@ fn calls_that_visit_many_keys_are_known_in_advance() {
 #[test]
 fn a_cell_at_its_capacity_refuses_only_growth() {
     let mut cell = Replicas::new();
-    cell.apply(&Request::set_capacity(Some(30 << 30)));
-    assert_eq!(cell.state.keyspace_quota(), 30 << 30);
+    cell.apply(&Request::set_capacity(Some(100 << 30)));
+    assert_eq!(cell.state.keyspace_quota(), 99 << 30);
     cell.put("key", "value");
     cell.command(crate::testing::set("/file", "12"));
+    assert_eq!(cell.state.memory_bytes(), (8 + 192 + 448) + (7 + 320));
     cell.apply(&Request::set_capacity(Some(cell.state.memory_bytes())));
     cell.restart_other();
 
@@ -331,4 +332,22 @@ fn a_cell_at_its_capacity_refuses_only_growth() {
     cell.apply(&Request::set_capacity(None));
     assert_eq!(cell.state.keyspace_quota(), DEFAULT_QUOTA_BYTES);
     cell.restart_other();
+}
+
+#[test]
+fn an_empty_revision_frees_the_newest_deletion_from_version_5_on() {
+    for (version, is_freed) in [(4, false), (5, true)] {
+        let mut cell = Replicas::new();
+        (cell.state.version, cell.other.version) = (version, version);
+        cell.put("key", "value");
+        let deleted = cell.call(Operation::Step(delete("key", ""))).unwrap().revision;
+        for revision in [deleted, deleted + 1, deleted + 1] {
+            cell.call(Operation::Upkeep { ends_leases: false, compacts_to: Some(revision) }).unwrap();
+        }
+        assert_eq!(
+            (cell.store().bytes() == 0, cell.store().revision()),
+            (is_freed, deleted + i64::from(is_freed))
+        );
+        cell.restart_other();
+    }
 }

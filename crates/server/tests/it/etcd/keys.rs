@@ -197,13 +197,19 @@ async fn a_replica_that_is_short_of_memory_warns_and_refuses_puts() {
 }
 
 #[tokio::test]
-async fn a_replica_warns_before_the_quota_is_reached() {
+async fn a_replica_warns_before_the_quota_is_reached_and_one_deletion_makes_room() {
     let (replica, etcd) = alone_with(|_| {}).await;
     let quota =
         bramah_wire::v1::SetQuota { path: "/".to_owned(), bytes: Some(100_000), ..Default::default() };
     replica.single("", bramah_wire::v1::operation::Operation::SetQuota(quota)).await;
     etcd.put("a", &"x".repeat(75_000)).await;
     until(async || warns(&replica, "quota").await).await;
+
+    let fits = async || etcd.call(methods::PUT, put("b", &"x".repeat(50_000))).await.is_ok();
+    assert!(!fits().await);
+    etcd.must(methods::DELETE_RANGE, pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await;
+    until(fits).await;
+    until(async || !warns(&replica, "quota").await).await;
 }
 
 #[tokio::test]
