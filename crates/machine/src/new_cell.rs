@@ -87,7 +87,7 @@ impl State {
         let moves = self.version >= HISTORY_VERSION || self.keyspace.store.revision > 1;
         let continued = self.keyspace.begin_new_cell(moves.then_some(count as i64), random, self.time_ms);
         continued.map_err(|error| Refusal::invalid(error.to_string()))?;
-        self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
+        self.count_keyspace();
         self.tree.revisions.newest = count;
         self.tree.instances = count;
         self.sessions.opened = count;

@@ -153,7 +153,7 @@ impl State {
             _ => Err(malformed()),
         });
         self.keyspace.write_mirrored(changes.collect::<Result<_, _>>()?, self.time_ms, &mut effects.events);
-        self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
+        self.count_keyspace();
         Ok(())
     }
 

@@ -114,7 +114,7 @@ impl Storm {
     }
 
     /// Runs a client to its end, through one member or the leader. Returns whether it succeeded, which it must.
-    fn run_keyspace_client<W>(
+    pub(super) fn run_keyspace_client<W>(
         &mut self,
         what: &str,
         at: Option<usize>,

@@ -39,6 +39,7 @@ mod conditions;
 mod lasting;
 mod priorities;
 mod deposed_leader;
+mod full_memory;
 mod report;
 mod cells;
 mod picture;
@@ -180,6 +181,9 @@ impl Storm {
             storm.run_lasting_faults(lasting_faults);
         }
         storm.check_end();
+        if storm.plan.seed % 3 == 1 && !faults.is_empty() && storm.plan.leader_crashes == 0 {
+            storm.fill_memory();
+        }
         report::check(storm)
     }
 
