@@ -1,13 +1,13 @@
-//! The limits on calls under way. The front in these tests takes no replies from its cell.
+//! The limits on calls under way. The front in most of these tests takes no replies from its cell.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::{Status, pb};
-use bramah_machine::keyspace::{Error, Operation};
+use bramah_machine::keyspace::{Error, Operation, Put, Step};
 use futures_util::FutureExt;
 use tempfile::TempDir;
-use tokio::time::{Instant, advance};
+use tokio::time::{Instant, advance, sleep, timeout};
 
 use super::caller::Caller;
 use super::keep_alives::Turn;
@@ -22,7 +22,7 @@ async fn without_replies() -> (TempDir, Arc<Etcd>) {
     let etcd =
         Etcd::new(Arc::clone(&front), Arc::new(Overview::new(front)), EtcdOptions::default(), false, 1);
     let has_keyspace = async { while etcd.await_keyspace().await.is_err() {} };
-    tokio::time::timeout(Duration::from_secs(60), has_keyspace).await.expect("the version is raised");
+    timeout(Duration::from_secs(60), has_keyspace).await.expect("the version is raised");
     (folder, Arc::new(etcd))
 }
 
@@ -85,4 +85,29 @@ async fn a_flood_waits_only_while_there_are_other_clients() {
     advance(Duration::from_secs(1)).await;
     begin(&mut delayed);
     assert_eq!(etcd.writer.under_way(), 9_001 + 402, "a delayed call goes on");
+}
+
+#[tokio::test]
+async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let front = front(alone(folder.path()).await);
+    let options = EtcdOptions { history_bytes: 1_000, ..EtcdOptions::default() };
+    let etcd = Etcd::start(Arc::clone(&front), Arc::new(Overview::new(Arc::clone(&front))), options, false);
+    // Each of these reads holds a thread of the pool, or waits for one, until its sender is dropped.
+    let mut senders = Vec::new();
+    for _ in 0..8 {
+        let (sender, released) = std::sync::mpsc::channel::<()>();
+        begin(etcd.long(move || released.recv()));
+        senders.push(sender);
+    }
+    let compacts = async {
+        while etcd.await_keyspace().await.is_err() {}
+        while front.cell.read(|state| state.keyspace().store().compacted()) < 0 {
+            let put =
+                Put { key: "k".into(), value: Some("v".into()), lease: Some(0), returns_previous: false };
+            etcd.write(&caller(1), Operation::Step(Step::Put(put))).await.expect("there is room");
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(30), compacts).await.expect("the compaction needs no thread of the pool");
 }

@@ -101,7 +101,9 @@ impl Etcd {
         let mut compacts_to = retention.too_old();
         if let Some(excess) = retention.excess(&state).filter(|_| !is_busy) {
             let store = store.clone();
-            compacts_to = compacts_to.max(self.long(move || excess.revision(&store)).await.unwrap_or(0));
+            // Not in the pool of long reads: leases and compactions would wait there behind the lists of clients.
+            let revision = self.front.cell.read_long(move |_| excess.revision(&store)).await.ok()?;
+            compacts_to = compacts_to.max(revision);
         }
         let compacts_to = Some(compacts_to).filter(|revision| *revision > store.compacted().max(1));
         let compacts_to = compacts_to.filter(|revision| *revision <= store.revision());
