@@ -58,8 +58,10 @@ impl Retention {
         self.recent = Ages::new(RECENT);
     }
 
+    /// Only the capacity of a newer cell keeps the recent history within the memory of the replicas.
     fn hard_limit(&self, state: &State) -> u64 {
-        if self.keeps_recent { room(state) } else { self.bytes.min(room(state)) }
+        let is_soft = self.keeps_recent && state.version() >= HISTORY_VERSION;
+        if is_soft { room(state) } else { self.bytes.min(room(state)) }
     }
 
     pub(super) fn excess(&self, state: &State) -> Option<Excess> {
@@ -83,7 +85,11 @@ impl Retention {
         let recent = (store.revision() - self.recent.seen.front()?.1).min(kept);
         let bytes = (store.history_bytes() as f64 * recent as f64 / kept as f64) as u64;
         is_nearly_full(bytes, limit).then(|| {
-            let advice = if limit == self.bytes { "raise or remove `etcd.history_bytes`" } else { "add memory, or raise the quota of /" };
+            let advice = match limit == self.bytes {
+                true if self.keeps_recent => "finish the upgrade of the cell, or set `etcd.history_bytes`",
+                true => "raise or remove `etcd.history_bytes`",
+                false => "add memory, or raise the quota of /",
+            };
             format!(
                 "the keyspace's history of the last five minutes is near or above its limit of {}. Beyond it, watches and \
                  paged lists fail as compacted, and Kubernetes lists again and again: {advice}",
@@ -184,6 +190,13 @@ mod tests {
         let store = state.keyspace().store();
         let by_size = retention.excess(&state).map_or(1, |excess| excess.revision(store));
         (store.revision() - by_size.max(retention.too_old()), retention.warning(&state))
+    }
+
+    #[test]
+    fn the_size_is_a_hard_limit_in_a_cell_without_a_capacity() {
+        let options =
+            EtcdOptions { history_bytes: 20_000, keeps_recent_history: true, ..EtcdOptions::default() };
+        assert_eq!(Retention::new(&options).hard_limit(&State::new()), 20_000);
     }
 
     /// As in etcd, a watch of quiet keys can therefore resume after any time.
