@@ -92,10 +92,11 @@ impl Quotas {
         self.of_root().memory_bytes() + self.path_bytes + self.keyspace_keys * KEY_BYTES
     }
 
-    /// How much of the capacity the keyspace may use. The last hundredth is for the tree, so that locks and
-    /// registrations still work when the keyspace is full.
-    pub(crate) fn capacity_for_keyspace(&self) -> Option<u64> {
-        let others = self.memory_bytes() - self.keyspace_bytes;
+    /// How much of the capacity the keyspace may use if it gets this many new keys. The last hundredth is for the tree, so
+    /// that locks and registrations still work when the keyspace is full.
+    pub(crate) fn capacity_for_keyspace(&self, new_keys: u64) -> Option<u64> {
+        let others =
+            (self.memory_bytes() - self.keyspace_bytes).saturating_add(new_keys.saturating_mul(KEY_BYTES));
         self.capacity.map(|bytes| (bytes - bytes / 100).saturating_sub(others))
     }
 

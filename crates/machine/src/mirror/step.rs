@@ -117,7 +117,9 @@ impl State {
 
     pub(super) fn check_room_for_keys(&self, prefix: &Bytes, keys: u64, bytes: u64) -> Result<(), Refusal> {
         let each = Version { key: prefix.clone(), ..Version::default() }.bytes();
-        let (would_be, allowed) = (self.keyspace.bytes() + keys * each + bytes, self.keyspace_quota());
+        let would_be = self.keyspace.bytes() + keys * each + bytes;
+        let allowed =
+            self.keyspace_quota().min(self.tree.quotas.capacity_for_keyspace(keys).unwrap_or(u64::MAX));
         match keys {
             0 => Ok(()),
             _ if self.keyspace.alarms().next().is_some() => {

@@ -356,6 +356,16 @@ fn quotas_count_whole_steps() {
 }
 
 #[test]
+fn mirrored_keys_must_fit_into_the_capacity_with_their_index() {
+    let mut pair = Pair::of_trees();
+    call(&mut pair.east, put("k", 0)).unwrap();
+    pair.west.state.tree.quotas.capacity = Some(pair.west.state.memory_bytes() + 500);
+    assert_refused(&mut pair.west, addition(1, &pair.east, keys(""), keys("")), "quota");
+    pair.west.state.tree.quotas.capacity = Some(pair.west.state.memory_bytes() + 1_000);
+    pair.west.run(addition(1, &pair.east, keys(""), keys(""))).unwrap();
+}
+
+#[test]
 fn acls_apply_on_both_sides() {
     let (mut pair, nobody) = (Pair::of_trees(), Principal::anonymous());
     let (mut cursor, ..) = Cursor::compare(&pair.east.state, nobody.clone(), tree("/s"), &[0]).unwrap();

@@ -47,7 +47,7 @@ impl State {
         let quotas = &self.tree.quotas;
         let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();
         let of_root = of_root.map(|bytes| bytes.saturating_sub(quotas.cell.bytes));
-        of_root.into_iter().chain(quotas.capacity_for_keyspace()).min().unwrap_or(DEFAULT_QUOTA_BYTES)
+        of_root.into_iter().chain(quotas.capacity_for_keyspace(0)).min().unwrap_or(DEFAULT_QUOTA_BYTES)
     }
 
     /// A view of everything else. While it is kept, it holds no memory that the keyspace has freed.
