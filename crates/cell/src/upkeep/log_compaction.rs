@@ -29,6 +29,8 @@ struct Budget {
     limit: u64,
     /// The log is not purged below this size.
     keep: u64,
+    /// With more log than this left to apply, the replica is catching up.
+    backlog: u64,
 }
 
 impl Budget {
@@ -37,6 +39,7 @@ impl Budget {
             return Budget {
                 limit: tuning.snapshot_log_bytes.max(snapshot_bytes),
                 keep: tuning.log_keep_bytes,
+                backlog: u64::MAX,
             };
         }
         // Replicas write at different times, so that a majority is usually undisturbed.
@@ -44,7 +47,19 @@ impl Budget {
         // The log grows to this size anyway. If it stays there, every segment is reused, and a member that returns gets
         // a snapshot only if that is smaller than the entries which it lacks.
         let keep = interval + snapshot_bytes / 8;
-        Budget { limit: tuning.snapshot_log_bytes.max(interval), keep: tuning.log_keep_bytes.max(keep) }
+        Budget {
+            limit: tuning.snapshot_log_bytes.max(interval),
+            keep: tuning.log_keep_bytes.max(keep),
+            backlog: LARGE_SNAPSHOT_BYTES,
+        }
+    }
+
+    /// A snapshot would slow a replica that catches up, and be outdated at once. So it waits, but not for ever.
+    fn is_due(&self, since_snapshot: u64, unapplied: u64) -> bool {
+        match unapplied > self.backlog {
+            true => since_snapshot.saturating_sub(unapplied) / 2 >= self.limit,
+            false => since_snapshot >= self.limit,
+        }
     }
 }
 
@@ -75,10 +90,11 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
         };
         // One at a time: the next snapshot is requested only when the last one is there.
         let pending = asked_at.is_some_and(|asked| snapshot < asked);
-        let Budget { limit, keep } =
-            Budget::of(&replica.config.tuning, replica.id(), replica.machine.snapshot_bytes());
+        let budget = Budget::of(&replica.config.tuning, replica.id(), replica.machine.snapshot_bytes());
         let has_shrunk = replica.machine.read(|state| peak.is_far_above(state));
-        let is_due = applied > snapshot && (has_shrunk || replica.log.bytes_since(snapshot) >= limit);
+        let has_grown =
+            budget.is_due(replica.log.bytes_since(snapshot), replica.log.bytes_since(applied + 1));
+        let is_due = applied > snapshot && (has_shrunk || has_grown);
         // If a snapshot is being written, openraft finishes that first.
         if !pending && (is_due || replica.network.snapshots.damage().is_some()) {
             tracing::info!(applied, log_bytes = replica.log.bytes_on_disk(), "writing a snapshot");
@@ -88,8 +104,9 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
             }
         }
         let mut upto = purge_point(&replica, purged, snapshot, replica.config.tuning.log_keep_bytes);
-        if upto > purged && keep > replica.config.tuning.log_keep_bytes {
-            upto = upto.min(purge_point(&replica, purged, snapshot, keep.min(spare_bytes(&replica).await)));
+        if upto > purged && budget.keep > replica.config.tuning.log_keep_bytes {
+            let keep = budget.keep.min(spare_bytes(&replica).await);
+            upto = upto.min(purge_point(&replica, purged, snapshot, keep));
         }
         if let Some(archived) = archived_index(&replica).filter(|archived| upto > purged.max(*archived)) {
             upto =
@@ -135,4 +152,20 @@ fn purge_point(replica: &Replica, purged: u64, snapshot: u64, keep: u64) -> u64 
         }
     }
     low
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn a_replica_that_catches_up_postpones_a_large_snapshot() {
+        let budget = Budget::of(&Tuning::default(), 3, 4 * GIB);
+        assert!(budget.is_due(4 * GIB, 1 << 20) && !budget.is_due(3 * GIB, 0));
+        assert!(!budget.is_due(8 * GIB, GIB));
+        assert!(budget.is_due(9 * GIB, GIB), "the log of a replica that stays behind is bounded");
+        assert!(Budget::of(&Tuning::default(), 3, 1 << 20).is_due(GIB, GIB / 2));
+    }
 }
