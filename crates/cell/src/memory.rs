@@ -18,11 +18,24 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn of(limit: u64, resident: u64, was_short: bool) -> Memory {
+    /// A stall begins no shortage: a replica that installs a snapshot gains nothing if the others refuse writes meanwhile.
+    /// It does not end one either, because the data could then grow a little more after each stall.
+    pub(crate) fn of(limit: u64, resident: u64, was_short: bool, is_stalled: bool) -> Memory {
         let percent = if was_short { SHORT_PERCENT.1 } else { SHORT_PERCENT.0 };
         Memory {
             capacity: (limit - RESERVE_BYTES.min(limit / 2)) / 100 * DATA_PERCENT,
-            is_short: resident > limit / 100 * percent,
+            is_short: resident > limit / 100 * percent && (was_short || !is_stalled),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_neither_begins_nor_ends_a_shortage() {
+        let is_short = |resident, was_short| Memory::of(1_000, resident, was_short, true).is_short;
+        assert_eq!([is_short(950, false), is_short(950, true), is_short(800, true)], [false, true, false]);
     }
 }

@@ -5,9 +5,6 @@ use std::time::Duration;
 /// Clock ticks per second in `/proc`, a fixed part of Linux's interface to programs (`USER_HZ`).
 const TICKS_A_SECOND: u64 = 100;
 
-/// Page size in bytes, which is the same on all supported machines.
-const PAGE_BYTES: u64 = 4_096;
-
 /// CPU time of all threads of this process so far; zero without `/proc`.
 pub(crate) fn cpu_time() -> Duration {
     let ticks = std::fs::read_to_string("/proc/self/stat").ok().and_then(|stat| {
@@ -21,10 +18,13 @@ pub(crate) fn cpu_time() -> Duration {
 
 /// Memory that the process uses; zero without `/proc`.
 pub(crate) fn resident_bytes() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm")
-        .ok()
-        .and_then(|statm| statm.split_ascii_whitespace().nth(1)?.parse::<u64>().ok());
-    pages.unwrap_or(0) * PAGE_BYTES
+    std::fs::read_to_string("/proc/self/status").ok().and_then(|status| resident_in(&status)).unwrap_or(0)
+}
+
+/// `statm` would count pages, whose size differs among arm64 kernels.
+fn resident_in(status: &str) -> Option<u64> {
+    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(value.strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1_024)
 }
 
 #[cfg(test)]
@@ -32,6 +32,7 @@ mod tests {
     #[test]
     fn a_process_has_used_memory() {
         assert!(super::resident_bytes() > 100_000, "a Rust process takes more than this");
+        assert_eq!(super::resident_in("VmHWM:\t  900 kB\nVmRSS:\t  640 kB\n"), Some(640 << 10));
     }
 
     #[test]

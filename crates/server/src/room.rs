@@ -69,18 +69,35 @@ pub(crate) fn mebibytes(bytes: u64) -> String {
 }
 
 /// The history does not count here, because it is compacted to make room.
+fn data_bytes(state: &State) -> u64 {
+    state.memory_bytes() - state.keyspace().store().history_bytes()
+}
+
 fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Option<String> {
     const ADVICE: &str = "delete data, or restart this replica with more memory";
-    let data = state.memory_bytes() - state.keyspace().store().history_bytes();
+    let data = data_bytes(state);
     if memory.is_short {
         let [resident, limit] = [resident, limit].map(mebibytes);
+        return Some(format!("the process uses {resident} of its memory limit of {limit}: {ADVICE}"));
+    }
+    if is_nearly_full(data, memory.capacity) {
+        let [data, capacity, limit] = [data, memory.capacity, limit].map(mebibytes);
         return Some(format!(
-            "the process uses {resident} of its memory limit of {limit}, so the data may not grow: {ADVICE}"
+            "the data takes {data} of the {capacity} that fit into the memory limit of {limit}: {ADVICE}"
         ));
     }
-    is_nearly_full(data, memory.capacity).then(|| {
-        let [data, capacity, limit] = [data, memory.capacity, limit].map(mebibytes);
-        format!("the data takes {data}, and may not grow beyond {capacity} with a memory limit of {limit}: {ADVICE}")
+    about_capacity(state)
+}
+
+/// The voter that sets the capacity cannot warn while it is down.
+fn about_capacity(state: &State) -> Option<String> {
+    let data = data_bytes(state);
+    state.capacity().filter(|capacity| is_nearly_full(data, *capacity)).map(|capacity| {
+        let [data, capacity] = [data, capacity].map(mebibytes);
+        format!(
+            "the data takes {data}, and another voter limits it to {capacity}: delete data, give that voter more memory, \
+             or remove it if it is down for good"
+        )
     })
 }
 
@@ -96,4 +113,25 @@ fn about_quota(state: &State) -> Option<String> {
         let [data, quota] = [data, quota].map(mebibytes);
         format!("the data takes {data} of its quota of {quota}: delete data, or raise the quota with `bramah quota set / --bytes`")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use bramah_machine::{Command, Identity, Moment, NEWEST_VERSION, RaiseVersion, Request, SetContents};
+
+    use super::*;
+
+    #[test]
+    fn a_replica_with_enough_memory_warns_of_the_capacity_that_another_voter_sets() {
+        let mut state = State::new();
+        let (path, contents) = (Path::parse("/a").unwrap(), vec![0; 8_000].into());
+        let write = Command::SetContents(SetContents { path, contents, if_generation: None, parents: false });
+        let commands = [Command::RaiseVersion(RaiseVersion { to: NEWEST_VERSION }), write];
+        let requests = commands.map(|command| Request { identity: Identity::Anonymous, command });
+        for request in requests.into_iter().chain([Request::set_capacity(Some(10_000))]) {
+            state.apply(request, Moment { time_ms: 0, term: 1 }, &mut Vec::new()).unwrap();
+        }
+        assert!(about_capacity(&state).unwrap().contains("another voter"));
+        assert_eq!(about_capacity(&State::new()), None);
+    }
 }

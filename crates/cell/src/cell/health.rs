@@ -14,11 +14,10 @@ impl Cell {
     /// Reports how many bytes of memory this process may use, and how many it uses. Call it about once a second. The cell
     /// then refuses writes that would not fit into the memory of a voter.
     pub fn report_memory(&self, limit: u64, resident: u64) -> Memory {
-        // A replica that installs a snapshot gains nothing if the others refuse writes meanwhile.
-        let resident = if self.stall().is_some() { 0 } else { resident };
+        let is_stalled = self.stall().is_some();
         let mut memory = self.inner.replica.network.links.local.gossip.memory.lock();
         let was_short = memory.is_some_and(|memory| memory.is_short);
-        *memory.insert(Memory::of(limit, resident, was_short))
+        *memory.insert(Memory::of(limit, resident, was_short, is_stalled))
     }
 
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.

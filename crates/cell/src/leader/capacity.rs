@@ -19,8 +19,11 @@ pub(crate) async fn set_capacity(replica: Arc<Replica>) {
     let mut leadership = replica.leadership.clone();
     while leadership.wait_for(|now| now.here).await.is_ok() {
         let voters = memory_of_voters(&replica);
+        let knows_all = replica.network.links.to_voters().iter().all(|(_, link)| link.condition().is_known);
         let change = replica.machine.read(|state| {
-            Some(wanted(&voters, state))
+            // A voter that has never answered this replica may be the one that set the capacity.
+            let ceiling = state.capacity().filter(|_| !knows_all);
+            Some(wanted(&voters, state).into_iter().chain(ceiling).min())
                 .filter(|wanted| *wanted != state.capacity() && state.version() >= HISTORY_VERSION)
         });
         if let Some(capacity) = change

@@ -69,6 +69,8 @@ pub struct LinkStatus {
 /// What a member said in its answer to the latest probe. A replica of an earlier release says none of it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Condition {
+    /// It has answered a probe since this replica started.
+    pub(crate) is_known: bool,
     /// When it last said that it leads.
     pub(crate) led_at: Option<Instant>,
     /// Its longest recent disk sync.
@@ -375,6 +377,7 @@ impl Link {
     pub(super) fn record_probe(&self, Probed { reply, round_trip }: &Probed) {
         self.record_round_trip(*round_trip);
         *self.condition.lock() = Condition {
+            is_known: true,
             led_at: reply.leads.then(Instant::now),
             sync: reply.sync_us.map(Duration::from_micros),
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),

@@ -56,6 +56,31 @@ async fn the_memory_of_a_follower_limits_the_growth_of_the_cell() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_voter_limits_the_cell_after_the_others_have_restarted() {
+    let mut trio = Trio::start(patient(Tuning::default())).await;
+    let small = trio.follower_id().await;
+    let others: Vec<_> = trio.running().filter(|id| *id != small).collect();
+    let has_capacity =
+        |trio: &Trio, bytes| others.iter().all(|id| trio.cell(*id).read(State::capacity) == Some(bytes));
+    trio.cell(small).report_memory(100_000, 0);
+    until("the smallest voter counts", || has_capacity(&trio, 35_000)).await;
+    trio.kill(small).await;
+    for id in &others {
+        trio.stop(*id).await;
+        trio.start_replica(*id).await.expect("it starts");
+        trio.cell(*id).report_memory(1 << 30, 0);
+    }
+    let leader = trio.cell(trio.leader_id().await).clone();
+    // The leader reconsiders the capacity twice a second.
+    sleep(Duration::from_millis(1_200)).await;
+    assert!(matches!(write(&leader, 1, 40_000).await, Err(Refusal::QuotaExceeded { allowed: 35_000, .. })));
+
+    trio.start_replica(small).await.expect("it starts");
+    trio.cell(small).report_memory(200_000, 0);
+    until("the voter has more memory now", || has_capacity(&trio, 70_000)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_missed_less_than_a_large_snapshot_catches_up_from_the_log() {
     let log = LogOptions { segment_bytes: 16 << 20, ..LogOptions::default() };
     let tuning = Tuning { snapshot_log_bytes: 66 << 20, log_keep_bytes: 1 << 20, log, ..Tuning::default() };
