@@ -93,7 +93,7 @@ async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() 
     let front = front(alone(folder.path()).await);
     let options = EtcdOptions { history_bytes: 1_000, ..EtcdOptions::default() };
     let etcd = Etcd::start(Arc::clone(&front), Arc::new(Overview::new(Arc::clone(&front))), options, false);
-    // Each of these reads holds a thread of the pool, or waits for one, until its sender is dropped.
+    // The first of these reads take all threads of the pool, and hold them until the senders are dropped.
     let mut senders = Vec::new();
     for _ in 0..8 {
         let (sender, released) = std::sync::mpsc::channel::<()>();
