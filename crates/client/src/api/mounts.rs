@@ -174,9 +174,9 @@ impl Client {
         for party in parties.iter_mut().filter(|party| party.state_of(&mount) != Some(MountState::Active)) {
             party.record(&mount, Some(MountState::Closed));
         }
-        first_round(&mut parties).await?;
+        first_round(&mut parties).await.map_err(|error| if_closed(error, &parties, &mount, "remove"))?;
         if let Err(error) = prepare_directories(&parties, &mount).await {
-            return Err(undo(&mut parties, error).await);
+            return Err(if_closed(undo(&mut parties, error).await, &parties, &mount, "remove"));
         }
         for party in parties.iter_mut().rev() {
             party.record(&mount, Some(MountState::Active));
@@ -206,7 +206,7 @@ impl Client {
             .iter_mut()
             .filter(was_active)
             .for_each(|party| party.record(&mount, Some(MountState::Closed)));
-        first_round(&mut parties).await?;
+        first_round(&mut parties).await.map_err(|error| if_closed(error, &parties, &mount, "add"))?;
         // The home comes last, because a repetition finds the cells by its record.
         for party in parties.iter_mut().rev().filter(|party| party.state_of(&mount).is_some()) {
             party.record(&mount, (party.map.name != mount.home).then_some(MountState::Removed));
@@ -276,6 +276,22 @@ async fn first_round(parties: &mut [Party]) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Adds to a refusal that the directory was already closed, and how to open it again. `opposite` cancels the command.
+fn if_closed(error: Error, parties: &[Party], mount: &Mount, opposite: &str) -> Error {
+    let is_closed =
+        |it: &Mount| (&it.path, &it.home, it.state) == (&mount.path, &mount.home, MountState::Closed);
+    match (error, parties.iter().find(|party| party.before.mounts.iter().any(is_closed))) {
+        (Error::InvalidArgument { message }, Some(Party { map, .. })) => Error::InvalidArgument {
+            message: format!(
+                "{message}; the directory stays closed in {}: cancel an interrupted command with `bramah mount \
+                 {opposite}` in {}, or see \"After a restore\" in docs/cells.md",
+                map.name, mount.home
+            ),
+        },
+        (error, _) => error,
+    }
 }
 
 /// Creates the directory in each cell, with the ACL names that it has at home, which its children inherit.

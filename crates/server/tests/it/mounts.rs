@@ -246,6 +246,33 @@ async fn an_interrupted_change_leaves_one_owner_and_can_be_finished() {
 }
 
 #[tokio::test]
+async fn a_refused_repetition_says_how_to_open_the_directory_again() {
+    let (east, west) = pair().await;
+    let client = &east.client;
+    client.mount("/d", ["west"]).await.unwrap();
+    // The first write of `unmount`.
+    let map = client.get("/ls/_map").await.unwrap();
+    let closed = String::from_utf8_lossy(&map.contents).replace("active", "closed");
+    client.set("/ls/_map", closed).if_generation(map.stat.content_generation).await.unwrap();
+    west.client.set("/d/b", "").await.unwrap();
+    assert_refused(
+        client.unmount("/d").await,
+        "closed in east: cancel an interrupted command with `bramah mount add`",
+    );
+    client.mount("/d", ["west"]).await.unwrap();
+    assert_eq!(names(client, "/d").await, ["b"]);
+
+    // The first write of `mount`.
+    let map = client.get("/ls/_map").await.unwrap();
+    let closed = [&map.contents[..], b"mount closed east west /e\n"].concat();
+    client.set("/ls/_map", closed).if_generation(map.stat.content_generation).await.unwrap();
+    west.client.mkdir_all("/e/x").await.unwrap();
+    assert_refused(client.mount("/e", ["west"]).await, "with `bramah mount remove` in east");
+    client.unmount("/e").await.unwrap();
+    client.mkdir_all("/e/y").await.unwrap();
+}
+
+#[tokio::test]
 async fn an_overtaken_command_cannot_activate_a_removed_mount() {
     let (east, west) = pair().await;
     let other = east.newcomer().await;

@@ -69,15 +69,25 @@ pub(super) async fn move_mounts(application: Application, rounds: Arc<Rounds>) {
 }
 
 async fn move_mount(client: &Client, path: &str, rounds: &Rounds, random: &mut StdRng) -> Result<(), Error> {
+    let mut cells = Vec::new();
     for change in 0..random.random_range(2..6) {
-        let mut cells = CELLS.to_vec();
-        cells.shuffle(random);
-        // A mount in the home alone would be none.
-        cells.truncate(random.random_range(1 + usize::from(cells[0] == CELLS[0])..=CELLS.len()));
-        match change % 2 {
-            0 => persist(|| client.mount(path, cells.clone())).await?,
-            _ => persist(|| client.unmount(path)).await?,
+        let adds = change % 2 == 0;
+        if adds {
+            cells = CELLS.to_vec();
+            cells.shuffle(random);
+            // A mount in the home alone would be none.
+            cells.truncate(random.random_range(1 + usize::from(cells[0] == CELLS[0])..=CELLS.len()));
         }
+        let run = async |adds| match adds {
+            true => persist(|| client.mount(path, cells.clone())).await,
+            false => persist(|| client.unmount(path)).await,
+        };
+        let result = run(adds).await;
+        // Clients may have written between an interrupted attempt and its repetition.
+        if result.as_ref().is_err_and(|error| error.to_string().contains("stays closed")) {
+            run(!adds).await?;
+        }
+        result?;
         rounds.changes.fetch_add(1, Relaxed);
         sleep(Duration::from_millis(random.random_range(0..600))).await;
     }
