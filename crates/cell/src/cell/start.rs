@@ -38,7 +38,7 @@ use crate::storage::data_folder::{DataFolder, Entrance, Owner};
 use crate::storage::disk;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
-use crate::upkeep::{DiskHealth, StateDigests, parse_addresses};
+use crate::upkeep::{DiskHealth, StateDigests, needed_at_start, parse_addresses};
 
 impl Cell {
     /// Starts a replica on the caller's runtime. That runtime should have a thread of its own, so that busy
@@ -129,7 +129,9 @@ async fn open(
                 config.tuning.newest_version,
             )
         };
-        let (log, state_machine) = disk::both(&*disk, || folder.open_log(config.tuning.log.clone()), load);
+        let needed = needed_at_start(&config.tuning, &snapshots);
+        let open_log = || folder.open_log_part(config.tuning.log.clone(), needed);
+        let (log, state_machine) = disk::both(&*disk, open_log, load);
         let (log, state_machine) = (log?, state_machine.map_err(StartError::Snapshot)?);
         let found = parse_addresses(&folder.addresses());
         Ok(Opened { folder, log, snapshots, state_machine, found })

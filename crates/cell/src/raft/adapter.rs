@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, Raft};
+use tokio::time::Instant;
 
 use super::snapshot_builder::SnapshotBuilder;
 use super::snapshot_codec;
@@ -196,6 +197,8 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let (machine, length) = (self.machine(), snapshot.length());
+        let (index, began) = (meta.last_log_id.map_or(0, |log_id| log_id.index), Instant::now());
+        tracing::info!(index, bytes = length, "installing a snapshot from the leader");
         let applied = disk::run(&self.disk, move || {
             let outdated = machine.view().state;
             let applied = snapshot_codec::read(&snapshot, newest_version, outdated, &mut |state| {
@@ -206,6 +209,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         })
         .await?;
         disk::drop_in_background(&*self.disk, self.machine.install(applied, length));
+        tracing::info!(index, took = ?began.elapsed(), "installed the snapshot");
         Ok(())
     }
 

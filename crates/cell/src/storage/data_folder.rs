@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) use self::first_contents::EmptyFolder;
 pub use self::successor::Succession;
 use crate::storage::disk::{Access, Disk, Lock, advice};
-use crate::storage::log::{Identity, Log, LogError, LogOptions};
+use crate::storage::log::{Identity, Log, LogError, LogOptions, Needed};
 use crate::storage::snapshots::SnapshotStore;
 
 const IDENTITY: &str = "identity";
@@ -408,9 +408,18 @@ impl DataFolder {
 
     /// Opens the log. A new folder gets an empty one; from then on, a missing log counts as damage.
     pub fn open_log(&mut self, options: LogOptions) -> Result<Log, LogError> {
-        let identity = Identity { cell_id: self.owner.cell_id, replica: self.owner.replica };
-        let guard = Some(Arc::clone(&self.lock));
-        let log = Log::open(self.disk.clone(), &self.path.join(LOG), identity, options, self.new, guard)?;
+        self.open_log_part(options, None)
+    }
+
+    /// The same by [`Log::open_part`].
+    pub(crate) fn open_log_part(
+        &mut self,
+        options: LogOptions,
+        needed: Option<Needed>,
+    ) -> Result<Log, LogError> {
+        let (folder, guard) = (self.path.join(LOG), Some(Arc::clone(&self.lock)));
+        let log =
+            Log::open_part(self.disk.clone(), &folder, self.identity(), options, self.new, guard, needed)?;
         if self.new {
             let noted = write_identity(&*self.disk, &self.path, &self.owner, Stage::InUse);
             noted.map_err(|error| LogError::Io {

@@ -13,6 +13,8 @@ use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::replica::Replica;
 use crate::storage::disk;
+use crate::storage::log::Needed;
+use crate::storage::snapshots::SnapshotStore;
 
 /// How often the size of the log is checked.
 const TICK: Duration = Duration::from_millis(500);
@@ -63,6 +65,15 @@ impl Budget {
     }
 }
 
+/// The part of the log that a start reads, which is at least what may wait for the archive. The rest was only kept for
+/// members that are far behind, and checking it would take as long as loading the snapshot. Blocks.
+pub(crate) fn needed_at_start(tuning: &Tuning, snapshots: &SnapshotStore) -> Option<Needed> {
+    let snapshot_index = snapshots.newest()?.meta().last_log_id?.index;
+    // Segments are not quite full.
+    let held = hold_bytes(snapshots.free_bytes().ok()?) / 8 * 9;
+    Some(Needed { snapshot_index, bytes: tuning.log_keep_bytes.max(held) })
+}
+
 /// The largest size of the state since its last snapshot. A restart would need that much memory again.
 struct Peak(u64);
 
@@ -109,8 +120,8 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
             upto = upto.min(purge_point(&replica, purged, snapshot, keep));
         }
         if let Some(archived) = archived_index(&replica).filter(|archived| upto > purged.max(*archived)) {
-            upto =
-                upto.min(archived.max(purge_point(&replica, purged, snapshot, hold_bytes(&replica).await)));
+            let hold = hold_bytes(free_bytes(&replica).await);
+            upto = upto.min(archived.max(purge_point(&replica, purged, snapshot, hold)));
         }
         if upto > purged && replica.raft.trigger().purge_log(upto).await.is_err() {
             return;
@@ -126,8 +137,8 @@ fn archived_index(replica: &Replica) -> Option<u64> {
 }
 
 /// How much log may wait for the archive. A store that is unreachable must not fill the disk.
-async fn hold_bytes(replica: &Replica) -> u64 {
-    ARCHIVE_HOLD_BYTES.min(free_bytes(replica).await / 4)
+fn hold_bytes(free_bytes: u64) -> u64 {
+    ARCHIVE_HOLD_BYTES.min(free_bytes / 4)
 }
 
 /// How large the log may be if the disk is to have room for a snapshot of twice the present size.

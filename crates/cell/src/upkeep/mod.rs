@@ -11,7 +11,7 @@ mod state_digests;
 pub(crate) use confirmed_answers::{Confirmations, forget_confirmed_answers};
 pub(crate) use disk_health::{DiskHealth, watch_disk};
 pub(crate) use found_addresses::{parse_addresses, store_addresses};
-pub(crate) use log_compaction::compact_log;
+pub(crate) use log_compaction::{compact_log, needed_at_start};
 pub(crate) use outage::watch_outage;
 pub use outage::{Outage, OutageCause};
 pub(crate) use pulse::beat;

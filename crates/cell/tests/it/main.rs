@@ -15,6 +15,7 @@ mod histories;
 mod late_answers;
 mod links;
 mod large_states;
+mod long_logs;
 mod membership;
 mod outages;
 mod paused;

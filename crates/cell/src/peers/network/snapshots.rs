@@ -99,6 +99,7 @@ impl Peer {
         question.set_timeout(Duration::from_secs(10));
         let offset = client.snapshot_offset(question).await?.into_inner().offset;
         let link = self.network.links.to(to)?;
+        tracing::info!(member = to, bytes = file.length(), offset, "sending a snapshot");
         let chunks = chunks(cell_id, disk, to, vote, meta, file, offset)
             .inspect(move |chunk| link.record_snapshot_offset(chunk.checksum, chunk.offset));
         let reply = client.snapshot(chunks).await?.into_inner();

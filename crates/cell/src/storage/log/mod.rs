@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::error::{LogError, REPLACE_OPTION};
+pub(crate) use self::recovery::Needed;
 use self::recovery::{Active, recover};
 use self::segment::{PAGE_BYTES, Segment, encode_head, segment_name};
 use self::spares::{SpareMaker, Spares, URGENT_STEP_BYTES, ZeroFill};
@@ -217,12 +218,25 @@ impl Log {
         create: bool,
         guard: Option<Arc<dyn Lock>>,
     ) -> Result<Self, LogError> {
+        Self::open_part(disk, folder, identity, options, create, guard, None)
+    }
+
+    /// The same, but reads only the `needed` part. [`Log::continue_after_snapshot`] has to follow, which purges the rest.
+    pub(crate) fn open_part(
+        disk: Arc<dyn Disk>,
+        folder: &Path,
+        identity: Identity,
+        options: LogOptions,
+        create: bool,
+        guard: Option<Arc<dyn Lock>>,
+        needed: Option<Needed>,
+    ) -> Result<Self, LogError> {
         let options = LogOptions {
             segment_bytes: round_segment(options.segment_bytes),
             read_bytes: options.read_bytes.max(1),
             ..options
         };
-        let mut recovered = recover(&*disk, folder, identity, create)?;
+        let mut recovered = recover(&*disk, folder, identity, create, needed)?;
         let mut spares = Spares::open(&*disk, folder, options.segment_bytes)?;
         for segment in recovered.retired.drain(..) {
             spares.retire(&*disk, folder, segment, options.segment_bytes);

@@ -33,12 +33,35 @@ pub(super) struct Active {
     pub(super) sealed: bool,
 }
 
-/// Reads the log in `folder`. With `create`, an empty folder gets an empty log.
+/// The part of the log that a start has to read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Needed {
+    /// The last entry of the snapshot. It and all later ones are read.
+    pub(crate) snapshot_index: u64,
+    /// At least this much is read, if the log is that long.
+    pub(crate) bytes: u64,
+}
+
+impl Needed {
+    /// The position of the first segment to read. Each comes with the index of its first entry.
+    fn first_of(self, segments: &[(Segment, u64)]) -> usize {
+        let mut bytes = 0;
+        let is_enough = |(segment, next_index): &(Segment, u64)| {
+            bytes += segment.size;
+            bytes >= self.bytes && *next_index <= self.snapshot_index
+        };
+        // The newest segment is always read. It is not counted, because it may be empty.
+        segments[..segments.len().saturating_sub(1)].iter().rposition(is_enough).unwrap_or(0)
+    }
+}
+
+/// Reads the log in `folder`, or the `needed` part of it. With `create`, an empty folder gets an empty log.
 pub(super) fn recover(
     disk: &dyn Disk,
     folder: &Path,
     identity: Identity,
     create: bool,
+    needed: Option<Needed>,
 ) -> Result<Recovered, LogError> {
     if create {
         disk::make_folder(disk, folder).map_err(LogError::io("create", folder))?;
@@ -61,10 +84,18 @@ pub(super) fn recover(
     }
     let mut control = Control::open(disk, folder, identity)?;
     let live = live_segments(disk, folder, &mut control, &sequences)?;
-    let mut recovery = Recovery { tail: Tail::default(), identity, committed: 0, active: None };
+    let mut recovery = Recovery { tail: Tail::default(), committed: 0, active: None };
     (recovery.tail.vote, recovery.tail.vote_on_disk) = (control.data.vote, control.data.vote);
-    for (at, sequence) in live.iter().enumerate() {
-        recovery.read_segment(disk, folder, *sequence, at + 1 == live.len())?;
+    let segments = live.iter().map(|sequence| open_segment(disk, folder, identity, *sequence));
+    let segments = segments.collect::<Result<Vec<_>, _>>()?;
+    let first = needed.map_or(0, |needed| needed.first_of(&segments));
+    recovery.tail.has_unread_segments = first > 0;
+    for (at, (segment, next_index)) in segments.into_iter().enumerate() {
+        let segment = Arc::new(segment);
+        if at >= first {
+            recovery.read_segment(&segment, next_index, at + 1 == live.len())?;
+        }
+        recovery.tail.segments.insert(segment.sequence, segment);
     }
     let retired = retired_segments(disk, folder, identity, &sequences, control.data.first_segment);
     // A rename that this process can see may not be on disk yet.
@@ -100,6 +131,17 @@ fn live_segments(
     Ok((first..=control.data.last_segment).collect())
 }
 
+fn open_segment(
+    disk: &dyn Disk,
+    folder: &Path,
+    identity: Identity,
+    sequence: u64,
+) -> Result<(Segment, u64), LogError> {
+    let path = folder.join(segment_name(sequence));
+    let file = disk.open(&path, Access::Write).map_err(LogError::io("open", &path))?;
+    segment::open(&path, file, identity, sequence)
+}
+
 /// Finds segments that were recorded as unneeded when a crash interrupted the writer before it put their
 /// files away.
 fn retired_segments(
@@ -111,13 +153,10 @@ fn retired_segments(
 ) -> Vec<Arc<Segment>> {
     let mut retired = Vec::new();
     for sequence in found.iter().filter(|sequence| **sequence < first) {
-        let path = folder.join(segment_name(*sequence));
-        let opened = disk.open(&path, Access::Write).ok();
-        let opened = opened.and_then(|file| segment::open(&path, file, identity, *sequence).ok());
-        match opened {
-            Some((segment, _)) => retired.push(Arc::new(segment)),
+        match open_segment(disk, folder, identity, *sequence) {
+            Ok((segment, _)) => retired.push(Arc::new(segment)),
             // The contents are no longer needed.
-            None => Spares::discard(disk, &path),
+            Err(_) => Spares::discard(disk, &folder.join(segment_name(*sequence))),
         }
     }
     retired
@@ -125,7 +164,6 @@ fn retired_segments(
 
 struct Recovery {
     tail: Tail,
-    identity: Identity,
     committed: u64,
     active: Option<Active>,
 }
@@ -143,35 +181,29 @@ struct Records {
 impl Recovery {
     fn read_segment(
         &mut self,
-        disk: &dyn Disk,
-        folder: &Path,
-        sequence: u64,
+        segment: &Arc<Segment>,
+        next_index: u64,
         is_last: bool,
     ) -> Result<(), LogError> {
-        let path = folder.join(segment_name(sequence));
-        let file = disk.open(&path, Access::Write).map_err(LogError::io("open", &path))?;
-        let (segment, next_index) = segment::open(&path, file, self.identity, sequence)?;
-        let segment = Arc::new(segment);
         if !self.tail.is_empty() && next_index != self.tail.next() {
             let what = format!(
                 "the segment begins with entry {next_index}, but entry {} comes next",
                 self.tail.next()
             );
-            return Err(LogError::damaged(&path, 40, what));
+            return Err(LogError::damaged(&segment.path, 40, what));
         }
-        let Records { end, sealed, durable } = self.read_records(&segment, is_last)?;
+        let Records { end, sealed, durable } = self.read_records(segment, is_last)?;
         if is_last && !sealed {
-            clear_end(&segment, end)?;
+            clear_end(segment, end)?;
         }
         if is_last {
             // Entries that a killed process had written but not synced count from now on.
-            write_again(&segment, durable, end)?;
-            segment.file.sync_data().map_err(LogError::io("sync", &path))?;
+            write_again(segment, durable, end)?;
+            segment.file.sync_data().map_err(LogError::io("sync", &segment.path))?;
             // Reading has cached the segment in large folios, of which each append would dirty one.
             segment.file.evict(0, segment.size);
-            self.active = Some(Active { segment: Arc::clone(&segment), end, sealed });
+            self.active = Some(Active { segment: Arc::clone(segment), end, sealed });
         }
-        self.tail.segments.insert(sequence, segment);
         Ok(())
     }
 

@@ -109,6 +109,8 @@ pub(super) struct Tail {
     /// The vote on disk, which is the current one or a later one.
     pub(super) vote_on_disk: Option<Vote>,
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
+    /// Whether the start left out the oldest segments, whose entries are not purged yet.
+    pub(super) has_unread_segments: bool,
     pub(super) queue: Vec<Job>,
     pub(super) queued_bytes: u64,
     pub(super) waiting: Waiting,
@@ -125,6 +127,10 @@ impl Tail {
 
     pub(super) fn is_empty(&self) -> bool {
         self.slots.is_empty()
+    }
+
+    pub(super) fn oldest(&self) -> Option<LogId> {
+        self.log_id(self.first)
     }
 
     pub(super) fn last(&self) -> Option<LogId> {
