@@ -271,6 +271,11 @@ impl Charge {
         self.bytes
     }
 
+    /// Whether this charge alone takes most of what a connection may hold, which is half of the budget.
+    pub(crate) fn is_most_of_share(&self) -> bool {
+        self.bytes > self.share.0.budget.limit / 4
+    }
+
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), NoMemory> {
         self.resize(self.bytes.saturating_add(bytes))
     }

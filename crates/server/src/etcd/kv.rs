@@ -7,7 +7,7 @@ use bramah_etcd::framing::frame;
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Code, Status, pb};
-use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
+use bramah_machine::keyspace::{Applied, Error, Found, Operation, Query, Step, Version};
 use futures_util::stream;
 use prost::encoding::message;
 use tokio::time::{Instant, sleep};
@@ -17,6 +17,7 @@ use super::exchange::{Answer, CHUNK_BYTES};
 use super::long_responses::{KVS_FIELD, LongResponse};
 use super::service::Etcd;
 use super::translate::{self, shown};
+use crate::admission::{Charge, Share};
 
 /// A longer reply to a write is prepared on another thread.
 const SHORT_REPLY_BYTES: u64 = 2 << 20;
@@ -30,15 +31,7 @@ const SWEEP_LIMIT: Duration = Duration::from_secs(60);
 impl Etcd {
     pub(super) async fn range(&self, caller: &Caller, request: pb::RangeRequest) -> Result<Answer, Status> {
         let (serializable, query) = (request.serializable, translate::query(request)?);
-        let (versions, mut response) = self.find(caller, &query, serializable).await?;
-        if versions.len() <= 1 && versions.iter().all(|version| version.value.len() <= CHUNK_BYTES) {
-            response.kvs.extend(versions.iter().map(|version| shown(version, &query)));
-            return Ok(Answer::of(&response));
-        }
-        let count = versions.len();
-        let measure = move || long_range(&response, versions, query);
-        if count > 1_000 { Box::pin(self.long(measure)).await? } else { measure() }
-            .into_answer(&caller.memory)
+        self.find(caller, query, serializable, whole_range).await
     }
 
     pub(super) async fn range_stream(
@@ -53,38 +46,27 @@ impl Etcd {
         if query.has_filter() {
             return Err(Status::of(Code::Unimplemented, "RangeStream does not support revision filters"));
         }
-        let (versions, last) = self.find(caller, &query, serializable).await?;
-        let charge = caller.memory.take(size_of_val(&versions[..]))?;
-        let (mut versions, mut last) = (versions.into_iter(), Some(last));
-        let responses = std::iter::from_fn(move || {
-            let _until_the_end = &charge;
-            last.as_ref()?;
-            let (mut kvs, mut bytes) = (Vec::new(), 0);
-            while let Some(version) = (bytes < STREAMED_BYTES).then(|| versions.next()).flatten() {
-                bytes += version.bytes();
-                kvs.push(shown(&version, &query));
-            }
-            let response =
-                pb::RangeResponse { kvs, ..last.take_if(|_| versions.len() == 0).unwrap_or_default() };
-            Some(Ok(frame(&pb::RangeStreamResponse { range_response: Some(response) })))
-        });
-        Ok(Answer::Pieces(Box::pin(stream::iter(responses))))
+        self.find(caller, query, serializable, streamed_range).await
     }
 
-    /// The keys of a read, and its response without them.
     async fn find(
         &self,
         caller: &Caller,
-        query: &Query,
+        query: Query,
         serializable: bool,
-    ) -> Result<(Vec<Arc<Version>>, pb::RangeResponse), Status> {
+        answer: fn(RangeResult, &Share) -> Result<Answer, Status>,
+    ) -> Result<Answer, Status> {
         self.prepare_read(serializable).await?;
         if serializable {
             self.permit(caller, |access| access.permit_read(&query.range)).await?;
         }
-        let (Found { versions, more, count }, revision) = self.read(caller, query).await?;
-        let header = Some(self.header(revision));
-        Ok((versions, pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 }))
+        let (header, memory) = (self.header(0), caller.memory.clone());
+        let finish = move |Found { versions, more, count }, revision, query| {
+            let header = Some(pb::Header { revision, ..header });
+            let rest = pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 };
+            answer(RangeResult { query, versions, rest }, &memory)
+        };
+        self.read_into(caller, query, finish).await
     }
 
     /// A put or a deletion.
@@ -157,10 +139,52 @@ impl Etcd {
     }
 }
 
-fn long_range(response: &pb::RangeResponse, versions: Vec<Arc<Version>>, query: Query) -> LongResponse {
+/// The keys of a read, and its response without them.
+struct RangeResult {
+    query: Query,
+    versions: Vec<Arc<Version>>,
+    rest: pb::RangeResponse,
+}
+
+/// Nothing was changed, so the client may try again when other responses have been sent.
+fn charge_for(versions: &[Arc<Version>], memory: &Share) -> Result<Charge, Status> {
+    memory.take(size_of_val(versions)).map_err(|_| Error::TooManyRequests.into())
+}
+
+fn whole_range(
+    RangeResult { query, versions, mut rest }: RangeResult,
+    memory: &Share,
+) -> Result<Answer, Status> {
+    if versions.len() <= 1 && versions.iter().all(|version| version.value.len() <= CHUNK_BYTES) {
+        rest.kvs.extend(versions.iter().map(|version| shown(version, &query)));
+        return Ok(Answer::of(&rest));
+    }
+    let charge = charge_for(&versions, memory)?;
     let length =
         versions.iter().map(|version| message::encoded_len(KVS_FIELD, &shown(version, &query))).sum();
-    let bytes = size_of_val(&versions[..]);
-    let keys = versions.into_iter().map(move |version| shown(&version, &query));
-    LongResponse::new(response, KVS_FIELD, keys, length, bytes)
+    let keys = versions.into_iter().map(move |version| {
+        let _until_the_end = &charge;
+        shown(&version, &query)
+    });
+    LongResponse::new(&rest, KVS_FIELD, keys, length).into_answer(memory)
+}
+
+fn streamed_range(
+    RangeResult { query, versions, rest }: RangeResult,
+    memory: &Share,
+) -> Result<Answer, Status> {
+    let charge = charge_for(&versions, memory)?;
+    let (mut versions, mut last) = (versions.into_iter(), Some(rest));
+    let responses = std::iter::from_fn(move || {
+        let _until_the_end = &charge;
+        last.as_ref()?;
+        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        while let Some(version) = (bytes < STREAMED_BYTES).then(|| versions.next()).flatten() {
+            bytes += version.bytes();
+            kvs.push(shown(&version, &query));
+        }
+        let response = pb::RangeResponse { kvs, ..last.take_if(|_| versions.len() == 0).unwrap_or_default() };
+        Some(Ok(frame(&pb::RangeStreamResponse { range_response: Some(response) })))
+    });
+    Ok(Answer::Pieces(Box::pin(stream::iter(responses))))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::{Status, pb};
-use bramah_machine::keyspace::{Error, Operation, Put, Step};
+use bramah_machine::keyspace::{Branches, Error, Operation, Put, Step, Txn};
 use futures_util::FutureExt;
 use tempfile::TempDir;
 use tokio::time::{Instant, advance, sleep, timeout};
@@ -12,6 +12,7 @@ use tokio::time::{Instant, advance, sleep, timeout};
 use super::caller::Caller;
 use super::keep_alives::Turn;
 use super::service::Etcd;
+use crate::admission::Budget;
 use crate::front::testing::{alone, connection, front};
 use crate::options::EtcdOptions;
 use crate::overview::Overview;
@@ -110,4 +111,46 @@ async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() 
         }
     };
     timeout(Duration::from_secs(30), compacts).await.expect("the compaction needs no thread of the pool");
+}
+
+#[tokio::test]
+async fn a_long_list_is_charged_before_it_leaves_the_pool() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let front = front(alone(folder.path()).await);
+    let overview = Arc::new(Overview::new(Arc::clone(&front)));
+    let etcd = Etcd::start(front, overview, EtcdOptions::default(), false);
+    let puts = (0..10_000).map(|number| {
+        let put = Put {
+            key: format!("k{number}").into(),
+            value: Some("v".into()),
+            lease: Some(0),
+            returns_previous: false,
+        };
+        Step::Put(put)
+    });
+    let txn = Txn(vec![Branches { then: puts.collect(), ..Branches::default() }]);
+    while etcd.await_keyspace().await.is_err() {}
+    etcd.write(&caller(1), Operation::Txn(txn)).await.expect("there is room");
+    etcd.prepare_read(true).await.expect("it leads");
+    let all = || pb::RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        serializable: true,
+        ..Default::default()
+    };
+
+    let budget = Budget::new(1 << 20);
+    let lister = Caller::internal(budget.share());
+    let mut list = Box::pin(etcd.range(&lister, all()));
+    // Unless the pool was faster, the call is not polled again.
+    let _answer = tokio::task::unconstrained(&mut list).now_or_never();
+    let charged = async {
+        while budget.figures().1 == 0 {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(Duration::from_secs(30), charged).await.expect("the pool charges the keys");
+
+    let refused = etcd.range(&Caller::internal(Budget::new(64 << 10).share()), all()).await;
+    assert_eq!(refused.err(), Some(Status::from(Error::TooManyRequests)));
 }

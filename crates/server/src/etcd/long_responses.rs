@@ -39,25 +39,21 @@ pub(super) struct LongResponse {
 }
 
 impl LongResponse {
-    /// A response whose `keys` follow its other fields. They take `length` bytes there, and keep `bytes` until then.
+    /// A response whose `keys` follow its other fields. They take `length` bytes there.
     pub(super) fn new(
         others: &impl Message,
         field: u32,
         keys: impl Iterator<Item = pb::KeyValue> + Send + 'static,
         length: usize,
-        bytes: usize,
     ) -> Self {
         let parts = [Part::Encoded(others.encode_to_vec()), Part::Keys(field, Box::new(keys))];
-        Self {
-            bytes: bytes + 2 * size_of_val(&parts),
-            parts: parts.into(),
-            length: others.encoded_len() + length,
-        }
+        Self { bytes: 2 * size_of_val(&parts), parts: parts.into(), length: others.encoded_len() + length }
     }
 
     fn with_keys(field: u32, keys: Vec<pb::KeyValue>, others: &impl Message) -> Self {
         let (length, bytes) = (message::encoded_len_repeated(field, &keys), size_of_val(&keys[..]));
-        Self::new(others, field, keys.into_iter(), length, bytes)
+        let response = Self::new(others, field, keys.into_iter(), length);
+        Self { bytes: response.bytes + bytes, ..response }
     }
 
     /// The response to a write or a transaction, and the number of its field within a transaction.

@@ -38,3 +38,4 @@ mod limit_tests;
 
 pub(crate) use exchange::{Answer, Requests, unread};
 pub(crate) use service::Etcd;
+pub(crate) use translate::REPLY_TOO_LARGE;

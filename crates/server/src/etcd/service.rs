@@ -263,15 +263,30 @@ impl Etcd {
 
     /// Reads a range from the state of this replica. Also returns the revision of that state.
     pub(super) async fn read(&self, caller: &Caller, query: &Query) -> Result<(Found, i64), Status> {
+        self.read_into(caller, query.clone(), |found, revision, _| Ok((found, revision))).await
+    }
+
+    /// The same, and passes the result to `finish`. After a long read that happens in the same turn of the pool, so
+    /// that only a few results at a time are not charged to a connection yet.
+    pub(super) async fn read_into<R: Send + 'static>(
+        &self,
+        caller: &Caller,
+        query: Query,
+        finish: impl FnOnce(Found, i64, Query) -> Result<R, Status> + Send + 'static,
+    ) -> Result<R, Status> {
         let (reading, revision) = self.look(caller, |keyspace, access| {
             access.permit_read(&query.range)?;
-            Ok((keyspace.store().begin_read(query)?, keyspace.store().revision()))
+            Ok((keyspace.store().begin_read(&query)?, keyspace.store().revision()))
         })?;
         if let Reading::Done(found) = reading {
-            return Ok((found, revision));
+            return finish(found, revision, query);
         }
-        let query = query.clone();
-        Ok((Box::pin(self.long(move || reading.finish(&query))).await?, revision))
+        let read = move || {
+            let mut found = reading.finish(&query);
+            found.versions.shrink_to_fit();
+            finish(found, revision, query)
+        };
+        Box::pin(self.long(read)).await?
     }
 
     /// Does long work on another thread.

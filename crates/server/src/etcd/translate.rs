@@ -24,7 +24,7 @@ const COUNTED_BYTES: u64 = 16;
 /// A key counts as at least this, which limits a response to a million keys.
 const KEY_BYTES: u64 = 2 << 10;
 
-pub(super) const REPLY_TOO_LARGE: Status =
+pub(crate) const REPLY_TOO_LARGE: Status =
     Status::of(Code::ResourceExhausted, "the request was executed, but its response is too large to send");
 
 fn range(start: Bytes, end: Bytes) -> Result<KeyRange, Error> {

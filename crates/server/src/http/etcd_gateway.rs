@@ -16,7 +16,7 @@ use tonic::body::Body;
 
 use super::response::{JSON, Response, respond, streamed};
 use crate::admission::Charge;
-use crate::etcd::{Answer, Etcd, Requests, unread};
+use crate::etcd::{Answer, Etcd, REPLY_TOO_LARGE, Requests, unread};
 use crate::front::connection::Connection;
 
 /// A longer request or response is translated on another thread.
@@ -190,9 +190,13 @@ impl Responses {
             }
             let Some(piece) = self.pieces.next().await else { return Ok(None) };
             self.deframer.push(piece?);
-            self.charge.resize(COPIES * self.deframer.buffered()).map_err(|error| {
-                Status::new(Code::ResourceExhausted, format_args!("the request was executed, but {error}"))
-            })?;
+            if let Err(error) = self.charge.resize(COPIES * self.deframer.buffered()) {
+                let crowded = Status::new(
+                    Code::ResourceExhausted,
+                    format_args!("the request was executed, but {error}"),
+                );
+                return Err(if self.charge.is_most_of_share() { REPLY_TOO_LARGE } else { crowded });
+            }
             tokio::task::coop::consume_budget().await;
         }
     }

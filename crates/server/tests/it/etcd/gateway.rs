@@ -136,3 +136,14 @@ async fn probes_and_metrics_have_the_names_of_etcd() {
     etcd.must(methods::ALARM, pb::AlarmRequest { action: 1, member_id: 1, alarm: 2 }).await;
     assert_eq!([get("/readyz").await.status, get("/livez/serializable_read").await.status], [503, 200]);
 }
+
+#[tokio::test]
+async fn a_range_beyond_the_limit_is_too_large() {
+    let (replica, etcd) = alone().await;
+    for number in 0..68 {
+        etcd.put(&format!("a{number}"), &"v".repeat(1 << 20)).await;
+    }
+    let address = replica.server.client_address().to_string();
+    let (_, error) = ask(&address, "POST /v3/kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#).await;
+    assert_eq!(error["message"], "the request was executed, but its response is too large to send");
+}
