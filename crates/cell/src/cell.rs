@@ -117,7 +117,8 @@ impl Cell {
         self.inner.replica.view()
     }
 
-    /// Subscribes to the index of the last applied log entry, by which mirrors learn that the state has changed.
+    /// Subscribes to the index of the last applied log entry. While a receiver exists, the leader tells this replica of
+    /// commits at once. Otherwise a follower without clients may learn of them up to 10 ms later.
     pub fn applied_index(&self) -> watch::Receiver<u64> {
         self.inner.replica.machine.applied_index()
     }
@@ -394,6 +395,13 @@ impl Cell {
     #[cfg(feature = "simulation")]
     pub fn alter_state(&self, change: impl FnOnce(&mut State)) {
         self.inner.replica.machine.alter(change);
+    }
+
+    /// The same as [`Cell::events`], but the stream does not count as a client. For tests.
+    #[cfg(feature = "simulation")]
+    pub fn observe_events(&self) -> EventStream {
+        let machine = &self.inner.replica.machine;
+        machine.hub().stream(machine.observe_index())
     }
 
     /// The replica, and what changes its members, for tests of these parts.

@@ -119,6 +119,10 @@ impl Hub {
         self.index.read().sessions.contains_key(&session)
     }
 
+    pub(crate) fn has_followers(&self) -> bool {
+        !self.index.read().all.is_empty()
+    }
+
     /// Starts empty, next to a state of this revision.
     pub(crate) fn new(bounds: Bounds, revision: u64) -> Arc<Self> {
         Arc::new(Self {

@@ -241,8 +241,11 @@ impl PeerApi for PeerService {
                 std::future::ready(false)
             })
             .filter_map(|rpc| std::future::ready(rpc.ok()));
-        let answers = without_repeats(self.raft.stream_append(requests))
-            .map(move |answer| Ok(message_of(cell_id, &answer.map_err(internal)?)));
+        let machine = Arc::clone(&self.network.links.local.machine);
+        let answers = without_repeats(self.raft.stream_append(requests)).map(move |answer| {
+            let message = message_of(cell_id, &answer.map_err(internal)?);
+            Ok(PeerMessage { commit_may_wait: !machine.is_awaited(), ..message })
+        });
         // The reason for the refusal comes last. It tells the leader that nothing more is under way on this
         // stream.
         let refusal = futures_util::stream::once(refusal);

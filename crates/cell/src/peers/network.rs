@@ -32,7 +32,7 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use self::commit_piggyback::piggyback_commits;
+use self::commit_piggyback::{Answered, piggyback_commits};
 pub(crate) use self::confirmations::Confirmations;
 use self::heartbeats::Heartbeats;
 use self::purged::end_at_purged;
@@ -241,7 +241,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
         let target = self.target;
         let sender = self.network.clone();
-        let answered = watch::Sender::new(0);
+        let answered = watch::Sender::default();
         let input = end_at_purged(input, self.network.log.clone());
         let awaited = self.network.confirmations.awaited_by_followers();
         let messages = piggyback_commits(input, self.network.reached.clone(), awaited, answered.subscribe());
@@ -263,7 +263,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                     let answer = StreamAppendResult::<TypeConfig>::from_body(&message.body)
                         .map_err(|e| network(&e))?;
                     if let Ok(Some(has)) = &answer {
-                        answered.send_replace(has.index);
+                        answered.send_replace(Answered {
+                            index: has.index,
+                            commit_may_wait: message.commit_may_wait,
+                        });
                     }
                     note_answer(target, acknowledged, &answer);
                     Ok(answer)

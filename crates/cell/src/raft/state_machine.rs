@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{Event, LogEntry, Outcome, State};
@@ -20,6 +21,9 @@ use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::entry_times::EntryTimes;
 use crate::events::{Bounds, Hub};
 use crate::keyspace_feed::{KeyspaceFeed, Mailbox};
+
+/// After a follower has forwarded a call, it expects more for this long. Readiness probes come less often.
+const CLIENTS_STAY: Duration = Duration::from_secs(1);
 
 /// The numbers of members that were removed for good.
 pub(super) type Removed = BTreeSet<ReplicaId>;
@@ -92,6 +96,10 @@ pub(crate) struct StateMachine {
     time_advanced: LastTime,
     /// Whether an entry is being applied on another thread.
     is_applying_long: watch::Sender<bool>,
+    /// When this replica last forwarded a call to the leader.
+    forwarded: LastTime,
+    /// How many receivers of `index` belong to the checks of a simulation.
+    observers: AtomicUsize,
 }
 
 /// For readers.
@@ -120,9 +128,27 @@ impl StateMachine {
         self.applied.read().clone()
     }
 
-    /// Follows the index of the last applied entry.
+    /// Follows the index of the last applied entry. Entries are [awaited](Self::is_awaited) while the receiver exists.
     pub(crate) fn applied_index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
+    }
+
+    /// The same, but entries never count as awaited because of it.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn observe_index(&self) -> watch::Receiver<u64> {
+        self.observers.fetch_add(1, Ordering::Relaxed);
+        self.index.subscribe()
+    }
+
+    /// Whether a client of this replica may be waiting for the next entry to be applied.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.index.receiver_count() > self.observers.load(Ordering::Relaxed)
+            || self.forwarded.ago() < CLIENTS_STAY
+            || self.hub.has_followers()
+    }
+
+    pub(crate) fn note_forwarded_call(&self) {
+        self.forwarded.now();
     }
 
     /// Changes when there are events to hand out. The callers of their entry have their answers by then: many
@@ -192,6 +218,8 @@ impl StateMachine {
             keyspace: OnceLock::new(),
             time_advanced: LastTime::default(),
             is_applying_long: watch::Sender::new(false),
+            forwarded: LastTime::default(),
+            observers: AtomicUsize::new(0),
         }
     }
 

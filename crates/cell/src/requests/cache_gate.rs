@@ -62,7 +62,8 @@ struct Term {
 pub(crate) struct CacheGate {
     replica: ReplicaId,
     machine: Arc<StateMachine>,
-    applied: watch::Receiver<u64>,
+    /// Only a leader holds this, because it makes a follower ask for prompt news of commits.
+    applied: Option<watch::Receiver<u64>>,
     intake: Intake,
     links: Arc<CacheLinks>,
     incoming: Receiver<Incoming>,
@@ -79,8 +80,7 @@ impl CacheGate {
         links: Arc<CacheLinks>,
         incoming: Receiver<Incoming>,
     ) -> Self {
-        let applied = machine.applied_index();
-        Self { replica, machine, applied, intake, links, incoming, leads_in: None, term: None }
+        Self { replica, machine, applied: None, intake, links, incoming, leads_in: None, term: None }
     }
 
     /// Notes who leads. Returns the held submissions if they must go to another leader.
@@ -95,6 +95,7 @@ impl CacheGate {
             let mut counts = self.links.counts.lock();
             (counts.paths, counts.held_requests) = (0, 0);
         }
+        self.applied = leadership.here.then(|| self.machine.applied_index());
         if leadership.here {
             self.begin_term(leadership.term);
         }
@@ -102,7 +103,6 @@ impl CacheGate {
     }
 
     fn begin_term(&mut self, term: u64) {
-        self.applied.mark_unchanged();
         let view = self.machine.view();
         let is_own = |leader: &LeaderId| (leader.term, leader.node_id) == (term, self.replica);
         self.term = view.last.map(|last| last.leader_id).filter(is_own).map(|leader| Term {
@@ -147,8 +147,10 @@ impl CacheGate {
                 self.tidy();
             }
             // The messages of caches wait until the term begins.
-            _ if self.leads_in.is_some() => drop(self.applied.changed().await),
-            _ => self.incoming.next_batch().await.iter().flatten().for_each(Incoming::reset),
+            _ => match &mut self.applied {
+                Some(applied) => drop(applied.changed().await),
+                None => self.incoming.next_batch().await.iter().flatten().for_each(Incoming::reset),
+            },
         }
     }
 

@@ -153,14 +153,13 @@ fn allowance(replica: &Replica) -> Duration {
 pub(crate) async fn watch_outage(replica: Arc<Replica>, published: watch::Sender<Option<Outage>>) {
     let mut detector = Detector::default();
     let mut leadership = replica.leadership.clone();
-    let mut applied = replica.machine.applied_index();
     loop {
         let before = *published.borrow();
         // The end of an outage is published at once, because the fronts refuse calls until then.
         let passed = tokio::select! {
             biased;
             Ok(()) = leadership.changed(), if before.is_some() => Duration::ZERO,
-            Ok(()) = applied.changed(), if before.is_some() => Duration::ZERO,
+            Ok(()) = async { replica.machine.applied_index().changed().await }, if before.is_some() => Duration::ZERO,
             () = sleep(TICK) => TICK,
         };
         detector.note(observe(&replica), passed);

@@ -3,6 +3,7 @@
 mod archive;
 mod availability;
 mod backups;
+mod commit_notices;
 mod comparison;
 mod cut;
 mod duties;

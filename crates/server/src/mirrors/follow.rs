@@ -54,9 +54,8 @@ impl Mirrors {
     pub(super) async fn follow_all(self: Arc<Self>) {
         let (cell, leadership) = (&self.front.cell, self.front.cell.leadership());
         let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
-        let mut applied = cell.applied_index();
         while !*self.front.stop.borrow() {
-            applied.mark_unchanged();
+            let mut applied = cell.applied_index();
             let (has_map, has_mirrors) =
                 cell.read(|state| (!state.cell_map().name.is_empty(), state.mirrors().next().is_some()));
             self.front.has_map.store(has_map, Ordering::Relaxed);
@@ -86,6 +85,8 @@ impl Mirrors {
                 Ok(()) = applied.changed() => {}
                 }
             }
+            // The receiver would count as a client that waits for entries.
+            drop(applied);
             sleep(LOOK_EVERY).await;
         }
     }

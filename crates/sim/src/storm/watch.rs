@@ -146,7 +146,7 @@ impl Watch {
     /// Follows a process of a replica until it dies.
     pub(super) async fn follow(self, replica: ReplicaId, cell: Cell) {
         let mut leadership = cell.leadership();
-        let mut events = cell.events();
+        let mut events = cell.observe_events();
         let mut tick = tokio::time::interval(INTERVAL);
         let mut following = self.begin(replica, cell);
         loop {

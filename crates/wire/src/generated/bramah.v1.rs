@@ -2204,6 +2204,9 @@ pub struct PeerMessage {
     /// With Append and Heartbeat: the leader has no majority, or commits nothing. The receiver should elect another.
     #[prost(bool, tag = "6")]
     pub resigned: bool,
+    /// In the answer to Append: no client of this replica waits for entries, so the news of a commit may wait for the next one.
+    #[prost(bool, tag = "7")]
+    pub commit_may_wait: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffsetRequest {

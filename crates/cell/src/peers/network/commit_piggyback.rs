@@ -5,6 +5,8 @@
 //! a message to each member, and its answer. A member whose clients read meanwhile is not delayed: its read
 //! index ends the wait.
 //!
+//! A member without clients says so in its answers. The news then waits for the next entry after a lone request, too.
+//!
 //! A member answers a message when all of it is on its disk. Its openraft accepts 64 messages that wait for
 //! this, and no more. A slow disk soon causes that many. Further messages would then queue on the way, each
 //! with little in it. So the leader counts the messages without an answer. If there are many, the next
@@ -31,6 +33,9 @@ const MANY_REQUESTS: usize = 8;
 /// one more.
 const PIGGYBACK_LIMIT: Duration = Duration::from_millis(1);
 
+/// How long after an entry a member without clients goes without news at most.
+const UNAWAITED_LIMIT: Duration = Duration::from_millis(10);
+
 /// How long the news of earlier commits waits for an entry to be committed.
 const COMMIT_LIMIT: Duration = Duration::from_millis(50);
 
@@ -44,8 +49,21 @@ const UNANSWERED_PAUSE: Duration = Duration::from_millis(30);
 /// With this many messages without an answer, nothing more is sent until one comes.
 const MOST_UNANSWERED: usize = 56;
 
-/// Up to which entry the member has answered. The sender lives as long as somebody reads the answers.
-pub(super) type Answered = watch::Receiver<u64>;
+/// The last answer of the member. The sender lives as long as somebody reads the answers.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Answered {
+    /// The last entry that the member has.
+    pub(super) index: u64,
+    pub(super) commit_may_wait: bool,
+}
+
+/// What the last message has told the member, if it ended with a batch.
+#[derive(Clone, Copy)]
+struct Told {
+    progress: LogProgress,
+    /// Whether many requests share that batch.
+    is_shared: bool,
+}
 
 /// Passes the messages of `input` on at the right times. `input` makes each message only when it is asked for
 /// one, and then includes everything that there is to send. The stream ends when nobody reads the answers any
@@ -55,20 +73,25 @@ pub(super) fn piggyback_commits<S>(
     input: S,
     reached: watch::Receiver<LogProgress>,
     awaited: watch::Receiver<u64>,
-    answered: Answered,
+    answered: watch::Receiver<Answered>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    let unanswered = Unanswered { messages: VecDeque::new(), answered };
-    let begin = (input, reached, awaited, unanswered, None::<LogProgress>);
+    let unanswered = Unanswered { messages: VecDeque::new(), answered, last_other: 0 };
+    let begin = (input, reached, awaited, unanswered, None::<Told>);
     futures_util::stream::unfold(begin, |state| async move {
-        let (mut input, mut reached, mut awaited, mut unanswered, shared) = state;
-        if let Some(told) = shared {
+        let (mut input, mut reached, mut awaited, mut unanswered, told) = state;
+        if let Some(Told { progress, is_shared }) = told {
+            let next_entry = async {
+                if unanswered.wait_while_unawaited(&mut reached, progress).await && is_shared {
+                    wait_for_next_entry(&mut reached, progress).await;
+                }
+            };
             tokio::select! {
                 biased;
-                Ok(_) = awaited.wait_for(|index| *index > told.committed) => {}
-                () = wait_for_next_entry(&mut reached, told) => {}
+                Ok(_) = awaited.wait_for(|index| *index > progress.committed) => {}
+                () = next_entry => {}
             }
         }
         unanswered.become_few().await;
@@ -77,8 +100,8 @@ where
         }
         let message = input.next().await?;
         unanswered.add(&message);
-        let shared = shared_entry(&message);
-        Some((message, (input, reached, awaited, unanswered, shared)))
+        let told = told_by(&message);
+        Some((message, (input, reached, awaited, unanswered, told)))
     })
 }
 
@@ -86,11 +109,15 @@ where
 struct Unanswered {
     /// Index of the last entry that each message contains or refers to.
     messages: VecDeque<u64>,
-    answered: Answered,
+    answered: watch::Receiver<Answered>,
+    /// The last entry that was sent and is no batch. A member that such an entry removes gets no later messages.
+    last_other: u64,
 }
 
 impl Unanswered {
     fn add(&mut self, message: &AppendEntriesRequest<TypeConfig>) {
+        let other = message.entries.iter().rfind(|entry| !matches!(entry.payload, EntryPayload::Normal(_)));
+        self.last_other = other.map_or(self.last_other, |entry| entry.log_id.index);
         let last = message.entries.last().map(|entry| entry.log_id).or(message.prev_log_id);
         self.messages.push_back(last.map_or(0, |log_id| log_id.index));
     }
@@ -99,11 +126,27 @@ impl Unanswered {
         self.answered.has_changed().is_ok()
     }
 
+    /// Waits for the next entry while the member has no clients. Returns true as soon as it may have some.
+    async fn wait_while_unawaited(
+        &mut self,
+        reached: &mut watch::Receiver<LogProgress>,
+        told: LogProgress,
+    ) -> bool {
+        if told.committed < self.last_other {
+            return true;
+        }
+        tokio::select! {
+            biased;
+            _ = self.answered.wait_for(|answered| !answered.commit_may_wait) => true,
+            _ = timeout(UNAWAITED_LIMIT, reached.wait_for(|now| now.last > told.last)) => false,
+        }
+    }
+
     /// Waits while there are many; for a limited time, unless there are as many as the member accepts.
     async fn become_few(&mut self) {
         let mut pause = pin!(sleep(UNANSWERED_PAUSE));
         loop {
-            let answered = *self.answered.borrow_and_update();
+            let answered = self.answered.borrow_and_update().index;
             while self.messages.front().is_some_and(|last| *last <= answered) {
                 self.messages.pop_front();
             }
@@ -118,12 +161,12 @@ impl Unanswered {
     }
 }
 
-/// How far the log has come according to this message, if many requests share its last entry.
-fn shared_entry(message: &AppendEntriesRequest<TypeConfig>) -> Option<LogProgress> {
+fn told_by(message: &AppendEntriesRequest<TypeConfig>) -> Option<Told> {
     let last = message.entries.last()?;
     let EntryPayload::Normal(batch) = &last.payload else { return None };
     let committed = message.leader_commit.map_or(0, |log_id| log_id.index);
-    (Batch::count(&batch.0) >= MANY_REQUESTS).then_some(LogProgress { last: last.log_id.index, committed })
+    let progress = LogProgress { last: last.log_id.index, committed };
+    Some(Told { progress, is_shared: Batch::count(&batch.0) >= MANY_REQUESTS })
 }
 
 /// Waits for an entry after those that the member knows. Once there is a commit to report, waits only a
@@ -171,7 +214,7 @@ mod tests {
     struct Made {
         reached: watch::Sender<LogProgress>,
         input: mpsc::UnboundedSender<AppendEntriesRequest<TypeConfig>>,
-        answered: watch::Sender<u64>,
+        answered: watch::Sender<Answered>,
         awaited: watch::Sender<u64>,
     }
 
@@ -181,7 +224,7 @@ mod tests {
         let reached = watch::Sender::new(LogProgress { last: 5, committed: 4 });
         let (input, messages) = mpsc::unbounded_channel();
         let messages = tokio_stream::wrappers::UnboundedReceiverStream::new(messages);
-        let (answered, awaited) = (watch::Sender::new(0), watch::Sender::new(4));
+        let (answered, awaited) = (watch::Sender::default(), watch::Sender::new(4));
         let output =
             piggyback_commits(messages, reached.subscribe(), awaited.subscribe(), answered.subscribe());
         let mut output = Box::pin(output);
@@ -262,6 +305,21 @@ mod tests {
         assert_eq!(began.elapsed(), COMMIT_LIMIT);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_member_without_clients_waits_for_the_next_entry_but_not_for_a_change_of_members() {
+        let (made, mut output) = after_an_entry(1).await;
+        made.answered.send_modify(|answered| answered.commit_may_wait = true);
+        assert!(output.next().now_or_never().is_none());
+        made.reached.send_modify(|reached| reached.last = 6);
+        assert!(output.next().now_or_never().is_some());
+        let mut change = message(6, 1);
+        change.entries[0].payload = EntryPayload::Membership(Default::default());
+        for message in [change, message(7, 1), word_of_a_commit()] {
+            made.input.send(message).expect("it is received");
+            assert!(output.next().now_or_never().is_some());
+        }
+    }
+
     /// Guarantee G-8: a member that answers late gets fewer messages, and each contains more.
     #[tokio::test(start_paused = true)]
     async fn messages_to_a_slow_member_wait_for_each_other() {
@@ -276,7 +334,7 @@ mod tests {
         assert!(output.next().await.is_some());
         assert!(began.elapsed() >= UNANSWERED_PAUSE);
         let began = Instant::now();
-        made.answered.send_replace(100);
+        made.answered.send_modify(|answered| answered.index = 100);
         assert!(output.next().await.is_some());
         assert!(began.elapsed().is_zero());
     }
@@ -290,7 +348,7 @@ mod tests {
             assert!(output.next().await.is_some());
         }
         assert!(timeout(UNANSWERED_PAUSE * 100, output.next()).await.is_err());
-        made.answered.send_replace(5);
+        made.answered.send_modify(|answered| answered.index = 5);
         assert!(output.next().await.is_some());
     }
 }

@@ -123,6 +123,7 @@ impl Hub {
             stream,
             caller: caller.clone(),
             continuing: caller.continuing(),
+            _awaits_entries: self.cell.applied_index(),
         }
     }
 }
@@ -188,6 +189,8 @@ pub(in crate::etcd) struct Watcher {
     stream: Arc<Mutex<Stream>>,
     caller: Caller,
     continuing: Caller,
+    /// Makes a follower ask for prompt news of commits.
+    _awaits_entries: tokio::sync::watch::Receiver<u64>,
 }
 
 impl Watcher {
