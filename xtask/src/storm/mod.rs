@@ -100,7 +100,8 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
     let fixed = if until.is_some() { 0 } else { seeds.unwrap_or(DEFAULT_SEEDS) };
     // With other options, a seed is another storm.
-    let mut seeds = if passed_on.is_empty() { found(&root)? } else { Vec::new() };
+    let with_cells = passed_on == ["--faults", "cells"];
+    let mut seeds = if passed_on.is_empty() || with_cells { found(&root, with_cells)? } else { Vec::new() };
     seeds.retain(|seed| *seed > fixed);
     let plan = Plan {
         seeds: seeds.into_iter().chain(1..=fixed).collect(),
@@ -125,7 +126,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 pub(crate) fn fixed_share(root: &Path, program: &Path, all_found: bool) -> Result<(u64, Vec<String>)> {
     let jobs = thread::available_parallelism()?.get();
     let count = if all_found { usize::MAX } else { NEWEST_FOUND_SEEDS };
-    let mut seeds: Vec<u64> = found(root)?.into_iter().rev().take(count).collect();
+    let mut seeds: Vec<u64> = found(root, false)?.into_iter().rev().take(count).collect();
     seeds.extend(1..=FIXED_SEEDS);
     seeds.sort_unstable();
     seeds.dedup();
@@ -191,9 +192,10 @@ fn random_seed() -> u64 {
     1_000_000 + since.as_micros() as u64 % 1_000_000_000_000
 }
 
-fn found(root: &Path) -> Result<Vec<u64>> {
+fn found(root: &Path, with_cells: bool) -> Result<Vec<u64>> {
     let text = fs::read_to_string(root.join(FOUND_SEEDS)).context(FOUND_SEEDS)?;
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = lines.filter(|line| line.contains("(--faults cells)") == with_cells);
     let seeds = lines.map(|line| line.split_whitespace().next().unwrap_or_default().parse::<u64>());
     seeds
         .collect::<Result<_, _>>()

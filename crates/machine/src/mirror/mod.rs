@@ -31,6 +31,9 @@ pub const MAX_STEP_ITEMS: usize = 1_000_000;
 /// Maximum size of the encoded items of one step.
 pub const MAX_STEP_BYTES: usize = 512 << 20;
 
+/// Why a command is refused that was made for an earlier position of its mirror.
+pub const OVERTAKEN: &str = "the mirror was changed in the meantime; try again";
+
 impl State {
     /// The mirrors of this cell.
     pub fn mirrors(&self) -> impl Iterator<Item = &Mirror> {

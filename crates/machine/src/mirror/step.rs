@@ -5,7 +5,7 @@ use twox_hash::XxHash3_64;
 
 use super::command::{Action, PIECE_BYTES};
 use super::item::{Content, Difference, Item, Value, check_size, malformed};
-use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
+use super::{MAX_MIRRORS, MAX_SCOPE_BYTES, OVERTAKEN};
 use crate::keyspace::{Effects, Version};
 use crate::mirror_table::{Mirror, Scope, Upstream};
 use crate::{Event, Path, QuotaKind, Refusal, State};
@@ -13,7 +13,7 @@ use crate::{Event, Path, QuotaKind, Refusal, State};
 const MAX_TROUBLE_BYTES: usize = 1024;
 
 pub(super) fn overtaken() -> Refusal {
-    Refusal::invalid("the mirror was changed in the meantime; try again")
+    Refusal::invalid(OVERTAKEN)
 }
 
 impl State {

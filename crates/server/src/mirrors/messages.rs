@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, Scope, SourceError};
+use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, OVERTAKEN, Scope, SourceError};
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
 use bramah_wire::v1::Failure;
@@ -65,6 +65,10 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
 }
 
 pub(super) fn refused(refusal: &Refusal) -> Failure {
+    // A new leader may begin a step before it has applied the last one of its predecessor.
+    if matches!(refusal, Refusal::InvalidArgument { why } if why == OVERTAKEN) {
+        return unavailable(OVERTAKEN);
+    }
     let Refusal::QuotaExceeded { path, directory, what, allowed, .. } = refusal else {
         return translate::refused(refusal);
     };
@@ -123,4 +127,16 @@ pub(super) fn from_status(status: Status) -> Failure {
 
 pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A lasting refusal would stop the mirror for up to a minute after a fail-over.
+    #[test]
+    fn an_overtaken_step_is_tried_again_soon() {
+        let is_retried = |why: &str| is_transient(&refused(&Refusal::InvalidArgument { why: why.into() }));
+        assert!(is_retried(OVERTAKEN) && !is_retried("the step is malformed"));
+    }
 }
