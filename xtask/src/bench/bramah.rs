@@ -59,7 +59,7 @@ impl Bramah {
         Ok(Bramah { certificates: Some(folder.to_owned()), ..self.with_cell(CELL) })
     }
 
-    pub(super) fn with_archive(&self) -> Self {
+    pub(crate) fn with_archive(&self) -> Self {
         Bramah { archives: true, ..self.with_cell(CELL) }
     }
 
