@@ -17,7 +17,7 @@ pub(crate) use submission::Submission;
 
 use std::sync::Arc;
 
-/// All clients together may make a replica hold a quarter of its memory limit, within these bounds. The lower one
+/// All clients together may make a replica hold a sixth of its memory limit, within these bounds. The lower one
 /// admits the largest request.
 const MEMORY_BYTES: (u64, u64) = (96 << 20, 384 << 20);
 
@@ -37,7 +37,7 @@ pub(crate) struct Admission {
 
 impl Admission {
     pub(crate) fn with_memory_limit(self, limit: Option<u64>) -> Self {
-        let bytes = limit.map_or(u64::MAX, |limit| limit / 4).clamp(MEMORY_BYTES.0, MEMORY_BYTES.1);
+        let bytes = limit.map_or(u64::MAX, |limit| limit / 6).clamp(MEMORY_BYTES.0, MEMORY_BYTES.1);
         Self { memory: Budget::new(bytes as usize), ..self }
     }
 
@@ -57,6 +57,6 @@ mod tests {
     #[test]
     fn a_small_replica_gives_its_clients_less_memory() {
         let budget = |limit| Admission::new(&[]).with_memory_limit(limit).memory.figures().0 >> 20;
-        assert_eq!([Some(128 << 20), Some(512 << 20), Some(8 << 30), None].map(budget), [96, 128, 384, 384]);
+        assert_eq!([Some(128 << 20), Some(768 << 20), Some(8 << 30), None].map(budget), [96, 128, 384, 384]);
     }
 }

@@ -283,8 +283,10 @@ impl Etcd {
         }
         let read = move || {
             let mut found = reading.finish(&query);
-            found.versions.shrink_to_fit();
-            finish(found, revision, query)
+            // The list has grown by doubling, and shrinking it in place would free nothing.
+            let mut versions = Vec::with_capacity(found.versions.len());
+            versions.append(&mut found.versions);
+            finish(Found { versions, ..found }, revision, query)
         };
         Box::pin(self.long(read)).await?
     }
