@@ -123,6 +123,11 @@ impl Cell {
         self.inner.replica.machine.applied_index()
     }
 
+    /// Notes that a client reads this replica's state without a barrier, and so wants it to stay current.
+    pub fn note_local_read(&self) {
+        self.inner.replica.machine.note_call();
+    }
+
     /// Runs a long read of the current state outside the async tasks. The read runs to completion even if the
     /// caller stops waiting.
     ///

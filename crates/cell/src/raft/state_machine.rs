@@ -22,7 +22,7 @@ use crate::entry_times::EntryTimes;
 use crate::events::{Bounds, Hub};
 use crate::keyspace_feed::{KeyspaceFeed, Mailbox};
 
-/// After a follower has forwarded a call, it expects more for this long. Readiness probes come less often.
+/// After a call of a client, a follower expects more for this long. Readiness probes come less often.
 const CLIENTS_STAY: Duration = Duration::from_secs(1);
 
 /// The numbers of members that were removed for good.
@@ -96,8 +96,8 @@ pub(crate) struct StateMachine {
     time_advanced: LastTime,
     /// Whether an entry is being applied on another thread.
     is_applying_long: watch::Sender<bool>,
-    /// When this replica last forwarded a call to the leader.
-    forwarded: LastTime,
+    /// When a client last called this replica as a follower.
+    last_call: LastTime,
     /// How many receivers of `index` belong to the checks of a simulation.
     observers: AtomicUsize,
 }
@@ -143,12 +143,12 @@ impl StateMachine {
     /// Whether a client of this replica may be waiting for the next entry to be applied.
     pub(crate) fn is_awaited(&self) -> bool {
         self.index.receiver_count() > self.observers.load(Ordering::Relaxed)
-            || self.forwarded.ago() < CLIENTS_STAY
+            || self.last_call.ago() < CLIENTS_STAY
             || self.hub.has_followers()
     }
 
-    pub(crate) fn note_forwarded_call(&self) {
-        self.forwarded.now();
+    pub(crate) fn note_call(&self) {
+        self.last_call.now();
     }
 
     /// Changes when there are events to hand out. The callers of their entry have their answers by then: many
@@ -218,7 +218,7 @@ impl StateMachine {
             keyspace: OnceLock::new(),
             time_advanced: LastTime::default(),
             is_applying_long: watch::Sender::new(false),
-            forwarded: LastTime::default(),
+            last_call: LastTime::default(),
             observers: AtomicUsize::new(0),
         }
     }

@@ -207,7 +207,7 @@ impl Proposer {
                 && Instant::now() >= self.pause_until
                 && !self.waiting.is_empty()
             {
-                self.machine.note_forwarded_call();
+                self.machine.note_call();
                 let submissions = self.waiting.take().into();
                 if let Err(submissions) = self.forwarders.to(id, Lane::Data).submit(submissions) {
                     self.requeue(submissions);

@@ -92,7 +92,7 @@ impl ReadIndexes {
                 let oldest = keep_alives.map(|request| request.asked).min();
                 self.confirm_here(leadership.term, sessions, oldest).await
             } else if let Some((id, _)) = leadership.leader {
-                self.machine.note_forwarded_call();
+                self.machine.note_call();
                 let barrier = self.forwarders.barrier(id, sessions).await?;
                 self.wait_applied(barrier.index).await;
                 Ok(barrier)

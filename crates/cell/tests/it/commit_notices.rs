@@ -23,7 +23,7 @@ async fn applies_at_once(cell: &PausedCell) -> bool {
 async fn only_a_follower_with_clients_learns_of_a_commit_at_once() {
     let cell = settled(3).await;
     let follower = &cell.replicas[1].cell;
-    for client in ["events", "session", "read", "write"] {
+    for client in ["events", "session", "read", "write", "local read"] {
         sleep(MS * 1_100).await;
         assert!(!applies_at_once(&cell).await, "before {client}");
         let _events = (client == "events").then(|| follower.events());
@@ -32,6 +32,8 @@ async fn only_a_follower_with_clients_learns_of_a_commit_at_once() {
             follower.read_barrier(Instant::now() + MS * 100).await.expect("there is a leader");
         } else if client == "write" {
             write(follower).await;
+        } else if client == "local read" {
+            follower.note_local_read();
         }
         assert!(applies_at_once(&cell).await, "with {client}");
     }

@@ -223,7 +223,9 @@ impl Etcd {
     /// serializable read needs a barrier, too, until one has passed (guarantee V-1).
     pub(super) async fn prepare_read(&self, serializable: bool) -> Result<(), Status> {
         let has_caught_up = self.has_caught_up.load(Acquire);
-        if !(serializable && has_caught_up) {
+        if serializable && has_caught_up {
+            self.front.cell.note_local_read();
+        } else {
             self.barrier().await?;
         }
         if !has_caught_up {
