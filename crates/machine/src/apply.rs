@@ -3,7 +3,7 @@
 use crate::acl::Principal;
 use crate::caller::Caller;
 use crate::keys::Keys;
-use crate::keyspace::{COMPARES_PER_ENTRY, Effects};
+use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
 use crate::mirror::MirrorCommand;
 use crate::permissions::check_sender;
 use crate::state::WORK_PER_ENTRY;
@@ -21,6 +21,13 @@ pub struct Moment {
     pub time_ms: u64,
     /// The leader's term.
     pub term: u64,
+}
+
+fn keyspace_calls(requests: &[Request]) -> impl Iterator<Item = &Call> {
+    requests.iter().filter_map(|request| match &request.command {
+        Command::Keyspace(call) => Some(&**call),
+        _ => None,
+    })
 }
 
 impl State {
@@ -67,7 +74,12 @@ impl State {
         let seen = events.len();
         let mut outcomes = Vec::with_capacity(batch.requests.len());
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
-        for (index, request) in batch.requests.into_iter().enumerate() {
+        let mut requests = batch.requests.into_iter();
+        for index in 0.. {
+            if index % GROUP == 0 {
+                self.keyspace.prepare(keyspace_calls(&requests.as_slice()[..GROUP.min(requests.len())]));
+            }
+            let Some(request) = requests.next() else { break };
             let own = conditions.next_if(|(of, _)| *of == index).map(|(_, own)| own);
             outcomes.push(self.apply_next(request, own, moment, events, effects));
         }
@@ -79,13 +91,9 @@ impl State {
 
     /// Whether applying this entry may take long, because it deletes or compares many keys.
     pub fn may_take_long(&self, batch: &Batch) -> bool {
-        let calls = batch.requests.iter().filter_map(|request| match &request.command {
-            Command::Keyspace(call) => Some(&**call),
-            _ => None,
-        });
         let mut of_mirrors = batch.requests.iter().filter_map(|request| MirrorCommand::of(&request.command));
         of_mirrors.any(|command| command.may_take_long())
-            || self.keyspace.may_take_long(calls, batch.time_ms.max(self.time_ms))
+            || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
     }
 
     /// Applies a request as if it were alone in a log entry.

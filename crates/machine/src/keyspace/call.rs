@@ -9,8 +9,8 @@ use super::leases::{LEASE_BYTES, MAX_TTL};
 use super::mirrored::prefixes;
 use super::records::{Record, Totals};
 use super::store::Store;
-use super::txn::{Applied, Context, Reply, Step, Txn};
-use super::version::{KeyEvent, Version};
+use super::txn::{Applied, Context, Put, Reply, Step, Txn};
+use super::version::{KeyEvent, Version, bytes_of};
 use super::{Alarm, Import, Keyspace};
 use crate::HISTORY_VERSION;
 use crate::acl::Principal;
@@ -136,6 +136,33 @@ pub(crate) struct Surroundings<'a> {
 }
 
 impl Keyspace {
+    /// Speeds up a few calls that are about to be applied, and changes nothing.
+    pub(crate) fn prepare<'a>(&self, calls: impl Iterator<Item = &'a Call>) {
+        self.store.prepare_writes(calls.filter_map(|call| match &call.operation {
+            Operation::Step(Step::Put(put)) => Some(&put.key[..]),
+            Operation::Txn(txn) => Some(&txn.0.first()?.compares.first()?.range.start[..]),
+            _ => None,
+        }));
+    }
+
+    /// The most that a put, a transaction or a grant can add to [`Keyspace::bytes`]; `None` for other operations.
+    pub fn most_growth(&self, operation: &Operation) -> Option<u64> {
+        let of_step = |step: &Step| match step {
+            Step::Put(Put { key, value: Some(value), .. }) => bytes_of(key, value),
+            Step::Put(Put { key, .. }) => self.store.get(key).map_or(0, |old| old.bytes()),
+            _ => 0,
+        };
+        match operation {
+            Operation::Step(step) => Some(of_step(step)),
+            Operation::Txn(txn) => {
+                let of_steps = |steps: &[Step]| steps.iter().map(of_step).sum::<u64>();
+                Some(txn.0.iter().map(|it| of_steps(&it.then).max(of_steps(&it.otherwise))).sum())
+            }
+            Operation::Grant { .. } => Some(LEASE_BYTES),
+            _ => None,
+        }
+    }
+
     /// Returns the time to live if the call is a renewal: 0 if the lease does not exist.
     pub(crate) fn apply(
         &mut self,

@@ -29,6 +29,7 @@ pub use auth::{Auth, AuthChange, Grant, MAX_NAME_BYTES, ROOT, Role, User};
 pub(crate) use call::Surroundings;
 pub use call::{Call, Effects, ImportStep, Operation, Origin};
 pub use error::Error;
+pub(crate) use index::GROUP;
 pub use key_range::KeyRange;
 pub use leases::{Lease, Leases, MAX_TTL, MIN_TTL};
 pub use query::{Found, Query, Reading, SortTarget};

@@ -4,13 +4,14 @@
 //! version of its key before it, so a read of the past follows a chain from the newest one. A compaction only moves a
 //! bound. *Sweeping* then takes the versions below the bound out of the log, a limited number at a time.
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdSet, Vector};
 
 use super::error::Error;
-use super::index::{Counted, Index};
+use super::index::{Counted, GROUP, Index};
 use super::key_range::KeyRange;
 use super::version::{KeyEvent, Version};
 use crate::planted::{self, Bug};
@@ -233,6 +234,22 @@ impl Store {
 
 /// Changing.
 impl Store {
+    /// Speeds up the writes of the first [`GROUP`] of these keys, and changes nothing.
+    pub(super) fn prepare_writes<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.prefetch(keys, |key| Some(&key.newest));
+    }
+
+    fn prefetch<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        version: impl Fn(&Key) -> Option<&Arc<Version>>,
+    ) {
+        let versions = self.keys.prefetch(keys).into_iter().filter_map(version);
+        black_box(
+            versions.fold(0, |sum, it| sum ^ Arc::strong_count(it) as u64 ^ it.bytes() ^ it.lease as u64),
+        );
+    }
+
     /// Begins a command. All its changes share the next revision.
     pub(super) fn begin(&mut self) {
         self.changes = 0;
@@ -323,7 +340,10 @@ impl Store {
 
     /// Takes up to this many compacted versions out of the log.
     pub(super) fn sweep(&mut self, most: usize) {
-        for _ in 0..most {
+        for swept in 0..most {
+            if swept % GROUP == 0 && self.needs_sweeping() {
+                self.prefetch(self.log.iter().map(|logged| &logged.version.key[..]), |key| key.base.as_ref());
+            }
             let Some(Logged { version, .. }) = self.needs_sweeping().then(|| self.log.pop_front()).flatten()
             else {
                 return;

@@ -6,6 +6,7 @@
 
 mod sorted_keys;
 mod node;
+mod prefetch;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::node::{Items, Node};
+pub(crate) use self::prefetch::GROUP;
 use self::sorted_keys::SortedKeys;
 
 /// What the index needs to know about the value of a key.

@@ -1,32 +1,49 @@
 //! The keys of one node of the index.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
+
+/// The prefix is a copy, so very long keys must not make it long.
+const MAX_PREFIX_BYTES: usize = if cfg!(test) { 16 } else { 256 };
 
 /// Sorted keys. Each key is a separate allocation, so comparing one usually misses the CPU's cache. A search therefore
-/// compares *heads*: the eight bytes that follow the prefix which all keys share.
+/// uses what is stored in the node itself: the prefix which all keys share, and each key's next eight bytes, its *head*.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SortedKeys {
     keys: Vec<Bytes>,
-    heads: Vec<u64>,
-    prefix: usize,
+    heads: SmallVec<[u64; 32]>,
+    prefix: SmallVec<[u8; 64]>,
 }
 
 impl SortedKeys {
     /// The position of a key, or the position at which it belongs.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let Some(first) = self.keys.first() else { return Err(0) };
-        match key[..self.prefix.min(key.len())].cmp(&first[..self.prefix]) {
-            Ordering::Less => return Err(0),
-            Ordering::Greater => return Err(self.keys.len()),
+        let Range { start, end } = self.candidates(key);
+        let found = self.keys[start..end].binary_search_by(|other| (**other).cmp(key));
+        found.map(|at| start + at).map_err(|at| start + at)
+    }
+
+    /// The positions of the keys that have the same prefix and head.
+    pub(super) fn candidates(&self, key: &[u8]) -> Range<usize> {
+        let (prefix, rest) = key.split_at(self.prefix.len().min(key.len()));
+        match prefix.cmp(&self.prefix) {
+            Ordering::Less => return 0..0,
+            Ordering::Greater => return self.keys.len()..self.keys.len(),
             Ordering::Equal => {}
         }
-        let head = head_of(&key[self.prefix..]);
+        let head = head_of(rest);
         let start = self.heads.partition_point(|other| *other < head);
-        let ties = self.heads[start..].iter().take_while(|other| **other == head).count();
-        let found = self.keys[start..start + ties].binary_search_by(|other| (**other).cmp(key));
-        found.map(|at| start + at).map_err(|at| start + at)
+        start..start + self.heads[start..].iter().take_while(|other| **other == head).count()
+    }
+
+    /// Reads each cache line that [`Self::candidates`] needs. The result has no meaning.
+    pub(super) fn touch(&self) -> u64 {
+        let last = self.heads.len().saturating_sub(1);
+        let heads = [0, 8, 16, 24, last].map(|at| self.heads.get(at.min(last)).copied().unwrap_or(0));
+        heads.into_iter().fold(self.prefix.last().copied().unwrap_or(0).into(), |sum, head| sum ^ head)
     }
 
     /// How many keys are less than this one.
@@ -44,8 +61,7 @@ impl SortedKeys {
     }
 
     pub(super) fn insert(&mut self, at: usize, key: Bytes) {
-        let rest = self.keys.first().and_then(|first| key.strip_prefix(&first[..self.prefix]));
-        let head = rest.map(head_of);
+        let head = key.strip_prefix(&self.prefix[..]).filter(|_| !self.keys.is_empty()).map(head_of);
         self.keys.insert(at, key);
         match head {
             Some(head) => self.heads.insert(at, head),
@@ -73,11 +89,10 @@ impl SortedKeys {
     }
 
     fn find_heads(&mut self) {
-        let ends = self.keys.first().zip(self.keys.last());
-        let shared =
-            |(first, last): (&Bytes, &Bytes)| first.iter().zip(last).take_while(|(a, b)| a == b).count();
-        self.prefix = ends.map_or(0, shared);
-        self.heads = self.keys.iter().map(|key| head_of(&key[self.prefix..])).collect();
+        let [first, last] = [self.keys.first(), self.keys.last()].map(|key| key.map_or(&[][..], |key| key));
+        let shared = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(MAX_PREFIX_BYTES);
+        self.prefix = SmallVec::from_slice(&first[..shared]);
+        self.heads = self.keys.iter().map(|key| head_of(&key[shared..])).collect();
     }
 }
 

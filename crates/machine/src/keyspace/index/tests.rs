@@ -52,6 +52,9 @@ proptest! {
             prop_assert!(view.values().eq(seen.values()));
             prop_assert_eq!(index.get(end), map.get(end));
             prop_assert_eq!(index.last_key().map(|key| key.to_vec()), map.keys().next_back().cloned());
+            let few = || map.iter().skip(revision as usize % 50).take(5);
+            let prefetched = index.prefetch(few().map(|(key, _)| &key[..]).chain([&key[..], &end[..]]));
+            prop_assert!(index.live_count() == 0 || prefetched.len() == few().count() + 2);
             let expected = map.range(key.clone()..end.max(key).clone()).map(|(_, life)| life);
             prop_assert!(index.range(key, Some(end)).eq(expected.clone()));
             let counted = index.count(key, Some(end), *past, |life| Some(life.was_live(*past)));
