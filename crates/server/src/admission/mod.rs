@@ -4,10 +4,12 @@ pub(crate) mod recent_clients;
 mod rate_limiter;
 mod principal_rates;
 mod fairness;
+mod congestion;
 mod pool;
 mod memory;
 mod submission;
 
+pub(crate) use congestion::Congestion;
 pub(crate) use fairness::give_way;
 pub(crate) use memory::{Budget, Charge, NoMemory, Pause, Share};
 pub(crate) use pool::{Pool, PoolError};
@@ -16,6 +18,10 @@ pub(crate) use rate_limiter::RateLimiter;
 pub(crate) use submission::Submission;
 
 use std::sync::Arc;
+
+use bramah_cell::Cell;
+use bramah_machine::State;
+use tokio::time::Instant;
 
 /// All clients together may make a replica hold a sixth of its memory limit, within these bounds. The lower one
 /// admits the largest request.
@@ -32,6 +38,9 @@ pub(crate) struct Admission {
     pub(crate) memory: Arc<Budget>,
     /// For reads of many nodes or keys, and for encoding large messages.
     pub(crate) long_reads: Pool,
+    /// For pages, whose size is limited. They never wait behind the unlimited ranges of etcd.
+    pages: Pool,
+    pub(crate) congestion: Arc<Congestion>,
     pub(crate) rates: PrincipalRates,
 }
 
@@ -45,8 +54,21 @@ impl Admission {
         Self {
             memory: Budget::new(MEMORY_BYTES.1 as usize),
             long_reads: Pool::new(LONG_READS),
+            pages: Pool::new(LONG_READS),
+            congestion: Arc::default(),
             rates: PrincipalRates::new(principal_rates),
         }
+    }
+
+    /// Reads one page of a listing on another thread, after a short pause if writes are late.
+    pub(crate) async fn read_page<R: Send + 'static>(
+        &self,
+        cell: &Cell,
+        deadline: Instant,
+        read: impl FnOnce(&State) -> R + Send + 'static,
+    ) -> Result<R, PoolError> {
+        self.congestion.wait(congestion::MAX_PAUSE).await;
+        self.pages.run(cell, deadline, read).await
     }
 }
 

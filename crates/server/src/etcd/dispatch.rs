@@ -49,7 +49,7 @@ impl Etcd {
         }
         match answer {
             Ok(Answer::Pieces(pieces)) => {
-                Ok(Answer::Pieces(counted_at_end(self.writer.congestion.pace(pieces), counted)))
+                Ok(Answer::Pieces(counted_at_end(self.front.admission.congestion.pace(pieces), counted)))
             }
             answer => {
                 counted.end(answer.as_ref().err().map_or(Code::Ok, |status| status.code));

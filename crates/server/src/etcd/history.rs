@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bramah_machine::keyspace::Store;
+use bramah_machine::keyspace::{Operation, Store};
 use bramah_machine::{HISTORY_VERSION, State};
 use tokio::time::Instant;
 
@@ -105,6 +105,28 @@ fn room(state: &State) -> u64 {
     state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
 }
 
+/// When there is room for an operation.
+pub(super) enum Fit {
+    Now,
+    AfterCompaction,
+    /// No compaction by the leader is certain to make room.
+    Never,
+}
+
+pub(super) fn fit(state: &State, operation: &Operation) -> Fit {
+    let (keyspace, store) = (state.keyspace(), state.keyspace().store());
+    let Some(needed) = keyspace.most_growth(operation).filter(|_| keyspace.alarms().next().is_none()) else {
+        return Fit::Never;
+    };
+    let can_compact =
+        state.version() >= HISTORY_VERSION || store.compacted() < store.revision() || store.needs_sweeping();
+    match () {
+        () if keyspace.bytes() + needed <= state.keyspace_quota() => Fit::Now,
+        () if needed <= room(state) && can_compact => Fit::AfterCompaction,
+        () => Fit::Never,
+    }
+}
+
 /// Whether the changes of the newest revision alone take too much room. A compaction keeps them until another revision
 /// follows, and a full keyspace refuses the put that would make one.
 pub(super) fn needs_empty_revision(state: &State) -> bool {
@@ -153,7 +175,7 @@ impl Ages {
 
 #[cfg(test)]
 mod tests {
-    use bramah_machine::keyspace::{Call, Operation, Origin, Put, Step};
+    use bramah_machine::keyspace::{Call, Origin, Put, Step};
     use bramah_machine::{Command, Identity, Moment, NEWEST_VERSION, RaiseVersion, Request};
 
     use super::*;

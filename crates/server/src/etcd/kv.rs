@@ -3,21 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::Cell;
 use bramah_etcd::framing::frame;
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Code, Status, pb};
-use bramah_machine::keyspace::{Applied, Error, Found, Operation, Query, Step, Version};
+use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
 use futures_util::stream;
 use prost::encoding::message;
 use tokio::time::{Instant, sleep};
 
 use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES};
+use super::listed::Listed;
 use super::long_responses::{KVS_FIELD, LongResponse};
 use super::service::Etcd;
 use super::translate::{self, shown};
-use crate::admission::{Charge, Share};
+use crate::admission::Share;
 
 /// A longer reply to a write is prepared on another thread.
 const SHORT_REPLY_BYTES: u64 = 2 << 20;
@@ -54,17 +56,17 @@ impl Etcd {
         caller: &Caller,
         query: Query,
         serializable: bool,
-        answer: fn(RangeResult, &Share) -> Result<Answer, Status>,
+        answer: fn(RangeResult, Cell, &Share) -> Result<Answer, Status>,
     ) -> Result<Answer, Status> {
         self.prepare_read(serializable).await?;
         if serializable {
             self.permit(caller, |access| access.permit_read(&query.range)).await?;
         }
-        let (header, memory) = (self.header(0), caller.memory.clone());
+        let (header, memory, cell) = (self.header(0), caller.memory.clone(), self.front.cell.clone());
         let finish = move |Found { versions, more, count }, revision, query| {
             let header = Some(pb::Header { revision, ..header });
             let rest = pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 };
-            answer(RangeResult { query, versions, rest }, &memory)
+            answer(RangeResult { query, versions, revision, rest }, cell, &memory)
         };
         self.read_into(caller, query, finish).await
     }
@@ -143,47 +145,39 @@ impl Etcd {
 struct RangeResult {
     query: Query,
     versions: Vec<Arc<Version>>,
+    revision: i64,
     rest: pb::RangeResponse,
 }
 
-/// Nothing was changed, so the client may try again when other responses have been sent.
-fn charge_for(versions: &[Arc<Version>], memory: &Share) -> Result<Charge, Status> {
-    memory.take(size_of_val(versions)).map_err(|_| Error::TooManyRequests.into())
-}
-
-fn whole_range(
-    RangeResult { query, versions, mut rest }: RangeResult,
-    memory: &Share,
-) -> Result<Answer, Status> {
+fn whole_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Answer, Status> {
+    let RangeResult { query, versions, revision, mut rest } = result;
     if versions.len() <= 1 && versions.iter().all(|version| version.value.len() <= CHUNK_BYTES) {
         rest.kvs.extend(versions.iter().map(|version| shown(version, &query)));
         return Ok(Answer::of(&rest));
     }
-    let charge = charge_for(&versions, memory)?;
     let length =
         versions.iter().map(|version| message::encoded_len(KVS_FIELD, &shown(version, &query))).sum();
-    let keys = versions.into_iter().map(move |version| {
-        let _until_the_end = &charge;
-        shown(&version, &query)
-    });
+    let versions = Listed::new(versions, &query, revision, cell, memory)?;
+    let keys = versions.map(move |version| version.map(|version| shown(&version, &query)));
     LongResponse::new(&rest, KVS_FIELD, keys, length).into_answer(memory)
 }
 
-fn streamed_range(
-    RangeResult { query, versions, rest }: RangeResult,
-    memory: &Share,
-) -> Result<Answer, Status> {
-    let charge = charge_for(&versions, memory)?;
-    let (mut versions, mut last) = (versions.into_iter(), Some(rest));
+fn streamed_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Answer, Status> {
+    let RangeResult { query, versions, revision, rest } = result;
+    let (mut versions, mut last) = (Listed::new(versions, &query, revision, cell, memory)?, Some(rest));
     let responses = std::iter::from_fn(move || {
-        let _until_the_end = &charge;
-        last.as_ref()?;
+        let mut rest = last.take()?;
         let (mut kvs, mut bytes) = (Vec::new(), 0);
         while let Some(version) = (bytes < STREAMED_BYTES).then(|| versions.next()).flatten() {
+            let version = match version {
+                Ok(version) => version,
+                Err(error) => return Some(Err(error.into())),
+            };
             bytes += version.bytes();
             kvs.push(shown(&version, &query));
         }
-        let response = pb::RangeResponse { kvs, ..last.take_if(|_| versions.len() == 0).unwrap_or_default() };
+        last = (!versions.is_finished()).then(|| std::mem::take(&mut rest));
+        let response = pb::RangeResponse { kvs, ..rest };
         Some(Ok(frame(&pb::RangeStreamResponse { range_response: Some(response) })))
     });
     Ok(Answer::Pieces(Box::pin(stream::iter(responses))))

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::{Status, pb};
-use bramah_machine::keyspace::{Branches, Error, Operation, Put, Step, Txn};
-use futures_util::FutureExt;
+use bramah_machine::keyspace::{Branches, Delete, Error, KeyRange, Operation, Put, Step, Txn};
+use futures_util::{FutureExt, TryStreamExt};
 use tempfile::TempDir;
 use tokio::time::{Instant, advance, sleep, timeout};
 
 use super::caller::Caller;
+use super::exchange::Answer;
 use super::keep_alives::Turn;
 use super::service::Etcd;
 use crate::admission::Budget;
@@ -113,13 +114,12 @@ async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() 
     timeout(Duration::from_secs(30), compacts).await.expect("the compaction needs no thread of the pool");
 }
 
-#[tokio::test]
-async fn a_long_list_is_charged_before_it_leaves_the_pool() {
+async fn with_many_keys() -> (TempDir, Arc<Etcd>) {
     let folder = tempfile::tempdir().expect("a folder");
     let front = front(alone(folder.path()).await);
     let overview = Arc::new(Overview::new(Arc::clone(&front)));
     let etcd = Etcd::start(front, overview, EtcdOptions::default(), false);
-    let puts = (0..10_000).map(|number| {
+    let puts = (0..12_000).map(|number| {
         let put = Put {
             key: format!("k{number}").into(),
             value: Some("v".into()),
@@ -132,13 +132,16 @@ async fn a_long_list_is_charged_before_it_leaves_the_pool() {
     while etcd.await_keyspace().await.is_err() {}
     etcd.write(&caller(1), Operation::Txn(txn)).await.expect("there is room");
     etcd.prepare_read(true).await.expect("it leads");
-    let all = || pb::RangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        serializable: true,
-        ..Default::default()
-    };
+    (folder, etcd)
+}
 
+fn all() -> pb::RangeRequest {
+    pb::RangeRequest { key: "k".into(), range_end: "l".into(), serializable: true, ..Default::default() }
+}
+
+#[tokio::test]
+async fn a_long_list_is_charged_before_it_leaves_the_pool() {
+    let (_folder, etcd) = with_many_keys().await;
     let budget = Budget::new(1 << 20);
     let lister = Caller::internal(budget.share());
     let mut list = Box::pin(etcd.range(&lister, all()));
@@ -151,6 +154,35 @@ async fn a_long_list_is_charged_before_it_leaves_the_pool() {
     };
     timeout(Duration::from_secs(30), charged).await.expect("the pool charges the keys");
 
-    let refused = etcd.range(&Caller::internal(Budget::new(64 << 10).share()), all()).await;
+    let filtered = pb::RangeRequest { min_mod_revision: 1, ..all() };
+    let refused = etcd.range(&Caller::internal(Budget::new(64 << 10).share()), filtered).await;
     assert_eq!(refused.err(), Some(Status::from(Error::TooManyRequests)));
+}
+
+#[tokio::test]
+async fn a_list_without_memory_for_its_keys_reads_them_from_the_history() {
+    let (_folder, etcd) = with_many_keys().await;
+    let begin_lists = async |budget| {
+        let lister = || Caller::internal(Budget::new(budget).share());
+        let limited = pb::RangeRequest { limit: 10_500, ..all() };
+        let lists = [
+            etcd.range(&lister(), all()).await,
+            etcd.range(&lister(), limited).await,
+            etcd.range_stream(&lister(), all()).await,
+        ];
+        lists.map(|list| {
+            let Ok(Answer::Pieces(pieces)) = list else { panic!("the list does not begin") };
+            pieces.map_ok(Vec::from).try_concat()
+        })
+    };
+    let (held, paged, late) =
+        (begin_lists(1 << 20).await, begin_lists(64 << 10).await, begin_lists(64 << 10).await);
+    let delete = Delete { range: KeyRange::prefix("k5".into()), returns_previous: false };
+    let deleted = etcd.write(&caller(1), Operation::Step(Step::Delete(delete))).await.unwrap();
+    let paged = futures_util::future::try_join_all(paged).await.unwrap();
+    etcd.write(&caller(1), Operation::Compact(deleted.revision)).await.unwrap();
+    assert!(futures_util::future::try_join_all(held).await.unwrap() == paged);
+    for list in late {
+        assert_eq!(list.await.err(), Some(Error::TooManyRequests.into()));
+    }
 }

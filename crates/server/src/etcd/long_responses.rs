@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bramah_etcd::framing::put_prefix;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Status, pb};
+use bramah_machine::keyspace::Error;
 use bytes::Bytes;
 use futures_util::stream;
 use prost::Message;
@@ -27,7 +28,7 @@ const RESPONSES_FIELD: u32 = 3;
 enum Part {
     Encoded(Vec<u8>),
     Head { field: u32, length: usize },
-    Keys(u32, Box<dyn Iterator<Item = pb::KeyValue> + Send>),
+    Keys(u32, Box<dyn Iterator<Item = Result<pb::KeyValue, Error>> + Send>),
 }
 
 /// A response that is not encoded yet.
@@ -43,7 +44,7 @@ impl LongResponse {
     pub(super) fn new(
         others: &impl Message,
         field: u32,
-        keys: impl Iterator<Item = pb::KeyValue> + Send + 'static,
+        keys: impl Iterator<Item = Result<pb::KeyValue, Error>> + Send + 'static,
         length: usize,
     ) -> Self {
         let parts = [Part::Encoded(others.encode_to_vec()), Part::Keys(field, Box::new(keys))];
@@ -52,7 +53,7 @@ impl LongResponse {
 
     fn with_keys(field: u32, keys: Vec<pb::KeyValue>, others: &impl Message) -> Self {
         let (length, bytes) = (message::encoded_len_repeated(field, &keys), size_of_val(&keys[..]));
-        let response = Self::new(others, field, keys.into_iter(), length);
+        let response = Self::new(others, field, keys.into_iter().map(Ok), length);
         Self { bytes: response.bytes + bytes, ..response }
     }
 
@@ -105,27 +106,28 @@ impl LongResponse {
                 // Growing in steps would copy each byte once more.
                 pieces.open.reserve(last_bytes + last_bytes / 8);
             }
-            next_piece(&mut parts, &mut pieces).inspect(|piece| last_bytes = piece.len())
+            let piece = next_piece(&mut parts, &mut pieces).transpose()?;
+            Some(piece.inspect(|piece| last_bytes = piece.len()))
         });
-        Ok(Answer::Pieces(Box::pin(stream::iter(first.into_iter().chain(rest).map(Ok)))))
+        Ok(Answer::Pieces(Box::pin(stream::iter(first.into_iter().map(Ok).chain(rest)))))
     }
 }
 
-fn next_piece(parts: &mut VecDeque<Part>, pieces: &mut Pieces) -> Option<Bytes> {
+fn next_piece(parts: &mut VecDeque<Part>, pieces: &mut Pieces) -> Result<Option<Bytes>, Status> {
     while let Some(part) = parts.front_mut().filter(|_| !pieces.is_full()) {
         match part {
             Part::Encoded(bytes) => pieces.open.append(bytes),
             Part::Head { field, length } => pieces.put_head(*field, *length),
             Part::Keys(field, keys) => {
                 if let Some(key) = keys.next() {
-                    pieces.put_key(*field, key);
+                    pieces.put_key(*field, key?);
                     continue;
                 }
             }
         }
         parts.pop_front();
     }
-    pieces.pop()
+    Ok(pieces.pop())
 }
 
 #[cfg(test)]

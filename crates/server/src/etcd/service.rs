@@ -14,16 +14,17 @@ use bramah_machine::keyspace::{
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::caller::Caller;
 use super::exchange::Answer;
 use super::failures;
+use super::history::{Fit, fit};
 use super::keep_alives::KeepAlives;
 use super::lease_pacing::LeasePacing;
 use super::watch::Hub;
 use super::write_delay::WriteDelay;
-use super::writer::{CALL_LIMIT, Writer};
+use super::writer::{CALL_LIMIT, Sent, Writer};
 use crate::admission::{Pool, PoolError};
 use crate::front::calls::Front;
 use crate::identity::etcd_tokens::EtcdTokens;
@@ -42,6 +43,13 @@ const SHORTEST_STREAM: Duration = Duration::from_millis(500);
 
 /// How long a write waits for the version of a new cell.
 const VERSION_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a write waits for a compaction to make room, and how often it checks.
+const ROOM_LIMIT: Duration = Duration::from_secs(3);
+const ROOM_PAUSE: Duration = Duration::from_millis(20);
+
+/// How many of those writes are sent again at once. All together would fill the log only to be refused again.
+const REPEATED_WRITES: usize = 32;
 
 /// The pause after a replica that has just started could not pass a barrier.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
@@ -66,6 +74,7 @@ pub(crate) struct Etcd {
     pub(super) change_pacing: LeasePacing,
     pub(super) renewal_pacing: LeasePacing,
     pub(super) write_delay: WriteDelay,
+    repeated_writes: Semaphore,
     has_keyspace: AtomicBool,
     /// Whether this replica has passed a barrier since it started.
     has_caught_up: AtomicBool,
@@ -80,7 +89,12 @@ impl Etcd {
         sender: u64,
     ) -> Etcd {
         Etcd {
-            writer: Writer::new(front.cell.clone(), front.observer.clone(), sender),
+            writer: Writer::new(
+                front.cell.clone(),
+                front.observer.clone(),
+                Arc::clone(&front.admission.congestion),
+                sender,
+            ),
             hub: Hub::new(front.cell.clone()),
             leadership: front.cell.leadership(),
             overview,
@@ -92,6 +106,7 @@ impl Etcd {
             change_pacing: LeasePacing::of_changes(options.lease_rate),
             renewal_pacing: LeasePacing::of_renewals(options.lease_rate),
             write_delay: WriteDelay::new(&options),
+            repeated_writes: Semaphore::new(REPEATED_WRITES),
             has_keyspace: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
             front,
@@ -165,7 +180,45 @@ impl Etcd {
         if !is_public && self.hub.is_restricted() {
             Box::pin(self.permit(caller, |_| Ok(()))).await?;
         }
-        self.writer.send(caller, operation)?.await.unwrap_or(Err(Status::TIMED_OUT))
+        let Sent { reply, call } = self.writer.send(caller, operation)?;
+        match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
+            Err(Error::NoSpace) => Box::pin(self.write_after_compaction(caller, call.operation)).await,
+            result => Ok(result?),
+        }
+    }
+
+    /// A refusal changes nothing, so an operation that lacked room can be sent as a new call.
+    async fn write_after_compaction(
+        &self,
+        caller: &Caller,
+        mut operation: Operation,
+    ) -> Result<Applied, Status> {
+        let deadline = Instant::now() + ROOM_LIMIT;
+        if matches!(self.front.cell.read(|state| fit(state, &operation)), Fit::Never) {
+            return Err(Error::NoSpace.into());
+        }
+        let _turn =
+            timeout_at(deadline, self.repeated_writes.acquire()).await.map_err(|_| Error::TooManyRequests)?;
+        loop {
+            self.await_room(&operation, deadline).await?;
+            let Sent { reply, call } = self.writer.send(caller, operation)?;
+            match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
+                Err(Error::NoSpace) => operation = call.operation,
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Waits for the leader to compact the history, if only that takes the room for an operation.
+    async fn await_room(&self, operation: &Operation, deadline: Instant) -> Result<(), Error> {
+        loop {
+            match self.front.cell.read(|state| fit(state, operation)) {
+                Fit::Never => return Err(Error::NoSpace),
+                _ if Instant::now() >= deadline => return Err(Error::TooManyRequests),
+                Fit::Now => return Ok(()),
+                Fit::AfterCompaction => sleep(ROOM_PAUSE).await,
+            }
+        }
     }
 
     /// Refuses a caller before it writes. Asks the leader first, because this replica may not have a permission yet.

@@ -85,7 +85,7 @@ impl Etcd {
             // There may be more to do at once. The short pause lets the time of the cell advance.
             sleep(if has_worked { Duration::from_millis(1) } else { TICK }).await;
             if has_worked {
-                self.writer.congestion.wait(MAX_STEP_PAUSE).await;
+                self.front.admission.congestion.wait(MAX_STEP_PAUSE).await;
             }
         }
     }

@@ -21,9 +21,8 @@ use tokio::time::Instant;
 
 use super::audit::Audited;
 use super::caller::Caller;
-use super::congestion::Congestion;
 use super::failures;
-use crate::admission::Submission;
+use crate::admission::{Congestion, Submission};
 use crate::front::observer::Observer;
 
 /// How long a call may take, as in etcd.
@@ -37,8 +36,15 @@ const MAX_RENEWALS: usize = 16_384;
 /// How long a renewal waits for this replica to apply it before the leader's outcome is used.
 const LOCAL_REPLY_LIMIT: Duration = Duration::from_millis(100);
 
-/// Where the reply to a call arrives.
-pub(super) type Awaited = oneshot::Receiver<Result<Applied, Status>>;
+/// The result of applying a call, or why there is none.
+type Delivered = Result<Result<Applied, Error>, Status>;
+
+/// A call that is under way.
+pub(super) struct Sent {
+    pub(super) reply: oneshot::Receiver<Delivered>,
+    /// For sending it again.
+    pub(super) call: Box<Call>,
+}
 
 pub(super) struct Writer {
     cell: Cell,
@@ -48,7 +54,7 @@ pub(super) struct Writer {
     /// Tells the task that sends calls that there are some.
     unsent: Notify,
     failures: AtomicU64,
-    pub(super) congestion: Arc<Congestion>,
+    congestion: Arc<Congestion>,
 }
 
 struct Calls {
@@ -62,7 +68,7 @@ struct Calls {
 }
 
 struct Waiting {
-    reply: oneshot::Sender<Result<Applied, Status>>,
+    reply: oneshot::Sender<Delivered>,
     deadline: Instant,
     is_renewal: bool,
     is_upkeep: bool,
@@ -102,7 +108,12 @@ impl Calls {
 }
 
 impl Writer {
-    pub(super) fn new(cell: Cell, observer: Observer, sender: u64) -> Arc<Writer> {
+    pub(super) fn new(
+        cell: Cell,
+        observer: Observer,
+        congestion: Arc<Congestion>,
+        sender: u64,
+    ) -> Arc<Writer> {
         let calls = Calls {
             waiting: VecDeque::new(),
             first: 1,
@@ -117,12 +128,12 @@ impl Writer {
             calls: Mutex::new(calls),
             unsent: Notify::new(),
             failures: AtomicU64::new(0),
-            congestion: Arc::default(),
+            congestion,
         })
     }
 
     /// Has the cell do an operation, whether or not anybody waits for the reply. The cell must have a keyspace.
-    pub(super) fn send(self: &Arc<Self>, caller: &Caller, operation: Operation) -> Result<Awaited, Status> {
+    pub(super) fn send(self: &Arc<Self>, caller: &Caller, operation: Operation) -> Result<Sent, Status> {
         let is_renewal = matches!(operation, Operation::Renew(_));
         let is_upkeep = matches!(operation, Operation::Upkeep { .. });
         let limit = match operation {
@@ -164,7 +175,8 @@ impl Writer {
         if let Some(full) = full {
             self.submit(full);
         }
-        Ok(awaited)
+        let Command::Keyspace(call) = request.command else { unreachable!("it was made above") };
+        Ok(Sent { reply: awaited, call })
     }
 
     /// Submits the calls that arrive together, once the connections that are ready on this thread have had their turn.
@@ -233,14 +245,14 @@ impl Writer {
         drop(calls);
         // The upkeep must not wait because of its own latency.
         if let Some(oldest) = answered.iter().flat_map(|(waiting, _)| waiting).find(|call| !call.is_upkeep) {
-            self.congestion.note_answer(oldest.deadline - CALL_LIMIT);
+            self.congestion.note_answer((oldest.deadline - CALL_LIMIT).elapsed());
         }
         for (waiting, result) in answered {
             let Some(Waiting { reply, audited, .. }) = waiting else { continue };
             if let (Some(audited), Ok(applied)) = (audited, &result) {
                 audited.report(&self.observer, applied);
             }
-            let _ = reply.send(result.map_err(Status::from));
+            let _ = reply.send(Ok(result));
         }
     }
 

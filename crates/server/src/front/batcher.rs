@@ -4,6 +4,7 @@
 //! sees. So a task lets all connections that are ready have their turn, and then passes on their calls at once. It never
 //! waits for calls that have not arrived.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Cell, Outcomes, ProposeError};
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::observer::{Observed, Observer};
 use super::translate::{self, propose_failure};
-use crate::admission::Submission;
+use crate::admission::{Congestion, Submission};
 
 /// A call joins a batch only if that brings its deadline forward by at most this.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(10);
@@ -38,9 +39,9 @@ pub(super) struct Batcher(mpsc::UnboundedSender<(Waiting, Instant)>);
 
 impl Batcher {
     /// Starts the task on this runtime. It runs until the batcher is dropped.
-    pub(super) fn spawn(cell: Cell, observer: Observer) -> Self {
+    pub(super) fn spawn(cell: Cell, observer: Observer, congestion: Arc<Congestion>) -> Self {
         let (sender, queue) = mpsc::unbounded_channel();
-        tokio::spawn(cell.supervise("single calls", run(cell.clone(), observer, queue)));
+        tokio::spawn(cell.supervise("single calls", run(cell.clone(), observer, congestion, queue)));
         Self(sender)
     }
 
@@ -61,7 +62,12 @@ pub(super) fn stopped(under_way: bool) -> v1::Failure {
     propose_failure(&ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way })
 }
 
-async fn run(cell: Cell, observer: Observer, mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>) {
+async fn run(
+    cell: Cell,
+    observer: Observer,
+    congestion: Arc<Congestion>,
+    mut queue: mpsc::UnboundedReceiver<(Waiting, Instant)>,
+) {
     while let Some((first, deadline)) = queue.recv().await {
         tokio::task::yield_now().await;
         let mut is_alone = may_wait_for_caches(&first, &cell);
@@ -70,10 +76,14 @@ async fn run(cell: Cell, observer: Observer, mut queue: mpsc::UnboundedReceiver<
             let was_alone = std::mem::replace(&mut is_alone, may_wait_for_caches(&call, &cell));
             match !was_alone && !is_alone && batch.fits(&call, deadline) {
                 true => batch.push(call),
-                false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(&cell, &observer),
+                false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(
+                    &cell,
+                    &observer,
+                    &congestion,
+                ),
             }
         }
-        batch.send(&cell, &observer);
+        batch.send(&cell, &observer, &congestion);
     }
 }
 
@@ -128,14 +138,21 @@ impl Batch {
         }
     }
 
-    fn send(self, cell: &Cell, observer: &Observer) {
+    fn send(self, cell: &Cell, observer: &Observer, congestion: &Arc<Congestion>) {
         let Self { deadline, readers, writes: Submission { requests, calls: writers }, observed, .. } = self;
         if !writers.is_empty() {
             let (done, outcomes) = oneshot::channel();
             let done = observer.report(observed, Box::new(move |outcomes| drop(done.send(outcomes))));
             cell.submit(requests, deadline, done);
+            let (congestion, submitted) = (Arc::clone(congestion), Instant::now());
             // The answers return to this thread together, too.
-            tokio::spawn(async move { outcomes.await.map(|outcomes| answer(writers, outcomes)) });
+            tokio::spawn(async move {
+                let Ok(outcomes) = outcomes.await else { return };
+                if outcomes.is_ok() {
+                    congestion.note_answer(submitted.elapsed());
+                }
+                answer(writers, outcomes);
+            });
         }
         if !readers.is_empty() {
             let cell = cell.clone();

@@ -85,7 +85,7 @@ impl Front {
             has_map: AtomicBool::new(false),
             pinned: PinnedStates::default(),
             session_addresses: SessionAddresses::default(),
-            batcher: Batcher::spawn(cell.clone(), observer.clone()),
+            batcher: Batcher::spawn(cell.clone(), observer.clone(), Arc::clone(&admission.congestion)),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),
             cell,
             authenticator,
@@ -149,7 +149,7 @@ impl Front {
     pub(crate) async fn read_long(&self, caller: Caller, read: Read, deadline: Instant) -> v1::Outcome {
         let pinned = self.pinned.clone();
         let read = move |state: &_| translate::read(state, &pinned, &caller, &read);
-        let reading = self.admission.long_reads.run(&self.cell, deadline, read);
+        let reading = self.admission.read_page(&self.cell, deadline, read);
         reading.await.unwrap_or_else(|error| translate::failed(error.into()))
     }
 

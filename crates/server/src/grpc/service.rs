@@ -27,7 +27,7 @@ use crate::metrics::{RequestKind, RequestOutcome};
 
 /// The gRPC services of the port for clients. Their tasks run on the present runtime.
 pub(crate) fn routes(front: &Arc<Front>) -> Routes {
-    let completions = session::CompletionQueue::spawn();
+    let completions = session::CompletionQueue::spawn(Arc::clone(&front.admission.congestion));
     let keep_alives = session::KeepAlives::new(front.cell.clone(), completions.clone());
     let service = Service { front: Arc::clone(front), completions, keep_alives, digests: Digests::default() };
     let service = BramahServer::new(service)

@@ -191,7 +191,7 @@ impl Call {
         let (deadline, principal) = (self.deadline(), self.principal().clone());
         self.counted(RequestKind::List, self.barrier()).await?;
         let read = move |state: &State| read(&state.permissions(&principal), state.revision());
-        self.front().admission.long_reads.run(self.cell(), deadline, read).await.map_err(v1::Failure::from)?
+        self.front().admission.read_page(self.cell(), deadline, read).await.map_err(v1::Failure::from)?
     }
 
     /// Refuses a request that would keep one of the last connections for long.

@@ -1,11 +1,8 @@
 //! A follower has little memory. The cell must refuse puts that would not fit, under the next leader too, and accept
 //! them again after one deletion (guarantee N-10).
 
-use std::time::Duration;
-
 use bramah_etcd::keyspace::{Error, KeyRange};
 use bramah_etcd::{Code, Status};
-use tokio::time::sleep;
 
 use super::application::Application;
 use super::keyspace::Connection;
@@ -67,8 +64,14 @@ async fn delete_and_put(application: Application) -> Result<(), Status> {
     connection
         .call(Request::of(Step::Delete(KeyRange { start: "full/".into(), end: "full0".into() })))
         .await?;
-    while !put(&mut connection, "full/again".to_owned()).await? {
-        sleep(Duration::from_millis(500)).await;
+    // These fill the room with history faster than the leader compacts it.
+    for _ in 0..3 * VALUES {
+        if !put(&mut connection, "full/again".to_owned()).await? {
+            return Err(Status::of(
+                Code::Internal,
+                "it refused a put for which only the history had no room",
+            ));
+        }
     }
     Ok(())
 }

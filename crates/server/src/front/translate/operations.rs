@@ -69,10 +69,13 @@ pub(crate) enum Read {
 }
 
 impl Read {
-    /// Whether the read may visit much more of the state than it returns.
+    /// Whether the read may visit much more of the state than it returns, or continues the listing of a large directory.
     pub(crate) fn is_long(&self) -> bool {
         match self {
             Read::Mounted(_, read) => read.is_long(),
+            Read::Node(_, _, read) | Read::OnHandle(_, read) => {
+                matches!(read, NodeRead::Directory { after, limit, .. } if !after.is_empty() && *limit >= DEFAULT_PAGE)
+            }
             read => matches!(read, Read::Locks { .. } | Read::Sessions { .. } | Read::Quota(_)),
         }
     }

@@ -3,11 +3,14 @@
 //! Waking another thread needs a system call, and a log entry completes the calls of many streams. So all
 //! their outcomes go to the other thread together, where a task passes them on to the streams.
 
+use std::sync::Arc;
+
 use bramah_cell::Done;
 use tokio::sync::mpsc;
 
 use super::Call;
 use super::replies::{Outbox, Outgoing};
+use crate::admission::Congestion;
 use crate::metrics::Arrival;
 
 /// How many outcomes the task passes on before other tasks get their turn.
@@ -26,9 +29,9 @@ pub(in crate::grpc) struct CompletionQueue(mpsc::UnboundedSender<Completion>);
 
 impl CompletionQueue {
     /// Starts the task on this runtime. It runs until all clones are dropped.
-    pub(in crate::grpc) fn spawn() -> Self {
+    pub(in crate::grpc) fn spawn(congestion: Arc<Congestion>) -> Self {
         let (completions, queued) = mpsc::unbounded_channel();
-        tokio::spawn(forward(queued));
+        tokio::spawn(forward(queued, congestion));
         Self(completions)
     }
 
@@ -49,9 +52,16 @@ impl CompletionQueue {
     }
 }
 
-async fn forward(mut queued: mpsc::UnboundedReceiver<Completion>) {
+async fn forward(mut queued: mpsc::UnboundedReceiver<Completion>, congestion: Arc<Congestion>) {
     let mut gathered = Vec::new();
     while queued.recv_many(&mut gathered, AT_ONCE).await > 0 {
+        let latencies = gathered.iter().filter_map(|completion| match completion.out {
+            Outgoing::Outcomes(_, _, took, Ok(_)) => Some(took),
+            _ => None,
+        });
+        if let Some(longest) = latencies.max() {
+            congestion.note_answer(longest);
+        }
         for Completion { stream, out } in gathered.drain(..) {
             stream.send(out);
         }
@@ -60,15 +70,15 @@ async fn forward(mut queued: mpsc::UnboundedReceiver<Completion>) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::time::Duration;
 
-    use bramah_machine::{Command, EndSession, Identity, Request};
+    use bramah_machine::{Command, EndSession, Identity, Principal, Request};
     use bramah_wire::v1;
     use tokio::time::Instant;
 
     use super::*;
     use crate::front::testing::{alone, connection, front};
+    use crate::front::translate::{Caller, Work, work_for};
     use crate::grpc::session::{KeepAlives, Session, StreamContext, begin};
 
     /// A session that has written a file, and the receiver of what its stream sends.
@@ -128,7 +138,7 @@ mod tests {
             };
             tokio::time::timeout(Duration::from_secs(30), both).await.expect("the end goes their way");
             // Only now does the task forward anything.
-            tokio::spawn(forward(queued));
+            tokio::spawn(forward(queued, Arc::default()));
             let mut said = Vec::new();
             while said.last() != Some(&"the end") {
                 match *told.recv().await.expect("it ends with the end") {
@@ -139,6 +149,30 @@ mod tests {
             }
             assert_eq!(said, ["outcomes", "the end"]);
             context.front.cell.stop().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_listing_of_the_tree_pauses_after_a_late_write() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let front = front(alone(folder.path()).await);
+        let completions = CompletionQueue::spawn(Arc::clone(&front.admission.congestion));
+        let (out, mut told) = Outbox::new();
+        tokio::time::pause();
+        for (latency_ms, pauses) in [(1, false), (50, true)] {
+            let outcomes = Ok(bramah_cell::Outcomes { list: Vec::new(), tried_before: false });
+            let (arrival, took) = (front.observer.arrival(), Duration::from_millis(latency_ms));
+            completions.after_all(out.clone(), Outgoing::Outcomes(Vec::new(), arrival, took, outcomes));
+            told.recv().await;
+            let page =
+                v1::ReadDirectory { path: "/".to_owned(), after: "a".to_owned(), ..Default::default() };
+            let operation = v1::Operation { operation: Some(v1::operation::Operation::ReadDirectory(page)) };
+            let Ok(Work::Read(read)) = work_for(&front.cell, Some(operation)) else { panic!("it is a read") };
+            assert!(read.is_long());
+            let (caller, began) =
+                (Caller { principal: Principal::anonymous(), session: None }, Instant::now());
+            front.read_long(caller, read, began + Duration::from_secs(60)).await;
+            assert_eq!(!began.elapsed().is_zero(), pauses);
         }
     }
 }

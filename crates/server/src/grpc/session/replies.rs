@@ -469,7 +469,7 @@ mod tests {
         let counts = Arc::default();
         let (stream, mut told) = Outbox::new();
         let calls = vec![Call { number: 1, kind: RequestKind::Write }];
-        let done = CompletionQueue::spawn().callback(stream, calls, Arrival::now(&counts));
+        let done = CompletionQueue::spawn(Arc::default()).callback(stream, calls, Arrival::now(&counts));
         tokio::time::advance(Duration::from_millis(10)).await;
         done(Err(ProposeError::Stopping { why: String::new(), under_way: false }));
         let outcomes = told.recv().await.expect("it is passed on");

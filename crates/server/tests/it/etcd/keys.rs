@@ -191,8 +191,11 @@ async fn a_replica_that_is_short_of_memory_warns_and_refuses_puts() {
     let replica = alone_with_options(options).await;
     let etcd = Etcd::at(&replica.server.client_address().to_string()).await;
     let no_space = Status::from(bramah_machine::keyspace::Error::NoSpace);
-    until(async || etcd.call(methods::PUT, put("a", &"x".repeat(100 << 10))).await == Err(no_space.clone()))
-        .await;
+    until(async || {
+        let key = format!("a{}", etcd.count("a").await);
+        etcd.call(methods::PUT, put(&key, &"x".repeat(100 << 10))).await == Err(no_space.clone())
+    })
+    .await;
     assert!(warns(&replica, "memory").await && !warns(&replica, "quota").await);
 }
 
@@ -210,6 +213,24 @@ async fn a_replica_warns_before_the_quota_is_reached_and_one_deletion_makes_room
     etcd.must(methods::DELETE_RANGE, pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await;
     until(fits).await;
     until(async || !warns(&replica, "quota").await).await;
+}
+
+#[tokio::test]
+async fn a_burst_of_overwrites_waits_for_compactions_and_each_counts_once() {
+    let (replica, etcd) = alone_with(|_| {}).await;
+    let quota =
+        bramah_wire::v1::SetQuota { path: "/".to_owned(), bytes: Some(100_000), ..Default::default() };
+    replica.single("", bramah_wire::v1::operation::Operation::SetQuota(quota)).await;
+    let mut accepted = 0;
+    while accepted < 30 {
+        match etcd.call(methods::PUT, put("a", &"x".repeat(10_000))).await {
+            Ok(_) => accepted += 1,
+            // On a stalled machine, the compaction may come too late.
+            Err(status) => assert_eq!(status, bramah_machine::keyspace::Error::TooManyRequests.into()),
+        }
+    }
+    let found = etcd.must(methods::RANGE, pb::RangeRequest { key: "a".into(), ..Default::default() }).await;
+    assert_eq!(found.kvs[0].version, accepted);
 }
 
 #[tokio::test]

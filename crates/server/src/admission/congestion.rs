@@ -27,15 +27,15 @@ const MEMORY: Duration = Duration::from_millis(100);
 
 /// A response pauses after this many bytes, for at most this long. So it still gets about 50 MB/s.
 const TURN_BYTES: usize = 512 << 10;
-const MAX_PAUSE: Duration = Duration::from_millis(8);
+pub(super) const MAX_PAUSE: Duration = Duration::from_millis(8);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 type Pieces = BoxStream<'static, Result<Bytes, Status>>;
 
-/// Whether the writes of this replica's clients are late.
+/// Whether the writes of this replica's clients are late, in whichever protocol.
 #[derive(Default)]
-pub(super) struct Congestion(Mutex<Option<Latencies>>);
+pub(crate) struct Congestion(Mutex<Option<Latencies>>);
 
 struct Latencies {
     /// The shortest ones of the previous window and of the current one.
@@ -45,10 +45,9 @@ struct Latencies {
 }
 
 impl Congestion {
-    /// Notes that a write which arrived at this time has its answer.
-    pub(super) fn note_answer(&self, arrived: Instant) {
+    /// Notes that a write has its answer after this time.
+    pub(crate) fn note_answer(&self, latency: Duration) {
         let (now, mut latencies) = (Instant::now(), self.0.lock());
-        let latency = now - arrived;
         let Latencies { shortest: [previous, current], window_ends, late_until } =
             latencies.get_or_insert(Latencies { shortest: [latency; 2], window_ends: now, late_until: now });
         if now >= *window_ends {
@@ -63,7 +62,7 @@ impl Congestion {
     }
 
     /// Waits while writes are late, for at most `limit`.
-    pub(super) async fn wait(&self, limit: Duration) {
+    pub(crate) async fn wait(&self, limit: Duration) {
         let deadline = Instant::now() + limit;
         while self.is_congested() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
@@ -71,7 +70,7 @@ impl Congestion {
     }
 
     /// The same response with pauses. A watch that keeps up with its events never pauses.
-    pub(super) fn pace(self: &Arc<Self>, mut pieces: Pieces) -> Pieces {
+    pub(crate) fn pace(self: &Arc<Self>, mut pieces: Pieces) -> Pieces {
         let (congestion, mut turn_bytes) = (Arc::clone(self), 0);
         let mut pause: Option<BoxFuture<'static, ()>> = None;
         Box::pin(stream::poll_fn(move |context| {
@@ -99,7 +98,7 @@ mod tests {
         for latency in latencies_ms {
             let arrived = Instant::now();
             sleep(Duration::from_millis(*latency)).await;
-            congestion.note_answer(arrived);
+            congestion.note_answer(arrived.elapsed());
         }
         let (began, pieces) = (Instant::now(), stream::repeat(Ok(vec![0; TURN_BYTES / 2].into())).take(5));
         assert_eq!(congestion.pace(pieces.boxed()).count().await, 5);
