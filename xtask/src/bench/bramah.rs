@@ -102,7 +102,7 @@ impl System for Bramah {
             .arg(layout.data(replica))
             .args(["--clients-listen", &me.clients, "--peers-listen", &me.peers])
             .args(["--members", &members.join(",")])
-            .args(["--log-level", "warn"])
+            .args(["--log-level", "warn,openraft=error,bramah_cell=info"])
             // The replicas end even if this process is killed with SIGKILL.
             .args(["--exit-with-parent", &std::process::id().to_string()]);
         if self.archives {

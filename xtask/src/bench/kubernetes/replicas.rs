@@ -126,7 +126,8 @@ impl<'a> Replicas<'a> {
     pub(super) fn erase(&self, replica: usize) -> Result<()> {
         let id = self.run.retry(|| self.status(replica))?["header"]["member_id"].take();
         self.kill(replica)?;
-        fs::remove_dir_all(self.layout.data(replica))?;
+        // Deleting gigabytes would stall the disk of the other replicas, which the loss of a machine does not.
+        fs::rename(self.layout.data(replica), self.layout.folder.join("lost"))?;
         if self.is_etcd() {
             let url = format!("http://{}", self.layout.members[replica].peers);
             for (change, body, done) in [
