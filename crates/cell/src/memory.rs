@@ -4,6 +4,10 @@
 const RESERVE_BYTES: u64 = 256 << 20;
 /// The share of the rest that the data may take. The remainder is for the allocator and for snapshots.
 const DATA_PERCENT: u64 = 70;
+/// The share that the old and the new state may take together while a snapshot is installed.
+const INSTALL_PERCENT: u64 = 90;
+/// Less than this is small beside the process itself.
+const LEAST_INSTALL_BYTES: u64 = 16 << 20;
 /// A replica becomes short of memory at the first share of its limit, and stays so down to the second.
 const SHORT_PERCENT: (u64, u64) = (90, 85);
 
@@ -26,6 +30,10 @@ impl Memory {
             capacity: (limit - RESERVE_BYTES.min(limit / 2)) / 100 * DATA_PERCENT,
             is_short: resident > limit / 100 * percent && (was_short || !is_stalled),
         }
+    }
+
+    pub(crate) fn install_limit(self) -> u64 {
+        (self.capacity / DATA_PERCENT * INSTALL_PERCENT).max(LEAST_INSTALL_BYTES)
     }
 }
 

@@ -43,7 +43,7 @@ impl Usage {
         Usage { nodes: 1, bytes }
     }
 
-    fn memory_bytes(self) -> u64 {
+    pub(crate) fn memory_bytes(self) -> u64 {
         self.bytes + self.nodes * NODE_BYTES
     }
 

@@ -307,22 +307,25 @@ impl State {
 
     /// Reads what [`State::write_snapshot`] wrote, and not a byte more; use a buffered reader.
     pub fn read_snapshot(input: &mut impl Read) -> Result<State, SnapshotError> {
-        State::new().read_successor(input, &mut drop)
+        State::new().read_successor(input, u64::MAX, &mut drop)
     }
 
     /// Reads a snapshot of a later state of the same cell, which shares the memory of what has not changed. If the cell
     /// has compacted much of this state's history, `shrink` gets this state without it. The caller should then drop its
     /// own copy, so that the memory is free for the new history.
+    ///
+    /// Fails with [`io::ErrorKind::OutOfMemory`] before both states together take more than `most_bytes`.
     pub fn read_successor(
         self,
         mut input: &mut dyn Read,
+        most_bytes: u64,
         shrink: &mut dyn FnMut(State),
     ) -> Result<State, SnapshotError> {
-        let mut outdated = Outdated { state: self, shrink };
+        let mut outdated = Outdated { state: self, shrink, added_bytes: 0, most_bytes };
         let mut records = RecordReader::of(&mut input);
         let rules = read_start(&mut records)?;
         let counts: Counts = records.record("the counts", 0)?;
-        let mut tree = read_tree(&mut records, &counts, &outdated)?;
+        let mut tree = read_tree(&mut records, &counts, &mut outdated)?;
         let mut sessions = read_sessions(&mut records, &counts)?;
         let handles = read_handles(&mut records, &counts, &tree, &mut sessions)?;
         let mut locks = read_locks(&mut records, &counts, &tree)?;
@@ -395,7 +398,7 @@ fn session_record(id: SessionId, session: &Session) -> SessionRecord<'_> {
 fn read_tree(
     records: &mut RecordReader<'_, impl Read>,
     counts: &Counts,
-    outdated: &Outdated<'_>,
+    outdated: &mut Outdated<'_>,
 ) -> Result<Tree, SnapshotError> {
     let mut nodes: OrdMap<Path, Arc<Node>> = OrdMap::new();
     for index in 0..counts.nodes {
@@ -407,7 +410,7 @@ fn read_tree(
         {
             node.acl = Arc::clone(&parent.acl);
         }
-        let (path, node) = outdated.share_node(path, node);
+        let (path, node) = outdated.share_node(path, node)?;
         nodes.insert(path, node);
     }
     let revisions = Revisions::at(counts.revision);

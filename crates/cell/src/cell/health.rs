@@ -17,7 +17,9 @@ impl Cell {
         let is_stalled = self.stall().is_some();
         let mut memory = self.inner.replica.network.links.local.gossip.memory.lock();
         let was_short = memory.is_some_and(|memory| memory.is_short);
-        *memory.insert(Memory::of(limit, resident, was_short, is_stalled))
+        let now = *memory.insert(Memory::of(limit, resident, was_short, is_stalled));
+        self.inner.replica.machine.set_install_limit(now.install_limit());
+        now
     }
 
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.

@@ -47,7 +47,7 @@ use crate::election::Elections;
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{Body, PeerNetwork, Reports};
-use crate::raft::CellRaft;
+use crate::raft::{CellRaft, Preload, Preloaded};
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
 use crate::storage::snapshots::SnapshotFile;
@@ -317,7 +317,7 @@ impl PeerApi for PeerService {
         self.check_receiver(first.cell_id, first.to)?;
         let vote: VoteOf<TypeConfig> = Body::from_body(&first.vote)?;
         self.participation.check_leader(&vote)?;
-        let file = self.receive(first, &mut chunks).await?;
+        let (file, _until_installed) = self.receive(first, &mut chunks).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file };
         self.reply(&self.raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?)
     }
@@ -453,13 +453,16 @@ impl PeerService {
         &self,
         first: SnapshotChunk,
         chunks: &mut Streaming<SnapshotChunk>,
-    ) -> Result<SnapshotFile, Status> {
+    ) -> Result<(SnapshotFile, Option<Preloaded>), Status> {
         let meta: SnapshotMetaOf<TypeConfig> = Body::from_body(&first.meta)?;
         let snapshots = self.network.snapshots.clone();
         let (length, checksum) = (first.length, first.checksum);
         let mut receiving = disk::run(&self.network.disk, move || snapshots.receive(meta, length, checksum))
             .await
             .map_err(|error| self.not_received(error))?;
+        let (local, disk) = (&self.network.links.local, Arc::clone(&self.network.disk));
+        let preload =
+            Preload::begin(&mut receiving, Arc::clone(&local.machine), disk, local.tuning.newest_version);
         let mut next = Some(first);
         while let Some(chunk) = next {
             if chunk.offset != receiving.offset() {
@@ -476,7 +479,7 @@ impl PeerService {
                     .map_err(|error| self.not_received(error))?;
             next = chunks.message().await?;
         }
-        disk::run(&self.network.disk, move || receiving.finish())
+        disk::run(&self.network.disk, move || preload.finish(receiving))
             .await
             .map_err(|error| self.not_received(error))
     }

@@ -60,6 +60,8 @@ impl PeerService {
             backups: backups.map(Into::into),
             leader_priority: Some(links.local.priority()).filter(|it| *it != DEFAULT_PRIORITY).map(u32::from),
             applies_late: self.apply_backlog() > MAX_LAG,
+            scans_state: links.local.machine.is_scanned(),
+            next_to_apply: Some(links.local.machine.next_index()),
             ..IntroduceReply::default()
         })
     }

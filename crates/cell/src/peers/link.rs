@@ -97,6 +97,10 @@ pub(crate) struct Condition {
     pub(crate) memory: Option<Memory>,
     /// It has many committed entries left to apply.
     pub(crate) applies_late: bool,
+    /// It is reading its whole state, for a snapshot or a digest.
+    pub(crate) scans_state: bool,
+    /// The index of the next entry that it will apply.
+    pub(crate) next_to_apply: Option<u64>,
     leader_priority: Option<u8>,
 }
 
@@ -393,6 +397,8 @@ impl Link {
                 .capacity_bytes
                 .map(|capacity| Memory { capacity, is_short: reply.is_short_of_memory }),
             applies_late: reply.applies_late,
+            scans_state: reply.scans_state,
+            next_to_apply: reply.next_to_apply,
             leader_priority: reply.leader_priority.map(|priority| priority.try_into().unwrap_or(u8::MAX)),
         };
         if reply.leads && reply.loses_packets {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request, State};
+use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
@@ -22,6 +22,9 @@ use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 
 /// openraft, as a cell uses it.
 pub(crate) type CellRaft = Raft<TypeConfig, StateMachineAdapter>;
+
+const RESTART_TO_INSTALL: &str = "the leader's snapshot does not fit into the memory limit beside this replica's outdated \
+     data. The snapshot is on disk, and nothing is lost: start the replica again to load it";
 
 /// Whether an event changes an ACL. Nearly all events are of other nodes, which the first bytes of their
 /// names show.
@@ -48,9 +51,7 @@ impl StateMachineAdapter {
         newest_version: u32,
     ) -> Result<Self, io::Error> {
         let (applied, snapshot_bytes) = match snapshots.newest() {
-            Some(file) => {
-                (snapshot_codec::read(&file, newest_version, State::new(), &mut drop)?, file.length())
-            }
+            Some(file) => (snapshot_codec::read(&file, newest_version, None)?, file.length()),
             None => (AppliedState::default(), 0),
         };
         let machine = Arc::new(StateMachine::new(applied, events, snapshot_bytes));
@@ -200,12 +201,18 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let (index, began) = (meta.last_log_id.map_or(0, |log_id| log_id.index), Instant::now());
         tracing::info!(index, bytes = length, "installing a snapshot from the leader");
         let applied = disk::run(&self.disk, move || {
-            let outdated = machine.view().state;
-            let applied = snapshot_codec::read(&snapshot, newest_version, outdated, &mut |state| {
-                machine.shrink(state)
-            })?;
-            snapshots.adopt(&snapshot)?;
-            Ok(applied)
+            let preloaded = machine.preloaded.lock().take();
+            let preloaded = preloaded.filter(|applied| applied.last == snapshot.meta().last_log_id);
+            match preloaded
+                .map_or_else(|| snapshot_codec::read(&snapshot, newest_version, Some(&machine)), Ok)
+            {
+                Ok(applied) => snapshots.adopt(&snapshot).map(|()| applied),
+                // The kernel would otherwise kill the replica at this point after every start.
+                Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+                    snapshots.adopt(&snapshot).and(Err(io::Error::new(error.kind(), RESTART_TO_INSTALL)))
+                }
+                Err(error) => Err(error),
+            }
         })
         .await?;
         disk::drop_in_background(&*self.disk, self.machine.install(applied, length));
@@ -237,13 +244,14 @@ mod tests {
     use std::pin::pin;
 
     use bramah_machine::keyspace::{Call, Delete, KeyRange, Operation, Origin, Put, SINCE_VERSION, Step};
-    use bramah_machine::{BatchBuilder, Identity, NEWEST_VERSION};
+    use bramah_machine::{BatchBuilder, Identity, NEWEST_VERSION, State};
     use futures_util::{FutureExt, stream};
     use openraft::vote::leader_id_adv::LeaderId;
-    use openraft::{Entry, LogId};
+    use openraft::{Entry, LogId, RaftSnapshotBuilder};
 
     use super::*;
     use crate::consensus::EncodedBatch;
+    use crate::raft::Preload;
     use crate::storage::disk::RealDisk;
     use crate::storage::log;
 
@@ -280,6 +288,23 @@ mod tests {
         apply(&mut adapter, 0, Command::PassTime).await;
         let error = try_apply(&mut adapter, 2, Command::PassTime).await.unwrap_err();
         assert!(error.to_string().contains("entry 1 comes next"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_new_replica_installs_what_it_decoded_during_the_transfer() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [mut leader, mut new] = folders.each_ref().map(open);
+        apply(&mut leader, 0, Command::RaiseVersion(RaiseVersion { to: SINCE_VERSION })).await;
+        let sent = leader.get_snapshot_builder().await.build_snapshot().await.unwrap().snapshot;
+        let mut receiving =
+            new.snapshots.receive(sent.meta().clone(), sent.length(), sent.checksum()).unwrap();
+        let preload = Preload::begin(&mut receiving, new.machine(), Arc::clone(&new.disk), NEWEST_VERSION);
+        receiving.append(&sent.read_at(0, usize::MAX).unwrap()).unwrap();
+        let (file, _until_installed) = preload.finish(receiving).unwrap();
+        // Reading it again would fail now.
+        std::fs::write(file.path(), "").unwrap();
+        new.install_snapshot(sent.meta(), file).await.unwrap();
+        assert_eq!(new.machine.read(State::digest), leader.machine.read(State::digest));
     }
 
     /// Otherwise the leader would send no heartbeats meanwhile, and the others would replace it.

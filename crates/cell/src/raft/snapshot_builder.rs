@@ -30,6 +30,7 @@ pub(crate) async fn run_paced<R: Send + 'static>(
     work: impl FnOnce(&dyn Fn(u64) -> io::Result<bool>) -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
     let (machine, before, blocks) = (Arc::clone(machine), machine.applied_bytes(), disk.blocks());
+    let _scanning = Arc::clone(&machine.scans);
     let (caller, _waiting) = oneshot::channel::<()>();
     let may_pause = move |done: u64| match caller.is_closed() {
         true => Err(io::Error::other("the work was cancelled")),

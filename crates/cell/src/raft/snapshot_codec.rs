@@ -2,13 +2,14 @@
 //! the bytes.
 
 use std::io::{self, Read, Write};
+use std::path::Path;
 use std::sync::Arc;
 
-use bramah_machine::State;
+use bramah_machine::{SnapshotError, State};
 
-use super::state_machine::{AppliedState, ReadmittedMembers, Removed, check_version};
+use super::state_machine::{AppliedState, ReadmittedMembers, Removed, StateMachine, check_version};
 use crate::consensus::ReplicaId;
-use crate::storage::snapshots::SnapshotFile;
+use crate::storage::snapshots::{Meta, SnapshotFile};
 
 /// Begins the list of removed members: their count, then their numbers. Written only if there are any.
 const REMOVED_MAGIC: &[u8; 8] = b"bramgone";
@@ -29,31 +30,46 @@ pub(super) fn write(applied: &AppliedState, body: &mut impl Write) -> io::Result
     write_gone(&applied.removed, &applied.away, body)
 }
 
-/// Reads a whole snapshot file, if this program knows the version of its state. See [`State::read_successor`] for
-/// `outdated` and `shrink`.
+/// Reads a whole snapshot file, if this program knows the version of its state. The result shares memory with the state
+/// that it will replace, and the error is [`io::ErrorKind::OutOfMemory`] if the two do not fit side by side.
 pub(super) fn read(
     file: &SnapshotFile,
     newest_version: u32,
-    outdated: State,
-    shrink: &mut dyn FnMut(State),
+    replaced: Option<&StateMachine>,
+) -> io::Result<AppliedState> {
+    file.read_body(|body| decode(body, file.path(), file.meta(), newest_version, replaced))
+}
+
+/// The same for the body of the file at `path`.
+pub(super) fn decode(
+    mut body: &mut dyn Read,
+    path: &Path,
+    meta: &Meta,
+    newest_version: u32,
+    replaced: Option<&StateMachine>,
 ) -> io::Result<AppliedState> {
     let damaged = |error: &dyn std::fmt::Display| {
-        let message = format!("snapshot {}: {error}", file.path().display());
-        io::Error::new(io::ErrorKind::InvalidData, message)
+        io::Error::new(io::ErrorKind::InvalidData, format!("snapshot {}: {error}", path.display()))
     };
-    let (state, (removed, away)) = file.read_body(|mut body| {
-        let state = outdated.read_successor(body, shrink).map_err(|error| damaged(&error))?;
-        check_version(state.version(), newest_version)?;
-        Ok((state, read_gone(&mut body).map_err(|error| damaged(&error))?))
+    let state = match replaced {
+        Some(machine) => machine
+            .view()
+            .state
+            .read_successor(body, machine.install_limit(), &mut |state| machine.shrink(state)),
+        None => State::read_snapshot(&mut body),
+    };
+    let state = state.map_err(|error| match error {
+        SnapshotError::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => error,
+        error => damaged(&error),
     })?;
-    let (removed, away) = (Arc::new(removed), Arc::new(away));
-    let membership = file.meta().last_membership.clone();
+    check_version(state.version(), newest_version)?;
+    let (removed, away) = read_gone(&mut body).map_err(|error| damaged(&error))?;
     Ok(AppliedState {
         state,
-        last: file.meta().last_log_id,
-        membership,
-        removed,
-        away,
+        last: meta.last_log_id,
+        membership: meta.last_membership.clone(),
+        removed: Arc::new(removed),
+        away: Arc::new(away),
         previous_leader: None,
     })
 }

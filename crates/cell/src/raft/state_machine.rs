@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{Event, LogEntry, Outcome, State};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -89,6 +89,8 @@ pub(crate) struct StateMachine {
     acl_changes: watch::Sender<u64>,
     snapshot_bytes: AtomicU64,
     applied_bytes: AtomicU64,
+    /// The memory that the old and the new state may take together while a snapshot is installed.
+    install_limit: AtomicU64,
     capture: StateCapture,
     applications: EntryTimes,
     keyspace: OnceLock<Arc<Mailbox>>,
@@ -100,6 +102,11 @@ pub(crate) struct StateMachine {
     last_call: LastTime,
     /// How many receivers of `index` belong to the checks of a simulation.
     observers: AtomicUsize,
+    /// Each scan of the whole state holds a clone.
+    pub(super) scans: Arc<()>,
+    has_begun_transfer: AtomicBool,
+    /// The snapshot that is about to be installed, if it has been decoded already.
+    pub(super) preloaded: Mutex<Option<AppliedState>>,
 }
 
 /// For readers.
@@ -194,6 +201,11 @@ impl StateMachine {
         self.applied_bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether a snapshot or a digest is reading the whole state.
+    pub(crate) fn is_scanned(&self) -> bool {
+        Arc::strong_count(&self.scans) > 1
+    }
+
     /// Length of the newest snapshot.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.snapshot_bytes.load(Ordering::Relaxed)
@@ -213,6 +225,7 @@ impl StateMachine {
             acl_changes: watch::Sender::new(0),
             snapshot_bytes: AtomicU64::new(snapshot_bytes),
             applied_bytes: AtomicU64::new(0),
+            install_limit: AtomicU64::new(u64::MAX),
             capture: StateCapture::default(),
             applications: EntryTimes::default(),
             keyspace: OnceLock::new(),
@@ -220,11 +233,14 @@ impl StateMachine {
             is_applying_long: watch::Sender::new(false),
             last_call: LastTime::default(),
             observers: AtomicUsize::new(0),
+            scans: Arc::default(),
+            has_begun_transfer: AtomicBool::new(false),
+            preloaded: Mutex::default(),
         }
     }
 
     /// The index of the entry that has to be applied next.
-    pub(super) fn next_index(&self) -> u64 {
+    pub(crate) fn next_index(&self) -> u64 {
         self.applied.read().last.map_or(0, |last| last.index + 1)
     }
 
@@ -332,6 +348,19 @@ impl StateMachine {
     /// Has the events up to this entry handed out.
     pub(super) fn release_events(&self, index: u64) {
         self.events_ready.send_replace(index);
+    }
+
+    pub(crate) fn set_install_limit(&self, bytes: u64) {
+        self.install_limit.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn install_limit(&self) -> u64 {
+        self.install_limit.load(Ordering::Relaxed)
+    }
+
+    /// True only for the first caller.
+    pub(super) fn claim_preload(&self) -> bool {
+        !self.has_begun_transfer.swap(true, Ordering::Relaxed)
     }
 
     pub(super) fn count_batch(&self, bytes: usize) {

@@ -9,6 +9,7 @@ use bramah_machine::State;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
 
+use super::turns::{self, LARGE_BYTES, Turn};
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::replica::Replica;
@@ -22,43 +23,44 @@ const TICK: Duration = Duration::from_millis(500);
 /// The most log that is kept only because the archive lacks it.
 const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
 
-/// A smaller snapshot is written and sent in a moment.
-const LARGE_SNAPSHOT_BYTES: u64 = 64 << 20;
-
 struct Budget {
     /// A snapshot is due after this much log. It is at least the size of the last one, so that snapshots cost in
     /// proportion to the writes.
     limit: u64,
+    /// How much more log there may be while the snapshot waits for its turn.
+    slack: u64,
     /// The log is not purged below this size.
     keep: u64,
-    /// With more log than this left to apply, the replica is catching up.
-    backlog: u64,
 }
 
 impl Budget {
     fn of(tuning: &Tuning, replica: ReplicaId, snapshot_bytes: u64) -> Budget {
-        if snapshot_bytes < LARGE_SNAPSHOT_BYTES {
+        if snapshot_bytes < LARGE_BYTES {
             return Budget {
                 limit: tuning.snapshot_log_bytes.max(snapshot_bytes),
+                slack: 0,
                 keep: tuning.log_keep_bytes,
-                backlog: u64::MAX,
             };
         }
-        // Replicas write at different times, so that a majority is usually undisturbed.
+        // Replicas that began at the same moment would hear of each other too late to take turns.
         let interval = snapshot_bytes + snapshot_bytes / 8 * (replica % 3);
         // The log grows to this size anyway. If it stays there, every segment is reused, and a member that returns gets
         // a snapshot only if that is smaller than the entries which it lacks.
         let keep = interval + snapshot_bytes / 8;
         Budget {
             limit: tuning.snapshot_log_bytes.max(interval),
+            slack: snapshot_bytes / 2,
             keep: tuning.log_keep_bytes.max(keep),
-            backlog: LARGE_SNAPSHOT_BYTES,
         }
     }
 
+    fn is_large(&self) -> bool {
+        self.slack > 0
+    }
+
     /// A snapshot would slow a replica that catches up, and be outdated at once. So it waits, but not for ever.
-    fn is_due(&self, since_snapshot: u64, unapplied: u64) -> bool {
-        match unapplied > self.backlog {
+    fn is_due(&self, since_snapshot: u64, unapplied: u64, is_behind: bool) -> bool {
+        match self.is_large() && (is_behind || unapplied > LARGE_BYTES) {
             true => since_snapshot.saturating_sub(unapplied) / 2 >= self.limit,
             false => since_snapshot >= self.limit,
         }
@@ -80,8 +82,7 @@ struct Peak(u64);
 impl Peak {
     fn is_far_above(&mut self, state: &State) -> bool {
         self.0 = self.0.max(state.memory_bytes());
-        self.0 >= 3 * state.memory_bytes() + LARGE_SNAPSHOT_BYTES
-            && !state.keyspace().store().needs_sweeping()
+        self.0 >= 3 * state.memory_bytes() + LARGE_BYTES && !state.keyspace().store().needs_sweeping()
     }
 }
 
@@ -91,6 +92,7 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
     let mut tick = tokio::time::interval_at(tokio::time::Instant::now() + TICK, TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut asked_at, mut peak) = (None, Peak(replica.machine.snapshot_bytes()));
+    let mut turn = Turn::default();
     loop {
         tick.tick().await;
         let (purged, snapshot, applied) = {
@@ -103,8 +105,12 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
         let pending = asked_at.is_some_and(|asked| snapshot < asked);
         let budget = Budget::of(&replica.config.tuning, replica.id(), replica.machine.snapshot_bytes());
         let has_shrunk = replica.machine.read(|state| peak.is_far_above(state));
+        let since_snapshot = replica.log.bytes_since(snapshot);
+        let has_turn =
+            !budget.is_large() || turn.has_come(turns::is_cell_busy(&replica), turns::rank(&replica));
         let has_grown =
-            budget.is_due(replica.log.bytes_since(snapshot), replica.log.bytes_since(applied + 1));
+            budget.is_due(since_snapshot, replica.log.bytes_since(applied + 1), turns::is_behind(&replica))
+                && (has_turn || !may_wait(&replica, &budget, since_snapshot).await);
         let is_due = applied > snapshot && (has_shrunk || has_grown);
         // If a snapshot is being written, openraft finishes that first.
         if !pending && (is_due || replica.network.snapshots.damage().is_some()) {
@@ -116,7 +122,9 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
         }
         let mut upto = purge_point(&replica, purged, snapshot, replica.config.tuning.log_keep_bytes);
         if upto > purged && budget.keep > replica.config.tuning.log_keep_bytes {
-            let keep = budget.keep.min(spare_bytes(&replica).await);
+            // A member that is getting the previous snapshot needs the log behind it, or it would get this one too.
+            let extra = if turns::does_member_catch_up(&replica) { 2 * budget.slack } else { 0 };
+            let keep = budget.keep.saturating_add(extra).min(spare_bytes(&replica).await);
             upto = upto.min(purge_point(&replica, purged, snapshot, keep));
         }
         if let Some(archived) = archived_index(&replica).filter(|archived| upto > purged.max(*archived)) {
@@ -127,6 +135,11 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
             return;
         }
     }
+}
+
+/// Whether a snapshot that is due may still wait for its turn.
+async fn may_wait(replica: &Replica, budget: &Budget, since_snapshot: u64) -> bool {
+    since_snapshot < budget.limit.saturating_add(budget.slack).min(spare_bytes(replica).await)
 }
 
 /// `None` if this replica keeps no archive. Followers wait for it, too, because each may be the next leader.
@@ -174,9 +187,9 @@ mod tests {
     #[test]
     fn a_replica_that_catches_up_postpones_a_large_snapshot() {
         let budget = Budget::of(&Tuning::default(), 3, 4 * GIB);
-        assert!(budget.is_due(4 * GIB, 1 << 20) && !budget.is_due(3 * GIB, 0));
-        assert!(!budget.is_due(8 * GIB, GIB));
-        assert!(budget.is_due(9 * GIB, GIB), "the log of a replica that stays behind is bounded");
-        assert!(Budget::of(&Tuning::default(), 3, 1 << 20).is_due(GIB, GIB / 2));
+        assert!(budget.is_due(4 * GIB, 1 << 20, false) && !budget.is_due(3 * GIB, 0, false));
+        assert!(!budget.is_due(8 * GIB, GIB, false) && !budget.is_due(7 * GIB, 0, true));
+        assert!(budget.is_due(9 * GIB, GIB, true), "the log of a replica that stays behind is bounded");
+        assert!(Budget::of(&Tuning::default(), 3, 1 << 20).is_due(GIB, GIB / 2, true));
     }
 }

@@ -1,5 +1,6 @@
 //! Background tasks that keep a replica healthy.
 
+mod turns;
 mod confirmed_answers;
 mod disk_health;
 mod found_addresses;

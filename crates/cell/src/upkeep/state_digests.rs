@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
+use super::turns::{LARGE_BYTES, is_cell_busy};
 use crate::consensus::ReplicaId;
 use crate::peers::Lane;
 use crate::raft::{StateMachine, run_paced};
@@ -139,8 +140,9 @@ pub(crate) async fn compare_states(replica: Arc<Replica>, digests: Arc<StateDige
     let mut allowance = Allowance { bytes: 0, applied_bytes: replica.machine.applied_bytes() };
     loop {
         sleep(interval).await;
-        let version = allowance
-            .next_version(replica.machine.applied_bytes(), replica.machine.read(State::memory_bytes));
+        let state_bytes = replica.machine.read(State::memory_bytes);
+        let version =
+            allowance.next_version(replica.machine.applied_bytes(), state_bytes, is_cell_busy(&replica));
         let before = last_log_index(&replica);
         sleep(AHEAD.min(interval)).await;
         let last = last_log_index(&replica);
@@ -163,11 +165,12 @@ struct Allowance {
 }
 
 impl Allowance {
-    /// The digest to compare after one more interval.
-    fn next_version(&mut self, applied_bytes: u64, state_bytes: u64) -> u32 {
+    /// The digest to compare after one more interval. A large one waits up to twice as long while the cell is busy.
+    fn next_version(&mut self, applied_bytes: u64, state_bytes: u64, is_busy: bool) -> u32 {
         self.bytes +=
             BYTES_PER_INTERVAL + applied_bytes - std::mem::replace(&mut self.applied_bytes, applied_bytes);
-        if self.bytes >= state_bytes { DIGEST_VERSION } else { SUMMARY }
+        let needed = if is_busy && state_bytes > LARGE_BYTES { 2 * state_bytes } else { state_bytes };
+        if self.bytes >= needed { DIGEST_VERSION } else { SUMMARY }
     }
 }
 
@@ -313,11 +316,15 @@ mod tests {
 
     #[test]
     fn a_large_state_is_read_in_proportion_to_the_writes() {
-        let intervals = |written: u64, state: u64| {
+        let intervals = |written: u64, state: u64, is_busy| {
             let mut allowance = Allowance { bytes: 0, applied_bytes: 0 };
-            (1..1_000).find(|n| allowance.next_version((n * written) << 20, state << 20) == DIGEST_VERSION)
+            (1..1_000)
+                .find(|n| allowance.next_version((n * written) << 20, state << 20, is_busy) == DIGEST_VERSION)
         };
-        assert_eq!([intervals(0, 64), intervals(0, 6_400), intervals(576, 6_400)], [1, 100, 10].map(Some));
+        for (is_busy, expected) in [(false, [1, 100, 10]), (true, [1, 200, 20])] {
+            let cases = [(0, 64), (0, 6_400), (576, 6_400)];
+            assert_eq!(cases.map(|(written, state)| intervals(written, state, is_busy)), expected.map(Some));
+        }
     }
 
     /// All answer, and vote.

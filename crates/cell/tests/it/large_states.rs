@@ -7,7 +7,7 @@ use bramah_machine::{Command, Identity, MAX_CONTENTS_BYTES, Outcome, Refusal, Re
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::membership::change;
-use crate::trio::{LIMIT, Trio, path, patient};
+use crate::trio::{LIMIT, Trio, path, patient, small};
 
 async fn write(cell: &Cell, file: usize, bytes: usize) -> Outcome {
     let (path, contents) = (path(&format!("/file-{file}")), vec![1; bytes].into());
@@ -103,4 +103,62 @@ async fn a_member_that_missed_less_than_a_large_snapshot_catches_up_from_the_log
         write(&cell, file, 0).await.expect("a file may shrink");
     }
     until("a snapshot frees the disk", || cell.counts().snapshots > 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_snapshot_waits_for_a_member_that_is_down_but_not_for_ever() {
+    let mut trio = Trio::start(patient(Tuning { snapshot_log_bytes: 66 << 20, ..Tuning::default() })).await;
+    trio.kill(1).await;
+    // The interval of this replica is the size of its last snapshot.
+    let cell = trio.cell(3).clone();
+    let write_all = async |files, round: usize| {
+        for file in 0..files {
+            write(&cell, file, MAX_CONTENTS_BYTES - round).await.expect("there is no limit");
+        }
+    };
+    write_all(270, 0).await;
+    until("a large snapshot is written", || cell.status().snapshot_bytes >= 64 << 20).await;
+    write_all(290, 1).await;
+    sleep(Duration::from_secs(2)).await;
+    let snapshots = std::fs::read_dir(trio.data(3).join("snapshots")).expect("a folder").count();
+    assert_eq!((cell.counts().snapshots, snapshots), (1, 1), "none is written or begun");
+    write_all(130, 2).await;
+    until("the overdue snapshot is written", || cell.counts().snapshots == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_does_not_fit_beside_the_old_state_is_loaded_by_a_restart() {
+    let mut trio = Trio::start(patient(small())).await;
+    let (cell, away) = (trio.cell(trio.leader_id().await).clone(), trio.follower_id().await);
+    let mut bytes = MAX_CONTENTS_BYTES;
+    for file in 0..40 {
+        write(&cell, file, bytes).await.expect("there is no limit");
+    }
+    for (changed_files, fits) in [(2, true), (40, false)] {
+        trio.digests().await;
+        trio.cell(away).report_memory(36 << 20, 0);
+        trio.cable(away).pull();
+        let mut changed = None;
+        while changed.is_none_or(|index| {
+            trio.running().any(|id| id != away && trio.cell(id).status().purged_index < index)
+        }) {
+            bytes -= 1;
+            for file in 0..changed_files {
+                write(&cell, file, bytes).await.expect("it does not grow");
+            }
+            changed.get_or_insert(cell.status().applied_index);
+            sleep(Duration::from_millis(50)).await;
+        }
+        trio.cable(away).plug();
+        if !fits {
+            until("it stops", || trio.cell(away).ended().is_some()).await;
+            let why = trio.cell(away).ended().unwrap_or_default();
+            assert!(why.contains("start the replica again"), "{why}");
+            trio.kill(away).await;
+            trio.start_replica(away).await.expect("it starts");
+            assert!(Some(trio.cell(away).status().applied_index) >= changed);
+        }
+        let digests = trio.digests().await;
+        assert_eq!(digests, [digests[0]; 3]);
+    }
 }

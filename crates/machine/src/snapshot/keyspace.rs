@@ -71,11 +71,12 @@ pub(super) fn read(
     let Keyspace { store, leases, auth, alarms, senders, .. } = &mut keyspace;
     (auth.token_key, senders.calls) = (head.token_key, head.calls);
     for index in 0..head.swept {
-        let version = outdated.share_version(records.record("swept version", index)?);
+        let version = outdated.share_version(records.record("swept version", index)?)?;
         accept("swept version", index, store.restore_swept(version))?;
     }
     for index in 0..head.unswept {
-        accept("version", index, store.restore(outdated.share_version(records.record("version", index)?)))?;
+        let version = outdated.share_version(records.record("version", index)?)?;
+        accept("version", index, store.restore(version))?;
     }
     read_sorted(records, "lease", head.leases, |id, lease| leases.restore(id, lease))?;
     read_sorted(records, "user", head.users, |name, user| auth.add_user(name, user))?;

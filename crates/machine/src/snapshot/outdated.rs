@@ -1,30 +1,51 @@
 //! Reuses the memory of the state that a snapshot replaces, so that a replica never holds two whole states.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::keyspace::Version;
+use crate::quota::Usage;
 use crate::{Node, Path, State};
 
 /// Less history than this is not worth dropping early.
 const MUCH_HISTORY_BYTES: u64 = if cfg!(test) { 0 } else { 64 << 20 };
+
+/// About what the new state needs in order to refer to a shared node or version.
+const SHARED_BYTES: u64 = 48;
 
 /// The state that a replica serves until it has read the snapshot.
 pub(super) struct Outdated<'a> {
     pub(super) state: State,
     /// Makes the replica serve a smaller state instead.
     pub(super) shrink: &'a mut dyn FnMut(State),
+    /// The memory that only the new state uses.
+    pub(super) added_bytes: u64,
+    /// The limit for both states together.
+    pub(super) most_bytes: u64,
 }
 
 impl Outdated<'_> {
-    pub(super) fn share_node(&self, path: Path, node: Node) -> (Path, Arc<Node>) {
-        match self.state.tree.nodes.get_key_value(&path) {
-            Some((path, own)) if **own == node => (path.clone(), Arc::clone(own)),
-            _ => (path, Arc::new(node)),
-        }
+    pub(super) fn share_node(&mut self, path: Path, node: Node) -> io::Result<(Path, Arc<Node>)> {
+        let (shared, bytes) = match self.state.tree.nodes.get_key_value(&path) {
+            Some((path, own)) if **own == node => ((path.clone(), Arc::clone(own)), SHARED_BYTES),
+            _ => {
+                let bytes = Usage::of(&node.kind).memory_bytes() + path.as_str().len() as u64;
+                ((path, Arc::new(node)), bytes)
+            }
+        };
+        self.add(bytes).map(|()| shared)
     }
 
-    pub(super) fn share_version(&self, version: Version) -> Arc<Version> {
-        self.state.keyspace.store.share(version)
+    pub(super) fn share_version(&mut self, version: Version) -> io::Result<Arc<Version>> {
+        let version = self.state.keyspace.store.share(version);
+        let is_shared = Arc::strong_count(&version) > 1;
+        self.add(if is_shared { SHARED_BYTES } else { version.bytes() }).map(|()| version)
+    }
+
+    fn add(&mut self, bytes: u64) -> io::Result<()> {
+        self.added_bytes += bytes;
+        let fits = self.state.memory_bytes() + self.added_bytes <= self.most_bytes;
+        if fits { Ok(()) } else { Err(io::ErrorKind::OutOfMemory.into()) }
     }
 
     /// Frees the history that the cell has compacted meanwhile.

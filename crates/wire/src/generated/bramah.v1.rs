@@ -2420,6 +2420,12 @@ pub struct IntroduceReply {
     /// Its process is near its memory limit.
     #[prost(bool, tag = "25")]
     pub is_short_of_memory: bool,
+    /// For probes: it is reading its whole state, for a snapshot or a digest.
+    #[prost(bool, tag = "26")]
+    pub scans_state: bool,
+    /// For probes: the index of the next entry that it will apply.
+    #[prost(uint64, optional, tag = "27")]
+    pub next_to_apply: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -9,6 +9,9 @@ use super::format::SnapshotReader;
 use super::{Meta, SnapshotError};
 use crate::storage::disk::DiskFile;
 
+/// A body leaves the page cache in steps of this size as it is read, so that the decoded state can reuse that memory.
+const EVICTION_BYTES: u64 = 8 << 20;
+
 /// A complete snapshot. Clones refer to the same file, which can still be read after a newer snapshot has
 /// replaced it.
 #[derive(Clone)]
@@ -86,7 +89,7 @@ impl SnapshotFile {
     pub fn body(&self) -> io::Result<SnapshotBody> {
         let (reader, _) =
             SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
-        Ok(SnapshotBody { reader, chunk: Vec::new(), read: 0, ended: false })
+        Ok(SnapshotBody::new(reader))
     }
 
     /// Reads the whole file and verifies all checksums. Blocks.
@@ -109,12 +112,24 @@ pub struct SnapshotBody {
 }
 
 impl SnapshotBody {
+    pub(super) fn new(reader: SnapshotReader) -> Self {
+        Self { reader, chunk: Vec::new(), read: 0, ended: false }
+    }
+
+    /// Whether the whole file has been read and checked.
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended
+    }
+
     fn advance(&mut self) -> io::Result<()> {
         self.read = 0;
+        let begin = self.reader.offset;
         if !self.reader.chunk(&mut self.chunk)? {
             self.reader.end()?;
             self.ended = true;
         }
+        let [from, to] = [begin, self.reader.offset].map(|offset| offset - offset % EVICTION_BYTES);
+        self.reader.file.evict(from, to);
         Ok(())
     }
 

@@ -93,6 +93,15 @@ pub(super) struct SnapshotReader {
     checksum: u32,
 }
 
+/// Where a reader stands between two chunks.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    offset: u64,
+    chunks: u64,
+    body_bytes: u64,
+    checksum: u32,
+}
+
 impl SnapshotReader {
     /// Reads the head.
     pub(super) fn begin(
@@ -131,6 +140,19 @@ impl SnapshotReader {
         Ok((reader, meta))
     }
 
+    pub(super) fn position(&self) -> Position {
+        let Self { offset, chunks, body_bytes, checksum, .. } = *self;
+        Position { offset, chunks, body_bytes, checksum }
+    }
+
+    /// Continues where an earlier reader of the file stood, unless the file is shorter now.
+    pub(super) fn skip_to(&mut self, Position { offset, chunks, body_bytes, checksum }: Position) {
+        if offset <= self.length {
+            (self.offset, self.chunks, self.body_bytes, self.checksum) =
+                (offset, chunks, body_bytes, checksum);
+        }
+    }
+
     /// Reads the next chunk into `data`. Returns false if there are no more.
     pub(super) fn chunk(&mut self, data: &mut Vec<u8>) -> Result<bool, SnapshotError> {
         let mut head = [0; CHUNK_HEAD_BYTES];
@@ -139,17 +161,16 @@ impl SnapshotReader {
         if length > MAX_CHUNK_BYTES {
             return Err(self.damaged("a chunk does not match its checksum"));
         }
-        data.clear();
+        data.resize(length as usize, 0);
         if length == 0 {
             return Ok(false);
         }
-        data.resize(CHUNK_HEAD_BYTES + length as usize, 0);
-        self.read(data)?;
-        if u32_at(&head, 4) != chunk_checksum(self.chunks, &data[CHUNK_HEAD_BYTES..]) {
+        self.read_at(data, self.offset + CHUNK_HEAD_BYTES as u64)?;
+        if u32_at(&head, 4) != chunk_checksum(self.chunks, data) {
             return Err(self.damaged("a chunk does not match its checksum"));
         }
+        self.pass(&head);
         self.pass(data);
-        data.drain(..CHUNK_HEAD_BYTES);
         self.chunks += 1;
         self.body_bytes += u64::from(length);
         Ok(true)
@@ -182,10 +203,14 @@ impl SnapshotReader {
 
     /// Reads at `offset` without moving it.
     fn read(&self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
-        if self.offset + buffer.len() as u64 > self.length {
+        self.read_at(buffer, self.offset)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<(), SnapshotError> {
+        if offset + buffer.len() as u64 > self.length {
             return Err(self.damaged("the file ends too early"));
         }
-        self.file.read_exact_at(buffer, self.offset).map_err(SnapshotError::io("read", &self.path))
+        self.file.read_exact_at(buffer, offset).map_err(SnapshotError::io("read", &self.path))
     }
 
     fn pass(&mut self, bytes: &[u8]) {

@@ -10,6 +10,7 @@ pub(crate) mod format;
 mod file;
 mod read_ahead;
 mod write;
+mod following;
 mod receiving;
 #[cfg(test)]
 mod fuzz;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 
 pub use self::error::SnapshotError;
 pub use self::file::{SnapshotBody, SnapshotFile};
+pub(crate) use self::following::Verified;
 use self::receiving::Arriving;
 pub use self::receiving::ReceivingSnapshot;
 pub use self::write::SnapshotWriter;
@@ -233,6 +235,8 @@ fn place_of(name: &String) -> Option<(u64, u64, &String)> {
 
 /// Removes a file that isn't needed. If that fails, the next start tries again.
 fn remove(disk: &dyn Disk, path: &Path) {
+    // A real disk frees a large file in steps when its last handle is closed. Without a handle, it would stall.
+    let _handle = disk.blocks().then(|| disk.open(path, Access::Read));
     if let Err(error) = disk.remove(path)
         && error.kind() != io::ErrorKind::NotFound
     {

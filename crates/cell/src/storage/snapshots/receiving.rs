@@ -3,12 +3,19 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
+use tokio::time::Instant;
 
-use super::format::{CHUNK_BYTES, SnapshotReader};
+use super::following::{Following, Progress, Verified};
+use super::format::{CHUNK_BYTES, Position, SnapshotReader};
 use super::{Meta, RECEIVING, SYNC_BYTES, SnapshotError, SnapshotFile, SnapshotStore, file, name_of, remove};
 use crate::storage::disk::{Access, DiskFile};
+
+/// A disk that syncs within this time gets smaller steps, which cost it little and delay its other users less.
+const FAST_SYNC: Duration = Duration::from_millis(20);
+const SMALL_SYNC_BYTES: u64 = 1 << 20;
 
 impl SnapshotStore {
     /// Begins to receive the file that `meta`, its length and its checksum identify, or continues an earlier
@@ -30,8 +37,19 @@ impl SnapshotStore {
         let access = if is_begun { Access::Write } else { Access::Create };
         let file = inner.disk.open(&path, access).map_err(SnapshotError::io("open", &path))?;
         let store = self.clone();
-        let mut receiving =
-            ReceivingSnapshot { store, path, file, meta, length, checksum, attempt, offset: 0, synced: 0 };
+        let mut receiving = ReceivingSnapshot {
+            store,
+            path,
+            file,
+            meta,
+            length,
+            checksum,
+            attempt,
+            offset: 0,
+            synced: 0,
+            sync_bytes: SYNC_BYTES,
+            progress: None,
+        };
         let whole = receiving.whole_bytes()?;
         receiving.file.set_length(whole).map_err(SnapshotError::io("cut off", &receiving.path))?;
         receiving.synced = if planted::is(Bug::FailedSyncTrusted) { whole } else { synced.min(whole) };
@@ -48,6 +66,8 @@ pub(super) struct Arriving {
     name: String,
     /// How many bytes are certainly on disk.
     synced: u64,
+    /// How far earlier attempts have checked the file. Checking gigabytes again would outlast each offer of the sender.
+    checked: Option<Position>,
     /// Files that are complete and may be about to be put in place.
     whole: Vec<Weak<file::Inner>>,
 }
@@ -56,9 +76,11 @@ impl Arriving {
     /// Returns the number of a new attempt and how many bytes are on disk, which is unknown for a file that
     /// an earlier process began.
     fn begin(&mut self, name: String, is_begun: bool) -> (u64, u64) {
-        let synced = if is_begun && name == self.name { self.synced } else { 0 };
-        (self.attempt, self.name, self.synced) = (self.attempt + 1, name, synced);
-        (self.attempt, synced)
+        if !is_begun || name != self.name {
+            (self.name, self.synced, self.checked) = (name, 0, None);
+        }
+        self.attempt += 1;
+        (self.attempt, self.synced)
     }
 
     /// The file is kept as long as somebody uses it.
@@ -84,12 +106,23 @@ pub struct ReceivingSnapshot {
     offset: u64,
     /// Everything before this offset is on disk.
     synced: u64,
+    /// How much is written before the next sync.
+    sync_bytes: u64,
+    progress: Option<Progress>,
 }
 
 impl ReceivingSnapshot {
     /// How many bytes have been received. The next piece begins there.
     pub fn offset(&self) -> u64 {
         self.offset
+    }
+
+    /// Lets another thread read the file as it reaches the disk.
+    pub(crate) fn follow(&mut self) -> Following {
+        let (cell_id, file) = (self.store.inner.cell_id, Arc::clone(&self.file));
+        let (following, progress) = Following::new(self.path.clone(), cell_id, file, self.length);
+        self.progress = Some(progress);
+        following
     }
 
     /// Adds the next piece.
@@ -101,7 +134,7 @@ impl ReceivingSnapshot {
         }
         self.file.write_all_at(piece, self.offset).map_err(SnapshotError::io("write", &self.path))?;
         self.offset += piece.len() as u64;
-        if self.offset - self.synced >= SYNC_BYTES {
+        if self.offset - self.synced >= self.sync_bytes {
             self.sync()?;
         }
         Ok(())
@@ -109,14 +142,24 @@ impl ReceivingSnapshot {
 
     /// Checks that the file is the one that was announced. [`SnapshotStore::adopt`] then puts it in place. If
     /// it isn't, it is removed, so that the next attempt starts again.
-    pub fn finish(mut self) -> io::Result<SnapshotFile> {
+    pub fn finish(self) -> io::Result<SnapshotFile> {
+        self.finish_with::<()>(|| None).map(|(file, _)| file)
+    }
+
+    /// The same, and waits for the result of the reader that [follows](Self::follow) the file. If there is one, the
+    /// file is not read again.
+    pub(crate) fn finish_with<R>(
+        mut self,
+        reader: impl FnOnce() -> Option<(R, Verified)>,
+    ) -> io::Result<(SnapshotFile, Option<R>)> {
         self.check_attempt()?;
         if self.offset != self.length {
             let message = format!("only {} of {} bytes arrived", self.offset, self.length);
             return Err(SnapshotError::Refused(message).into());
         }
         self.sync()?;
-        let checked = self.check();
+        let (read, verified) = reader().unzip();
+        let checked = self.check(verified);
         if matches!(checked, Err(SnapshotError::Refused(_))) {
             remove(&*self.store.inner.disk, &self.path);
         }
@@ -125,13 +168,14 @@ impl ReceivingSnapshot {
         let _placing = self.store.inner.placing.lock();
         self.check_attempt()?;
         self.store.inner.arriving.lock().keep(&file);
-        Ok(file)
+        Ok((file, read))
     }
 
-    fn check(&self) -> Result<SnapshotFile, SnapshotError> {
+    fn check(&self, verified: Option<Verified>) -> Result<SnapshotFile, SnapshotError> {
         let cell_id = self.store.inner.cell_id;
         let opened = SnapshotFile::open(&self.path, Arc::clone(&self.file), cell_id);
-        let whole = opened.and_then(|file| file.verify().map(|()| file));
+        let whole =
+            opened.and_then(|file| if verified.is_some() { Ok(file) } else { file.verify().map(|()| file) });
         let file = whole.map_err(|error| match error {
             error @ SnapshotError::Io { .. } => error,
             // This replica's own folder is intact, so it needs no repair: the file only has to be sent again.
@@ -148,7 +192,7 @@ impl ReceivingSnapshot {
 
     /// How many bytes of an earlier attempt are certainly correct. After a crash, some may not be.
     fn whole_bytes(&self) -> Result<u64, SnapshotError> {
-        let file = Arc::clone(&self.file);
+        let (file, checked) = (Arc::clone(&self.file), self.store.inner.arriving.lock().checked.take());
         let begun = SnapshotReader::begin(&self.path, file, self.store.inner.cell_id);
         let (mut reader, meta) = match begun {
             Ok(begun) => begun,
@@ -158,13 +202,23 @@ impl ReceivingSnapshot {
         if meta != self.meta || reader.length > self.length {
             return Ok(0);
         }
+        if let Some(checked) = checked {
+            reader.skip_to(checked);
+        }
         let mut chunk = Vec::new();
-        loop {
+        let ended = loop {
             match reader.chunk(&mut chunk) {
                 Ok(true) => {}
-                Ok(false) | Err(SnapshotError::Damaged { .. }) => return Ok(reader.offset),
-                Err(error) => return Err(error),
+                Ok(false) => break reader.end(),
+                Err(error) => break Err(error),
             }
+        };
+        self.store.inner.arriving.lock().checked = Some(reader.position());
+        match ended {
+            // The end must not be cut off, because an earlier attempt may be installing this file.
+            Ok(_) => Ok(reader.length),
+            Err(SnapshotError::Damaged { .. }) => Ok(reader.offset),
+            Err(error) => Err(error),
         }
     }
 
@@ -190,11 +244,16 @@ impl ReceivingSnapshot {
 
     /// Data that can't be synced counts as not received.
     fn sync(&mut self) -> Result<(), SnapshotError> {
+        let began = Instant::now();
         if let Err(error) = self.file.sync_data() {
             self.offset = self.synced;
             return Err(SnapshotError::io("sync", &self.path)(error));
         }
         self.synced = self.offset;
+        self.sync_bytes = if began.elapsed() < FAST_SYNC { SMALL_SYNC_BYTES } else { SYNC_BYTES };
+        if let Some(progress) = &self.progress {
+            progress.advance_to(self.synced);
+        }
         let mut arriving = self.store.inner.arriving.lock();
         if arriving.attempt == self.attempt {
             arriving.synced = self.synced;

@@ -191,6 +191,34 @@ fn receiving_is_resumed() {
     }
 }
 
+/// Guarantee G-5: the leader offers a snapshot again if the connection breaks during its installation.
+#[test]
+fn a_repeated_offer_leaves_a_complete_file_intact() {
+    let (sender, disk, receiver) = transfer();
+    let file = send(&sender, &receiver).expect("it arrives");
+    let again =
+        receiver.receive(sender.meta().clone(), sender.length(), sender.checksum()).expect("an offer");
+    assert_eq!(again.offset(), sender.length());
+    receiver.adopt(&file).expect("it is put in place");
+    receiver.adopt(&again.finish().expect("it is whole")).expect("it is in place");
+    let newest = store(&disk).expect("snapshots again").newest().expect("a snapshot");
+    assert_eq!(read(&newest).expect("a body"), body(10));
+}
+
+#[test]
+fn an_attempt_skips_what_earlier_ones_checked_but_the_end_checks_all() {
+    let (sender, disk, receiver) = transfer();
+    let attempt =
+        || receiver.receive(sender.meta().clone(), sender.length(), sender.checksum()).expect("room");
+    attempt().append(&sender.read_at(0, 560_000).expect("a piece")).expect("room");
+    let checked = attempt().offset();
+    let file = disk.open(&Path::new(FOLDER).join(&names(&disk)[0]), bramah_cell::disk::Access::Write);
+    file.expect("the file").write_all_at(b"damage", 1_000).expect("room");
+    assert_eq!(attempt().offset(), checked);
+    send(&sender, &receiver).expect_err("it is damaged");
+    assert_eq!(read(&send(&sender, &receiver).expect("it arrives")).expect("a body"), body(10));
+}
+
 /// Fails one sync of an arriving snapshot as Linux does: what it was to write counts as written from then on.
 struct FailedSync {
     left: AtomicU64,

@@ -112,7 +112,7 @@ fn a_later_snapshot_reuses_the_memory_of_the_state_that_it_replaces() {
     cell.call(Operation::Compact(revision)).unwrap();
     let (mut snapshot, mut shrunk) = (Vec::new(), old.clone());
     cell.state.write_snapshot(&mut snapshot).unwrap();
-    let new = old.clone().read_successor(&mut &snapshot[..], &mut |state| shrunk = state).unwrap();
+    let new = old.clone().read_successor(&mut &snapshot[..], u64::MAX, &mut |state| shrunk = state).unwrap();
 
     assert_eq!((new.digest(), new.summary_digest()), (cell.state.digest(), cell.state.summary_digest()));
     let value = |state: &State, key: &[u8]| state.keyspace().store().get(key).unwrap().value.clone();
@@ -120,6 +120,14 @@ fn a_later_snapshot_reuses_the_memory_of_the_state_that_it_replaces() {
     assert_eq!(same(&new), same(&old));
     assert!(std::ptr::eq(new.node(&file).unwrap(), old.node(&file).unwrap()));
     assert_eq!((shrunk.keyspace().store().history_bytes(), value(&shrunk, b"changed")), (0, bytes("2")));
+
+    cell.put("same", &"x".repeat(10_000));
+    snapshot.clear();
+    cell.state.write_snapshot(&mut snapshot).unwrap();
+    let fits = |old: &State| {
+        old.clone().read_successor(&mut &snapshot[..], old.memory_bytes() + 5_000, &mut drop).is_ok()
+    };
+    assert_eq!([fits(&cell.state), fits(&new)], [true, false], "only what has changed needs room");
 }
 
 #[test]
