@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::Cell;
 use crate::memory::Memory;
+use crate::raft::RESTART_TO_INSTALL;
 use crate::upkeep::Outage;
 
 impl Cell {
@@ -26,7 +27,11 @@ impl Cell {
     pub fn ended(&self) -> Option<String> {
         let replica = &self.inner.replica;
         let running = replica.raft.metrics().borrow_watched().running_state.clone();
-        replica.ended_because.get().cloned().or_else(|| running.err().map(|fatal| fatal.to_string()))
+        let fatal = running.err().map(|fatal| fatal.to_string());
+        // openraft keeps only the text of an error, behind details that would hide this advice.
+        let plain =
+            |why: String| if why.contains(RESTART_TO_INSTALL) { RESTART_TO_INSTALL.to_owned() } else { why };
+        replica.ended_because.get().cloned().or_else(|| fatal.map(plain))
     }
 
     /// The time since the consensus runtime last ran a task that is due every second. More than a few seconds

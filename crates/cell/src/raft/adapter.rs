@@ -23,7 +23,7 @@ use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 /// openraft, as a cell uses it.
 pub(crate) type CellRaft = Raft<TypeConfig, StateMachineAdapter>;
 
-const RESTART_TO_INSTALL: &str = "the leader's snapshot does not fit into the memory limit beside this replica's outdated \
+pub(crate) const RESTART_TO_INSTALL: &str = "the leader's snapshot does not fit into the memory limit beside this replica's outdated \
      data. The snapshot is on disk, and nothing is lost: start the replica again to load it";
 
 /// Whether an event changes an ACL. Nearly all events are of other nodes, which the first bytes of their

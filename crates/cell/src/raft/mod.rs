@@ -11,7 +11,7 @@ mod adapter;
 mod leadership;
 mod first_entry;
 
-pub(crate) use adapter::{CellRaft, StateMachineAdapter};
+pub(crate) use adapter::{CellRaft, RESTART_TO_INSTALL, StateMachineAdapter};
 pub(crate) use first_entry::{begin_log, has_history};
 pub use leadership::Leadership;
 pub(crate) use leadership::{is_majority, most_advanced, role};

@@ -153,7 +153,7 @@ async fn a_snapshot_that_does_not_fit_beside_the_old_state_is_loaded_by_a_restar
         if !fits {
             until("it stops", || trio.cell(away).ended().is_some()).await;
             let why = trio.cell(away).ended().unwrap_or_default();
-            assert!(why.contains("start the replica again"), "{why}");
+            assert!(why.starts_with("the leader's snapshot does not fit"), "{why}");
             trio.kill(away).await;
             trio.start_replica(away).await.expect("it starts");
             assert!(Some(trio.cell(away).status().applied_index) >= changed);
