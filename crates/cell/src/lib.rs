@@ -11,6 +11,7 @@
 
 mod clock;
 mod memory;
+mod pressure;
 mod entry_times;
 pub mod spans;
 pub mod consensus;
@@ -49,6 +50,7 @@ pub use keyspace_feed::{KeyspaceFeed, KeyspaceNews};
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 pub use memory::Memory;
 pub use peers::{LinkStatus, PeerReport};
+pub use pressure::{ViewPermit, ViewRevoked};
 pub use raft::{Leadership, LongEntries};
 pub use requests::leases::is_announcement;
 pub use requests::{Barrier, Done, LeaseRenewal, Outcomes, Requests, Submission};

@@ -8,7 +8,9 @@ use bramah_cell::{Cell, Memory};
 use bramah_machine::{Path, State};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
+use crate::admission::Budget;
 use crate::process;
 
 /// The topics of the warnings.
@@ -16,13 +18,24 @@ pub(crate) const MEMORY: &str = "memory";
 pub(crate) const QUOTA: &str = "quota";
 pub(crate) const HISTORY: &str = "history";
 
-const TICK: Duration = Duration::from_millis(500);
+/// The shortest and the longest time between two checks.
+const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// The next check comes before growth at this rate could use up the free memory.
+const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+
+/// Clients get no memory beyond this share of the limit.
+const CLIENTS_PERCENT: u64 = 95;
+
+/// A warning that returns within this time is not logged again.
+const QUIET_TIME: Duration = Duration::from_secs(30);
 
 /// The current warnings by topic. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Room {
     pub(crate) memory_limit: Option<u64>,
     warnings: Arc<Mutex<BTreeMap<&'static str, String>>>,
+    /// When each warning whose end is not logged yet was last set.
+    logged: Arc<Mutex<BTreeMap<&'static str, Instant>>>,
 }
 
 impl Room {
@@ -36,25 +49,33 @@ impl Room {
 
     /// Sets or ends a warning. The log gets its beginning and its end.
     pub(crate) fn note(&self, about: &'static str, warning: Option<String>) {
-        let mut warnings = self.warnings.lock();
-        match (warnings.remove(about), &warning) {
+        let (mut warnings, mut logged) = (self.warnings.lock(), self.logged.lock());
+        match (logged.get(about), &warning) {
             (None, Some(text)) => tracing::warn!(about, "{text}"),
-            (Some(_), None) => tracing::info!(about, "there is enough room again"),
+            (Some(set), None) if set.elapsed() >= QUIET_TIME => {
+                logged.remove(about);
+                tracing::info!(about, "there is enough room again");
+            }
             _ => {}
         }
+        logged.extend(warning.as_ref().map(|_| (about, Instant::now())));
+        warnings.remove(about);
         warnings.extend(warning.map(|text| (about, text)));
     }
 
     /// Runs for as long as it is polled.
-    pub(crate) async fn watch(self, cell: Cell) {
+    pub(crate) async fn watch(self, cell: Cell, clients: Arc<Budget>) {
         loop {
+            let mut tick = TICK.1;
             if let Some(limit) = self.memory_limit {
                 let resident = process::resident_bytes();
                 let memory = cell.report_memory(limit, resident);
+                clients.fit_into((limit / 100 * CLIENTS_PERCENT).saturating_sub(resident));
+                tick = Duration::from_millis(limit.saturating_sub(resident) / GROWTH_BYTES_PER_MS);
                 self.note(MEMORY, cell.read(|state| about_memory(state, memory, limit, resident)));
             }
             self.note(QUOTA, cell.read(about_quota));
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(tick.clamp(TICK.0, TICK.1)).await;
         }
     }
 }
@@ -120,6 +141,17 @@ mod tests {
     use bramah_machine::{Command, Identity, Moment, NEWEST_VERSION, RaiseVersion, Request, SetContents};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_warning_ends_at_once_but_in_the_log_only_when_it_stays_away() {
+        let room = Room::default();
+        room.note(HISTORY, Some("full".to_owned()));
+        for logged in [1, 0] {
+            room.note(HISTORY, None);
+            assert_eq!((room.warnings().len(), room.logged.lock().len()), (0, logged));
+            tokio::time::advance(QUIET_TIME).await;
+        }
+    }
 
     #[test]
     fn a_replica_with_enough_memory_warns_of_the_capacity_that_another_voter_sets() {

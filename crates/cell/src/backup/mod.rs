@@ -29,6 +29,7 @@ use self::read::ChunkReader;
 pub use self::replay::{Changes, Replay, ReplayError, Until};
 pub use self::segment::Segment;
 use self::write::ChunkWriter;
+use crate::pressure::ViewPermit;
 
 /// The state of a cell at one revision, with its metadata. Writing it does not block the application of log
 /// entries.
@@ -36,6 +37,7 @@ use self::write::ChunkWriter;
 pub struct Backup {
     header: BackupHeader,
     state: State,
+    permit: ViewPermit,
 }
 
 impl std::fmt::Debug for Backup {
@@ -46,7 +48,16 @@ impl std::fmt::Debug for Backup {
 
 impl Backup {
     pub(crate) fn new(header: BackupHeader, state: State) -> Self {
-        Self { header, state }
+        Self { header, state, permit: ViewPermit::default() }
+    }
+
+    pub(crate) fn with_permit(self, permit: ViewPermit) -> Self {
+        Self { permit, ..self }
+    }
+
+    /// Tells when the replica needs the memory that this backup keeps.
+    pub fn permit(&self) -> ViewPermit {
+        self.permit.clone()
     }
 
     /// The backup's metadata.
@@ -87,7 +98,7 @@ impl Backup {
         // Earlier programs left the keyspace out of the head.
         let store = state.keyspace().store();
         let header = BackupHeader { keys: store.key_count(), keyspace_revision: store.revision(), ..header };
-        Ok(Self { header, state })
+        Ok(Self::new(header, state))
     }
 
     /// Checks that a file is complete and undamaged, in little memory. Blocks.

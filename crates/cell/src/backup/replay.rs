@@ -178,7 +178,7 @@ impl Replay {
             self.has_stopped = true;
             return Ok(());
         }
-        let Backup { header, state } = &mut self.backup;
+        let Backup { header, state, .. } = &mut self.backup;
         header.index += 1;
         header.term = entry.term;
         header.time_ms = time_ms.unwrap_or(header.time_ms);
@@ -202,8 +202,8 @@ impl Replay {
 
     /// Converts the current state to a backup.
     pub fn into_backup(self) -> Backup {
-        let Backup { header, state } = self.backup;
-        Backup { header: header.describing(&state), state }
+        let Backup { header, state, .. } = self.backup;
+        Backup::new(header.describing(&state), state)
     }
 }
 

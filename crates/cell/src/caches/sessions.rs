@@ -164,7 +164,7 @@ impl CachingSessions {
         Self {
             epochs: BTreeMap::new(),
             inherited: inherits
-                .then(|| Inherited::new(state.without_keyspace(), lease_end(now, MAX_CACHE_LEASE_MS))),
+                .then(|| Inherited::new(state.only_cached_subtrees(), lease_end(now, MAX_CACHE_LEASE_MS))),
             inbox: VecDeque::new(),
             writes: BTreeMap::new(),
             runnable: VecDeque::new(),

@@ -23,7 +23,7 @@ impl Cell {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             ..BackupHeader::default()
         };
-        Backup::new(header.describing(&state), state)
+        Backup::new(header.describing(&state), state).with_permit(self.view_permit())
     }
 
     /// The applied log entries after `index`, or the first megabytes of them. `None` if there are none.

@@ -8,19 +8,34 @@ use tokio::sync::watch;
 
 use super::Cell;
 use crate::memory::Memory;
+use crate::pressure::ViewPermit;
 use crate::raft::RESTART_TO_INSTALL;
 use crate::upkeep::Outage;
 
 impl Cell {
-    /// Reports how many bytes of memory this process may use, and how many it uses. Call it about once a second. The cell
-    /// then refuses writes that would not fit into the memory of a voter.
+    /// Reports how many bytes of memory this process may use, and how many it uses. Call it at least once a second, and more
+    /// often near the limit. The cell then refuses writes that would not fit into the memory of a voter, and this replica
+    /// limits what its queues and old views of its state take.
     pub fn report_memory(&self, limit: u64, resident: u64) -> Memory {
-        let is_stalled = self.stall().is_some();
-        let mut memory = self.inner.replica.network.links.local.gossip.memory.lock();
+        let (replica, is_stalled) = (&self.inner.replica, self.stall().is_some());
+        let is_tight = replica.machine.pressure.report(limit, resident);
+        replica.log.save_memory(is_tight);
+        replica.intake.save_memory(is_tight.then_some(limit));
+        let mut memory = replica.network.links.local.gossip.memory.lock();
         let was_short = memory.is_some_and(|memory| memory.is_short);
         let now = *memory.insert(Memory::of(limit, resident, was_short, is_stalled));
-        self.inner.replica.machine.set_install_limit(now.install_limit());
+        replica.machine.set_install_limit(now.install_limit());
         now
+    }
+
+    /// The permit for a [view](Cell::view) that is taken now, and kept for as long as a client or a store needs.
+    pub fn view_permit(&self) -> ViewPermit {
+        self.inner.replica.machine.pressure.permit()
+    }
+
+    /// How long entries have waited for snapshots since the start, because this replica was near its memory limit.
+    pub fn memory_wait(&self) -> Duration {
+        self.inner.replica.machine.pressure.waited()
     }
 
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.

@@ -1,4 +1,4 @@
-//! The answers on a stream of log entries, and what a full disk changes about them.
+//! The answers on a stream of log entries, and what a full or slow disk changes about them.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use crate::storage::log::{Log, Space};
 /// How often a stream checks whether a full disk delays its answers.
 const SHORTAGE_TICK: Duration = Duration::from_millis(500);
 
+const CONGESTION_LIMIT: Duration = Duration::from_secs(1);
+
 /// Refuses entries for which there is no space, before openraft sees them. It would have to keep what it has
 /// accepted, and the rest of the space is needed for elections (guarantee G-8).
 pub(super) fn check_space(log: &Log, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
@@ -19,6 +21,24 @@ pub(super) fn check_space(log: &Log, rpc: &AppendEntriesRequest<TypeConfig>) -> 
         Some(shortage) if !rpc.entries.is_empty() => Err(shortage),
         _ => Ok(()),
     }
+}
+
+/// Holds messages back while the log is congested, and fails if that lasts. The leader then sends them again.
+pub(super) fn at_pace_of_disk<T: Send>(
+    messages: impl Stream<Item = Result<T, Status>> + Send,
+    log: Log,
+) -> impl Stream<Item = Result<T, Status>> + Send {
+    messages.then(move |message| {
+        let congested = log.is_congested().then(|| log.clone());
+        async move {
+            let Some(log) = congested else { return message };
+            let waited = tokio::time::timeout(CONGESTION_LIMIT, log.wait_while_congested()).await;
+            waited.map_err(|_| {
+                Status::resource_exhausted("the disk is slow, and there is no memory for more entries")
+            })?;
+            message
+        }
+    })
 }
 
 fn shortage(log: &Log) -> Option<Status> {

@@ -36,7 +36,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use self::append::{check_space, end_when_disk_is_full, without_repeats};
+use self::append::{at_pace_of_disk, check_space, end_when_disk_is_full, without_repeats};
 use self::forwarded::{Leader, answer_forwarded};
 use self::heartbeats::HeartbeatStreams;
 use self::listener::{MAX_SILENT, PeerListener};
@@ -209,8 +209,7 @@ impl PeerApi for PeerService {
         let log = self.network.log.clone();
         let (refuse, refusal) = oneshot::channel();
         let mut refuse = Some(refuse);
-        let requests = request
-            .into_inner()
+        let requests = at_pace_of_disk(request.into_inner(), log.clone())
             .map(move |message| {
                 let message = message?;
                 check_cell(cell_id, message.cell_id)?;

@@ -111,7 +111,7 @@ impl StateMachineAdapter {
         let outcomes = match entry.payload {
             EntryPayload::Blank => self.machine.apply(log_id, |_| Vec::new()),
             EntryPayload::Normal(batch) => {
-                self.machine.count_batch(batch.0.len());
+                self.machine.pressure.admit(batch.0.len() as u64).await;
                 let batch = LogEntry::decode(&batch.0).map_err(|error| {
                     io::Error::new(io::ErrorKind::InvalidData, format!("log entry {log_id}: {error}"))
                 })?;
@@ -200,6 +200,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         let (machine, length) = (self.machine(), snapshot.length());
         let (index, began) = (meta.last_log_id.map_or(0, |log_id| log_id.index), Instant::now());
         tracing::info!(index, bytes = length, "installing a snapshot from the leader");
+        machine.pressure.count_applied(length);
         let applied = disk::run(&self.disk, move || {
             let preloaded = machine.preloaded.lock().take();
             let preloaded = preloaded.filter(|applied| applied.last == snapshot.meta().last_log_id);

@@ -29,18 +29,19 @@ pub(crate) async fn run_paced<R: Send + 'static>(
     disk: &Arc<dyn Disk>,
     work: impl FnOnce(&dyn Fn(u64) -> io::Result<bool>) -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    let (machine, before, blocks) = (Arc::clone(machine), machine.applied_bytes(), disk.blocks());
+    let (machine, before, blocks) = (Arc::clone(machine), machine.pressure.applied_bytes(), disk.blocks());
     let _scanning = Arc::clone(&machine.scans);
     let (caller, _waiting) = oneshot::channel::<()>();
     let may_pause = move |done: u64| match caller.is_closed() {
         true => Err(io::Error::other("the work was cancelled")),
-        false => Ok(blocks && done / LEAD_OVER_LOG > machine.applied_bytes() - before),
+        false => Ok(blocks && done / LEAD_OVER_LOG > machine.pressure.applied_bytes() - before),
     };
     disk::run(disk, move || work(&may_pause)).await
 }
 
 pub(crate) struct SnapshotBuilder {
-    view: AppliedState,
+    /// The state for the first attempt.
+    view: Option<AppliedState>,
     machine: Arc<StateMachine>,
     disk: Arc<dyn Disk>,
     snapshots: SnapshotStore,
@@ -50,8 +51,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
+        let waited_before = self.machine.pressure.waited();
         let file = loop {
-            match self.write().await {
+            let view = self.take_view().await;
+            match self.write(view).await {
                 // openraft would stop at an error. Until there is space, the log goes on without a snapshot.
                 Err(error) if disk::is_no_space(&error) => {
                     self.snapshots.note_no_room();
@@ -62,8 +65,13 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             }
         };
         self.machine.set_snapshot_bytes(file.length());
-        // The view is the last owner of everything that was overwritten meanwhile.
-        disk::drop_in_background(&*self.disk, std::mem::take(&mut self.view));
+        let waited = self.machine.pressure.waited() - waited_before;
+        if !waited.is_zero() {
+            tracing::warn!(
+                ?waited,
+                "writes waited for a snapshot, because this replica is near its memory limit"
+            );
+        }
         Ok(SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file })
     }
 }
@@ -71,15 +79,29 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 impl SnapshotBuilder {
     /// A builder for one snapshot of the present state.
     pub(super) fn new(machine: Arc<StateMachine>, disk: Arc<dyn Disk>, snapshots: SnapshotStore) -> Self {
-        Self { view: machine.view(), machine, disk, snapshots }
+        Self { view: Some(machine.view()), machine, disk, snapshots }
     }
 
-    async fn write(&self) -> io::Result<SnapshotFile> {
-        let (snapshots, view) = (self.snapshots.clone(), self.view.clone());
+    /// Each attempt has a new view, because an old one would keep overwritten values for as long as the disk is full.
+    async fn take_view(&mut self) -> AppliedState {
+        loop {
+            if let Some(view) =
+                self.view.take().or_else(|| Some(self.machine.view()).filter(|view| !view.is_shrunk))
+            {
+                return view;
+            }
+            tokio::time::sleep(NO_SPACE_PAUSE).await;
+        }
+    }
+
+    async fn write(&self, view: AppliedState) -> io::Result<SnapshotFile> {
+        let (snapshots, mut pace) = (self.snapshots.clone(), self.machine.pressure.begin_snapshot());
         let meta =
             SnapshotMetaOf::<TypeConfig> { last_log_id: view.last, last_membership: view.membership.clone() };
         run_paced(&self.machine, &self.disk, move |may_pause| {
-            snapshots.write(meta, |body| snapshot_codec::write(&view, &mut Paced::new(body, may_pause)))
+            let may_pause = move |written| Ok(pace.advance_to(written) & may_pause(written)?);
+            // The view and the pace are dropped before the last sync.
+            snapshots.write(meta, move |body| snapshot_codec::write(&view, &mut Paced::new(body, may_pause)))
         })
         .await
     }

@@ -21,6 +21,7 @@ use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::entry_times::EntryTimes;
 use crate::events::{Bounds, Hub};
 use crate::keyspace_feed::{KeyspaceFeed, Mailbox};
+use crate::pressure::Pressure;
 
 /// After a call of a client, a follower expects more for this long. Readiness probes come less often.
 const CLIENTS_STAY: Duration = Duration::from_secs(1);
@@ -44,6 +45,8 @@ pub(crate) struct AppliedState {
     pub(crate) away: Arc<ReadmittedMembers>,
     /// The leader whose entries precede those of the leader of `last`. Snapshots do not contain it.
     pub(super) previous_leader: Option<CommittedLeaderIdOf<TypeConfig>>,
+    /// Whether the state has less history than it had after `last`, to make room for the snapshot that replaces it.
+    pub(super) is_shrunk: bool,
 }
 
 impl AppliedState {
@@ -88,7 +91,7 @@ pub(crate) struct StateMachine {
     /// How often ACLs changed.
     acl_changes: watch::Sender<u64>,
     snapshot_bytes: AtomicU64,
-    applied_bytes: AtomicU64,
+    pub(crate) pressure: Arc<Pressure>,
     /// The memory that the old and the new state may take together while a snapshot is installed.
     install_limit: AtomicU64,
     capture: StateCapture,
@@ -196,11 +199,6 @@ impl StateMachine {
         &self.applications
     }
 
-    /// The size of the batches that were applied since the start.
-    pub(crate) fn applied_bytes(&self) -> u64 {
-        self.applied_bytes.load(Ordering::Relaxed)
-    }
-
     /// Whether a snapshot or a digest is reading the whole state.
     pub(crate) fn is_scanned(&self) -> bool {
         Arc::strong_count(&self.scans) > 1
@@ -224,7 +222,7 @@ impl StateMachine {
             events_ready: watch::Sender::new(index),
             acl_changes: watch::Sender::new(0),
             snapshot_bytes: AtomicU64::new(snapshot_bytes),
-            applied_bytes: AtomicU64::new(0),
+            pressure: Arc::default(),
             install_limit: AtomicU64::new(u64::MAX),
             capture: StateCapture::default(),
             applications: EntryTimes::default(),
@@ -316,7 +314,10 @@ impl StateMachine {
 
     /// Replaces the state by a copy with less history. Call it where blocking is allowed.
     pub(super) fn shrink(&self, state: State) {
-        let replaced = std::mem::replace(&mut self.applied.write().state, state);
+        let mut applied = self.applied.write();
+        applied.is_shrunk = true;
+        let replaced = std::mem::replace(&mut applied.state, state);
+        drop(applied);
         drop(replaced);
     }
 
@@ -361,10 +362,6 @@ impl StateMachine {
     /// True only for the first caller.
     pub(super) fn claim_preload(&self) -> bool {
         !self.has_begun_transfer.swap(true, Ordering::Relaxed)
-    }
-
-    pub(super) fn count_batch(&self, bytes: usize) {
-        self.applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     pub(super) fn note_acl_change(&self) {

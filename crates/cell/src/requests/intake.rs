@@ -21,6 +21,10 @@ const INTERNAL_REQUESTS: usize = 8_192;
 /// Bytes of such requests.
 const INTERNAL_BYTES: usize = 1 << 20;
 
+/// While memory is tight, submissions above this size may fill one part in `TIGHT_PART` of the memory limit.
+const LARGE_BYTES: usize = 64 << 10;
+const TIGHT_PART: u64 = 16;
+
 /// How often a replica that stops checks whether all requests have ended.
 const FINISH_TICK: Duration = Duration::from_millis(5);
 
@@ -41,6 +45,8 @@ struct Load {
     closed: AtomicBool,
     max_requests: usize,
     max_bytes: usize,
+    /// Large submissions are refused while more bytes than this wait.
+    max_bytes_for_large: AtomicUsize,
 }
 
 /// Asks that this replica's state be brought up to date, and that sessions get new leases.
@@ -86,7 +92,10 @@ impl Load {
         let (more_requests, more_bytes) =
             if submission.internal { (INTERNAL_REQUESTS, INTERNAL_BYTES) } else { (0, 0) };
         let full = waiting + count > self.max_requests + more_requests
-            || waiting_bytes + bytes > self.max_bytes + more_bytes;
+            || waiting_bytes + bytes > self.max_bytes + more_bytes
+            || (bytes > LARGE_BYTES
+                && !submission.internal
+                && waiting_bytes > self.max_bytes_for_large.load(Ordering::Relaxed));
         if full {
             self.release(count, bytes);
             return Err(ProposeError::Overloaded { waiting, retry_after_ms: 50 });
@@ -115,8 +124,15 @@ impl Intake {
             closed: AtomicBool::new(false),
             max_requests: tuning.queue_requests,
             max_bytes: tuning.queue_bytes,
+            max_bytes_for_large: AtomicUsize::new(usize::MAX),
         };
         (Self { submissions, barriers, load: Arc::new(load) }, submitted, asked)
+    }
+
+    /// Fits the queue to this memory limit, or restores its size.
+    pub(crate) fn save_memory(&self, limit: Option<u64>) {
+        let bytes = limit.map_or(usize::MAX, |limit| (limit / TIGHT_PART) as usize);
+        self.load.max_bytes_for_large.store(bytes, Ordering::Relaxed);
     }
 
     /// How many requests wait or are under way.
@@ -201,6 +217,19 @@ mod tests {
             submission.succeed(Vec::new());
         }
         assert!(submit(false) && submit(true), "there is room again");
+    }
+
+    #[tokio::test]
+    async fn tight_memory_limits_only_large_submissions() {
+        let (intake, _submitted, _asked) = Intake::new(&Tuning::default());
+        let admits = |bytes| {
+            let empty = Requests::default().submission(Instant::now(), Box::new(drop));
+            intake.load.admit(&Submission { requests: vec![0; bytes].into(), ..empty }).is_ok()
+        };
+        intake.save_memory(Some(1 << 20));
+        assert_eq!([100_000, 100_000, 100].map(admits), [true, false, true]);
+        intake.save_memory(None);
+        assert!(admits(100_000));
     }
 
     /// Guarantee S-2: when no more reads are taken, KeepAlives still are.

@@ -236,7 +236,8 @@ impl Proposer {
                 }
                 return;
             }
-            let Some(leader) = self.gate.leader().filter(|_| !self.awaits_version()) else { return };
+            let may_propose = !self.awaits_version() && !self.log.is_congested();
+            let Some(leader) = self.gate.leader().filter(|_| may_propose) else { return };
             self.propose_batch(leader);
         }
     }

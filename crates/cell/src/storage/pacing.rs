@@ -32,7 +32,7 @@ impl<W: Write, F: FnMut(u64) -> io::Result<bool>> Write for Paced<W, F> {
         let length = self.output.write(&bytes[..bytes.len().min(rest_of_step)])?;
         self.written += length as u64;
         if length == rest_of_step {
-            if self.written > UNPACED_BYTES && (self.may_pause)(self.written)? {
+            if (self.may_pause)(self.written)? && self.written > UNPACED_BYTES {
                 self.output.flush()?;
                 std::thread::sleep((self.step_began.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE));
             }

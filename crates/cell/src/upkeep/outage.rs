@@ -26,6 +26,9 @@ const MAX_LINK_ALLOWANCE: Duration = Duration::from_secs(2);
 /// commits while it waits for a vote to be stored.
 const HUNG_DISK: Duration = Duration::from_secs(3);
 
+/// At the pace of a snapshot, this much of the log takes seconds to apply.
+const FAR_BEHIND_BYTES: u64 = 64 << 20;
+
 /// This replica has been unable to keep its state current for longer than an election takes. Its clients
 /// should use another replica. It displays as a human-readable sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub enum OutageCause {
     Disk,
     /// It has a leader, but the committed entries do not arrive.
     MissingEntries,
+    /// It has a leader, but is near its memory limit, and falls behind until it has written a snapshot.
+    Memory,
 }
 
 impl Outage {
@@ -63,6 +68,9 @@ impl fmt::Display for Outage {
         formatter.write_str(match self.cause {
             OutageCause::NoLeader => "this replica knows no leader",
             OutageCause::Disk => "this replica is not applying entries, because its disk is stalled or full",
+            OutageCause::Memory => {
+                "this replica is behind, because it is writing a snapshot near its memory limit"
+            }
             OutageCause::MissingEntries => {
                 "this replica is not applying entries, because it is waiting for them or for a snapshot from \
                  the leader"
@@ -98,7 +106,9 @@ impl Detector {
         } else {
             self.leaderless += passed;
         }
-        if now.obstacle.is_none() || last.obstacle.is_none() || now.applied != last.applied {
+        // Slow progress does not help the clients of a replica that falls further behind.
+        let progresses = now.applied != last.applied && now.obstacle != Some(OutageCause::Memory);
+        if now.obstacle.is_none() || last.obstacle.is_none() || progresses {
             self.stalled = Duration::ZERO;
         } else if now.has_leader {
             self.stalled += passed;
@@ -129,9 +139,11 @@ fn observe(replica: &Replica) -> Observation {
     // A long entry delays all replicas alike, so moving would not help.
     let is_held_up =
         (committed > applied || disk_wait >= HUNG_DISK) && !replica.machine.long_entries().is_applying();
-    let obstacle = is_held_up.then(|| match disk_wait >= TICK || replica.log.space() != Space::Enough {
-        true => OutageCause::Disk,
-        false => OutageCause::MissingEntries,
+    let is_throttled = replica.machine.pressure.is_throttling();
+    let obstacle = is_held_up.then(|| match () {
+        () if is_throttled && replica.log.bytes_since(applied + 1) > FAR_BEHIND_BYTES => OutageCause::Memory,
+        () if is_throttled || disk_wait >= TICK || replica.log.space() != Space::Enough => OutageCause::Disk,
+        () => OutageCause::MissingEntries,
     });
     let leadership = replica.leadership.borrow();
     Observation {
@@ -218,6 +230,14 @@ mod tests {
         assert_eq!(after(&mut detector, 6, BEHIND), Some((OutageCause::MissingEntries, false)));
         assert_eq!(after(&mut detector, 8, BEHIND), Some((OutageCause::MissingEntries, true)));
         assert_eq!(after(&mut detector, 1, Observation { applied: 8, ..BEHIND }), None);
+    }
+
+    #[test]
+    fn a_replica_that_falls_behind_for_lack_of_memory_is_stalled() {
+        let (mut detector, obstacle) = (Detector::default(), Some(OutageCause::Memory));
+        let outages =
+            [1, 2].map(|applied| after(&mut detector, 3, Observation { applied, obstacle, ..WELL }));
+        assert_eq!(outages, [None, Some((OutageCause::Memory, false))]);
     }
 
     #[test]

@@ -92,11 +92,12 @@ impl StateDigests {
     async fn digest_at(&self, index: u64, version: u32, wait: Duration) -> io::Result<Option<u64>> {
         let Ok(Ok(state)) = timeout(wait, self.machine.state_at(index)).await else { return Ok(None) };
         let Ok(_one) = self.computing.try_lock() else { return Ok(None) };
+        let permit = self.machine.pressure.permit();
         let digest = run_paced(&self.machine, &self.disk, move |may_pause| match version {
             SUMMARY => Ok(state.summary_digest()),
             _ => state.digest_through(&mut Paced::new(io::sink(), may_pause)),
-        })
-        .await?;
+        });
+        let digest = permit.guard(digest).await??;
         *self.told.lock() = Some(Digest { index, digest });
         Ok(Some(digest))
     }
@@ -137,12 +138,15 @@ pub(crate) async fn compare_states(replica: Arc<Replica>, digests: Arc<StateDige
         return;
     }
     let mut compared = None;
-    let mut allowance = Allowance { bytes: 0, applied_bytes: replica.machine.applied_bytes() };
+    let mut allowance = Allowance { bytes: 0, applied_bytes: replica.machine.pressure.applied_bytes() };
     loop {
         sleep(interval).await;
         let state_bytes = replica.machine.read(State::memory_bytes);
-        let version =
-            allowance.next_version(replica.machine.applied_bytes(), state_bytes, is_cell_busy(&replica));
+        let version = allowance.next_version(
+            replica.machine.pressure.applied_bytes(),
+            state_bytes,
+            is_cell_busy(&replica),
+        );
         let before = last_log_index(&replica);
         sleep(AHEAD.min(interval)).await;
         let last = last_log_index(&replica);

@@ -42,6 +42,11 @@ impl State {
         self.declarations.of(session)
     }
 
+    /// A view of only the subtrees that sessions may cache. While it is kept, it holds no overwritten data.
+    pub fn only_cached_subtrees(&self) -> State {
+        State { declarations: self.declarations.clone(), ..State::new() }
+    }
+
     /// How many sessions have declared exactly this subtree.
     pub fn sessions_caching(&self, subtree: &Path) -> u64 {
         self.declarations.by_path.get(subtree).copied().unwrap_or(0)

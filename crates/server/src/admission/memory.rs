@@ -50,6 +50,8 @@ struct Table {
     leaving: usize,
     holders: BTreeMap<u64, Holder>,
     evictions: u64,
+    /// The part of the limit for which the process has no memory.
+    withheld: usize,
 }
 
 struct Holder {
@@ -133,6 +135,13 @@ impl Budget {
         Share(Arc::new(Account { budget, id, evict: Arc::default(), usage: Mutex::default() }))
     }
 
+    /// Limits further growth to half of what the process has free, but leaves clients a quarter of the budget.
+    pub(crate) fn fit_into(&self, free_bytes: u64) {
+        let mut table = self.table.lock();
+        let affordable = (table.granted - table.leaving).saturating_add((free_bytes / 2) as usize);
+        table.withheld = self.limit - affordable.clamp(self.limit / 4, self.limit);
+    }
+
     /// The limit, what is in use, and how many connections were closed to make room.
     pub(crate) fn figures(&self) -> (usize, usize, u64) {
         let table = self.table.lock();
@@ -155,8 +164,12 @@ impl Budget {
                 return Err(NoMemory);
             }
             let may_evict = need != Need::Optional;
-            // Memory that only saves work must not make others close a connection.
-            let limit = if may_evict { self.limit } else { self.limit / 2 };
+            let limit = match need {
+                // Memory that only saves work must not make others close a connection.
+                Need::Optional => (self.limit - table.withheld) / 2,
+                Need::Usual => self.limit - table.withheld,
+                Need::Taken => self.limit,
+            };
             while table.granted - table.leaving + bytes - before > limit {
                 // Closed connections return their memory only when their tasks get a turn.
                 if !(may_evict && table.leaving <= self.limit / 2 && table.evict_for(account.id, bytes)) {
@@ -362,6 +375,16 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
+
+    #[tokio::test]
+    async fn the_budget_shrinks_with_the_free_memory_of_the_process() {
+        let budget = Budget::new(64 * MIB);
+        let largest = |free: u64| {
+            budget.fit_into(free << 20);
+            (0..64).rfind(|size| budget.share().take(size * MIB).is_ok())
+        };
+        assert_eq!([0, 40, 1_000].map(largest), [16, 20, 32].map(Some));
+    }
 
     fn is_evicted(share: &Share) -> bool {
         share.evicted().now_or_never().is_some()

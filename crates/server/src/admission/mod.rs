@@ -7,6 +7,7 @@ mod fairness;
 mod congestion;
 mod pool;
 mod memory;
+mod revocable;
 mod submission;
 
 pub(crate) use congestion::Congestion;
@@ -15,6 +16,7 @@ pub(crate) use memory::{Budget, Charge, NoMemory, Pause, Share};
 pub(crate) use pool::{Pool, PoolError};
 pub(crate) use principal_rates::PrincipalRates;
 pub(crate) use rate_limiter::RateLimiter;
+pub(crate) use revocable::Revocable;
 pub(crate) use submission::Submission;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use bramah_cell::ViewPermit;
 use bramah_cell::backup::Backup;
 use bytes::Bytes;
 use tokio::sync::mpsc::error::TrySendError;
@@ -29,17 +30,19 @@ pub(crate) struct Pieces {
 impl Pieces {
     /// Begins to write the backup. `permit` is dropped when its thread ends.
     pub(crate) fn of(backup: Backup, permit: impl Send + 'static) -> Self {
-        Self::written_by(permit, STALL_LIMIT, move |output| backup.write(output))
+        Self::written_by(permit, backup.permit(), STALL_LIMIT, move |output| backup.write(output))
     }
 
     fn written_by(
         permit: impl Send + 'static,
+        view: ViewPermit,
         stall_limit: Duration,
         write: impl FnOnce(&mut PieceWriter) -> io::Result<()> + Send + 'static,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
         tokio::task::spawn_blocking(move || {
-            let mut output = PieceWriter { sender, stall_limit, piece: Vec::with_capacity(PIECE_BYTES) };
+            let mut output =
+                PieceWriter { sender, view, stall_limit, piece: Vec::with_capacity(PIECE_BYTES) };
             let written = write(&mut output).and_then(|()| output.finish());
             if let Err(error) = written {
                 // If this does not arrive either, the reader misses the last message.
@@ -67,6 +70,7 @@ impl Pieces {
 /// Collects bytes into pieces.
 struct PieceWriter {
     sender: Sender<io::Result<Option<Bytes>>>,
+    view: ViewPermit,
     stall_limit: Duration,
     piece: Vec<u8>,
 }
@@ -86,6 +90,10 @@ impl PieceWriter {
     fn send(&self, mut message: io::Result<Option<Bytes>>) -> io::Result<()> {
         let until = Instant::now() + self.stall_limit;
         loop {
+            // The last message is sent after the view has been dropped.
+            if matches!(message, Ok(Some(_))) {
+                self.view.check()?;
+            }
             message = match self.sender.try_send(message) {
                 Ok(()) => return Ok(()),
                 Err(TrySendError::Closed(_)) => return Err(io::ErrorKind::BrokenPipe.into()),
@@ -130,9 +138,11 @@ mod tests {
     async fn pieces_are_the_whole_or_end_with_an_error() {
         let bytes: Vec<u8> = (0..3 * PIECE_BYTES as u32 + 5).map(|number| number as u8).collect();
         let written = bytes.clone();
-        let whole = Pieces::written_by((), STALL_LIMIT, move |output| output.write_all(&written));
+        let whole = Pieces::written_by((), ViewPermit::default(), STALL_LIMIT, move |output| {
+            output.write_all(&written)
+        });
         assert_eq!(all(whole).await.expect("it is whole"), bytes);
-        let failing = Pieces::written_by((), STALL_LIMIT, |output| {
+        let failing = Pieces::written_by((), ViewPermit::default(), STALL_LIMIT, |output| {
             output.write_all(b"half")?;
             Err(io::Error::other("damaged"))
         });
@@ -144,9 +154,10 @@ mod tests {
     async fn a_reader_that_stands_still_is_given_up() {
         let (permit, mut dropped) = mpsc::channel::<()>(1);
         let more_than_waits = vec![0; (PIECES_AHEAD + 2) * PIECE_BYTES];
-        let pieces = Pieces::written_by(permit, Duration::from_millis(10), move |output| {
-            output.write_all(&more_than_waits)
-        });
+        let pieces =
+            Pieces::written_by(permit, ViewPermit::default(), Duration::from_millis(10), move |output| {
+                output.write_all(&more_than_waits)
+            });
         assert!(dropped.recv().await.is_none(), "the thread has ended");
         assert_eq!(all(pieces).await.expect_err("the end is missing").kind(), io::ErrorKind::TimedOut);
     }

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bramah_cell::{ViewPermit, ViewRevoked};
 use bramah_etcd::framing::{Deframer, decode, frame};
 use bramah_etcd::{Code, Method, Status};
 use bramah_machine::keyspace::Error;
@@ -13,6 +14,8 @@ use futures_util::{Stream, StreamExt};
 use http_body::Body as _;
 use prost::Message;
 use tonic::body::Body;
+
+use crate::admission::Revocable;
 
 /// gRPC accepts this much more than the largest request, so that the error is that of etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
@@ -42,6 +45,16 @@ pub(crate) enum Answer {
 impl Answer {
     pub(super) fn of(response: &impl Message) -> Answer {
         Answer::One(frame(response))
+    }
+
+    /// Pieces that keep values from the state until they are sent.
+    pub(super) fn of_view(
+        pieces: impl Iterator<Item = Result<Bytes, Status>> + Send + 'static,
+        permit: ViewPermit,
+    ) -> Answer {
+        let pieces = Revocable::new(pieces, permit);
+        let next = move || pieces.with(Iterator::next).unwrap_or_else(|revoked| Some(Err(cut_off(revoked))));
+        Answer::Pieces(Box::pin(stream::iter(std::iter::from_fn(next))))
     }
 }
 
@@ -102,6 +115,11 @@ impl Stream for Requests {
             }
         }
     }
+}
+
+/// Unlike `too many requests`, this does not claim that a write had no effect.
+pub(super) fn cut_off(revoked: ViewRevoked) -> Status {
+    Status::new(Code::Unavailable, format_args!("etcdserver: the response is incomplete: {revoked}"))
 }
 
 /// Why the body of a request could not be read.

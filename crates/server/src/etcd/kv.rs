@@ -9,7 +9,6 @@ use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
-use futures_util::stream;
 use prost::encoding::message;
 use tokio::time::{Instant, sleep};
 
@@ -116,7 +115,9 @@ impl Etcd {
             });
         }
         let (is_slow, memory) = (applied.reply.is_long(SHORT_REPLY_BYTES), caller.memory.clone());
-        let prepare = move || LongResponse::of(translate::response(applied, header)?).0.into_answer(&memory);
+        let permit = self.front.cell.view_permit();
+        let prepare =
+            move || LongResponse::of(translate::response(applied, header)?).0.into_answer(&memory, permit);
         match is_slow {
             // A write was done by now, which only this error allows for.
             true => Box::pin(self.long(prepare)).await.map_err(|_| Status::TIMED_OUT)?,
@@ -157,13 +158,15 @@ fn whole_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Answer
     }
     let length =
         versions.iter().map(|version| message::encoded_len(KVS_FIELD, &shown(version, &query))).sum();
+    let permit = cell.view_permit();
     let versions = Listed::new(versions, &query, revision, cell, memory)?;
     let keys = versions.map(move |version| version.map(|version| shown(&version, &query)));
-    LongResponse::new(&rest, KVS_FIELD, keys, length).into_answer(memory)
+    LongResponse::new(&rest, KVS_FIELD, keys, length).into_answer(memory, permit)
 }
 
 fn streamed_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Answer, Status> {
     let RangeResult { query, versions, revision, rest } = result;
+    let permit = cell.view_permit();
     let (mut versions, mut last) = (Listed::new(versions, &query, revision, cell, memory)?, Some(rest));
     let responses = std::iter::from_fn(move || {
         let mut rest = last.take()?;
@@ -180,5 +183,5 @@ fn streamed_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Ans
         let response = pb::RangeResponse { kvs, ..rest };
         Some(Ok(frame(&pb::RangeStreamResponse { range_response: Some(response) })))
     });
-    Ok(Answer::Pieces(Box::pin(stream::iter(responses))))
+    Ok(Answer::of_view(responses, permit))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bramah_cell::ViewPermit;
 use bramah_etcd::framing::put_prefix;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Status, pb};
@@ -91,7 +92,7 @@ impl LongResponse {
         self
     }
 
-    pub(super) fn into_answer(self, memory: &Share) -> Result<Answer, Status> {
+    pub(super) fn into_answer(self, memory: &Share, permit: ViewPermit) -> Result<Answer, Status> {
         let Self { mut parts, length, bytes } = self;
         let charge =
             memory.take(bytes).ok().filter(|_| length <= MAX_RESPONSE_BYTES).ok_or(REPLY_TOO_LARGE)?;
@@ -109,7 +110,10 @@ impl LongResponse {
             let piece = next_piece(&mut parts, &mut pieces).transpose()?;
             Some(piece.inspect(|piece| last_bytes = piece.len()))
         });
-        Ok(Answer::Pieces(Box::pin(stream::iter(first.into_iter().map(Ok).chain(rest)))))
+        Ok(match first {
+            Some(first) => Answer::of_view(std::iter::once(Ok(first)).chain(rest), permit),
+            None => Answer::Pieces(Box::pin(stream::iter(rest))),
+        })
     }
 }
 
@@ -167,7 +171,9 @@ mod tests {
         ]);
 
         let (response, _) = LongResponse::of(Response::ResponseTxn(whole.clone()));
-        let Ok(Answer::Pieces(pieces)) = response.into_answer(&Budget::new(64 << 10).share()) else {
+        let Ok(Answer::Pieces(pieces)) =
+            response.into_answer(&Budget::new(64 << 10).share(), ViewPermit::default())
+        else {
             panic!()
         };
         let mut deframer = Deframer::new(usize::MAX);

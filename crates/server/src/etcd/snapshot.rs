@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::audit::report_snapshot;
 use super::caller::Caller;
-use super::exchange::{Answer, CHUNK_BYTES};
+use super::exchange::{Answer, CHUNK_BYTES, cut_off};
 use super::service::Etcd;
 use super::writer::CALL_LIMIT;
 
@@ -46,11 +46,13 @@ impl Etcd {
         let written = tokio::task::spawn_blocking(move || (write(&keyspace, header, sender), drop(place)).0);
         let (sender, responses) = mpsc::channel(QUEUED_PIECES);
         // Nobody polls the answer while its client does not read, so another task has to keep the time.
-        let relayed = tokio::spawn(relay(pieces, sender));
+        let permit = self.front.cell.view_permit();
+        let relayed = tokio::spawn(async move { permit.guard(relay(pieces, sender)).await });
         let end = async move {
             match (relayed.await, written.await) {
-                (Ok(true), Ok(Ok(()))) => None,
-                (Ok(false), _) => Some(Err(TOO_SLOW)),
+                (Ok(Ok(true)), Ok(Ok(()))) => None,
+                (Ok(Ok(false)), _) => Some(Err(TOO_SLOW)),
+                (Ok(Err(revoked)), _) => Some(Err(cut_off(revoked))),
                 _ => Some(Err(Status::STOPPED)),
             }
         };

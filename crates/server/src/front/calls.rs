@@ -83,7 +83,7 @@ impl Front {
         Self {
             outage: cell.outage(),
             has_map: AtomicBool::new(false),
-            pinned: PinnedStates::default(),
+            pinned: PinnedStates::new(cell.view_permit()),
             session_addresses: SessionAddresses::default(),
             batcher: Batcher::spawn(cell.clone(), observer.clone(), Arc::clone(&admission.congestion)),
             backups: Arc::new(Semaphore::new(MAX_BACKUPS)),

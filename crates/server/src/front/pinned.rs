@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::ViewPermit;
 use bramah_machine::{SessionId, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::admission::Revocable;
 
 /// How long a state is kept after its last use.
 const KEPT_FOR: Duration = Duration::from_secs(30);
@@ -31,25 +34,32 @@ struct Pins {
     states: BTreeMap<u64, PinnedState>,
     /// Whether a task is running that drops expired states.
     is_cleaned_up: bool,
+    /// It is renewed for each state.
+    permit: ViewPermit,
 }
 
 #[derive(Debug)]
 struct PinnedState {
-    state: State,
+    state: Revocable<State>,
     last_used: Instant,
     /// The sessions that began a listing at this state; `None`: a caller without a session.
     users: BTreeSet<Option<SessionId>>,
 }
 
 impl PinnedStates {
+    pub(crate) fn new(permit: ViewPermit) -> Self {
+        Self(Arc::new(Mutex::new(Pins { permit, ..Pins::default() })))
+    }
+
     /// Keeps a state for the next pages of a listing of a session, or of a caller without one.
     pub(crate) fn keep(&self, state: &State, session: Option<SessionId>) {
         let mut pins = self.0.lock();
         pins.drop_expired();
         pins.evict_for_session(session, state.revision());
         pins.evict(state.revision());
+        let permit = pins.permit.renewed();
         let pin = || PinnedState {
-            state: state.without_keyspace(),
+            state: Revocable::new(state.without_keyspace(), permit),
             last_used: Instant::now(),
             users: BTreeSet::new(),
         };
@@ -67,7 +77,7 @@ impl PinnedStates {
         pins.drop_expired();
         let pin = pins.states.get_mut(&revision)?;
         pin.last_used = Instant::now();
-        Some(pin.state.clone())
+        pin.state.with(|state| state.clone()).ok()
     }
 
     /// Drops states even if nobody asks again, because they take memory.
@@ -86,7 +96,7 @@ impl PinnedStates {
 
 impl Pins {
     fn drop_expired(&mut self) {
-        self.states.retain(|_, pin| pin.last_used.elapsed() < KEPT_FOR);
+        self.states.retain(|_, pin| pin.last_used.elapsed() < KEPT_FOR && pin.state.with(|_| ()).is_ok());
     }
 
     fn evict(&mut self, revision: u64) {

@@ -46,6 +46,12 @@ fn write_limits(text: &mut MetricsText, sources: &Sources<'_>) {
         "Number of connections closed to free client memory",
         evictions,
     );
+    text.single(
+        "memory_wait_seconds_total",
+        Kind::Counter,
+        "Time for which writes waited for a snapshot near the memory limit",
+        sources.cell.memory_wait().as_secs_f64(),
+    );
     let name = "certificate_expiry_timestamp_seconds";
     text.begin(
         name,

@@ -152,8 +152,8 @@ impl Updater {
         let changed =
             || Interruption::Here(unavailable("the mirror or the addresses of its source were changed"));
         let mut mirror = view.mirror(self.id).cloned().ok_or_else(changed)?;
-        let caught_up =
-            self.mirrors.catch_up(view, &mirror, address).await.map_err(Interruption::AtSource)?;
+        let caught_up = self.mirrors.keeping_view(self.mirrors.catch_up(view, &mirror, address)).await;
+        let caught_up = caught_up.map_err(Interruption::Here)?.map_err(Interruption::AtSource)?;
         let (mut pull, first) = caught_up.ok_or(Interruption::Restored)?;
         let changes = first.difference.items.len();
         self.take(&mut mirror, first).await.map_err(Interruption::Here)?;

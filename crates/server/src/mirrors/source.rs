@@ -102,6 +102,12 @@ impl Mirrors {
             self.front.admission.long_reads.run(&self.front.cell, Instant::now() + TURN_LIMIT, read);
         reading.await?.map_err(|error| unservable(&error))
     }
+
+    /// Waits for another cell while the caller keeps a view of the state, unless the replica needs that memory.
+    pub(super) async fn keeping_view<R>(&self, waiting: impl Future<Output = R>) -> Result<R, Failure> {
+        let result = self.front.cell.view_permit().guard(waiting).await;
+        result.map_err(|revoked| failure(Code::Overloaded, revoked.to_string()))
+    }
 }
 
 impl Served<'_> {
@@ -112,7 +118,7 @@ impl Served<'_> {
         let front = &self.mirrors.front;
         let (mut applied, mut confirmed, mut looked) =
             (front.cell.applied_index(), Instant::now(), Instant::now());
-        self.request().await?;
+        self.mirrors.keeping_view(self.request()).await??;
         let mut asked = Instant::now();
         loop {
             sleep_until(looked + STEP_EVERY).await;
@@ -132,8 +138,11 @@ impl Served<'_> {
             (difference, cursor) =
                 self.mirrors.read(move |state| Ok((cursor.advance(state)?, cursor))).await?;
             if confirms || !difference.items.is_empty() {
-                self.send(difference, &cursor, confirms.then(|| looked - asked), Vec::new()).await?;
-                self.request().await?;
+                let current_after = confirms.then(|| looked - asked);
+                self.mirrors
+                    .keeping_view(self.send(difference, &cursor, current_after, Vec::new()))
+                    .await??;
+                self.mirrors.keeping_view(self.request()).await??;
                 asked = Instant::now();
             }
         }
@@ -154,7 +163,8 @@ impl Served<'_> {
         let principal = self.identity.principal.clone();
         let comparing = self.mirrors.read(move |state| Cursor::compare(state, principal, scope, &checksums));
         let (cursor, buckets, difference) = comparing.await?;
-        self.send(difference, &cursor, Some(Duration::ZERO), buckets).await.map(|()| Some(cursor))
+        self.mirrors.keeping_view(self.send(difference, &cursor, Some(Duration::ZERO), buckets)).await??;
+        Ok(Some(cursor))
     }
 
     async fn request(&mut self) -> Result<FollowRequest, Failure> {

@@ -65,7 +65,8 @@ pub(crate) async fn serve(
     let stop = watch::Sender::new(false);
     tokio::spawn(cell.supervise("token keys", Arc::clone(&identity.keys).follow()));
     tokio::spawn(cell.supervise("warnings", sources.warnings.clone().log()));
-    tokio::spawn(cell.supervise("memory and quota", sources.warnings.room.clone().watch(cell.clone())));
+    let room = sources.warnings.room.clone().watch(cell.clone(), Arc::clone(&admission.memory));
+    tokio::spawn(cell.supervise("memory and quota", room));
     sources.etcd_port =
         listeners.get(1).and_then(|it| it.local_address().ok()).map_or(0, |address| address.port());
     let (reading, clock) = (cell.clone(), sources.clock.clone());

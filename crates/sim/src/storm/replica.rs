@@ -157,6 +157,9 @@ impl Replica {
                 Ok(replica) => {
                     replica.cell().set_leader_priority(priority.load(Ordering::Relaxed));
                     replica.cell().report_memory(memory_limit, 0);
+                    if memory_limit.is_multiple_of(3) {
+                        tokio::spawn(run_out_of_memory(replica.cell().clone(), memory_limit));
+                    }
                     serve(replica, &slot, number, watch).await;
                 }
                 Err(error) => slot.lock().ended = Some(error.to_string()),
@@ -202,6 +205,16 @@ async fn serve(replica: InPlace, slot: &Mutex<Slot>, number: ReplicaId, watch: W
             slot.lock().stopped = true;
         }
     }
+}
+
+/// Takes a process to its memory limit for a while, so that entries wait for snapshots and views are revoked.
+async fn run_out_of_memory(cell: Cell, limit: u64) {
+    const TICK: Duration = Duration::from_millis(100);
+    for _ in 0..50 {
+        tokio::time::sleep(TICK).await;
+        cell.report_memory(limit, limit - 1_000);
+    }
+    cell.report_memory(limit, 0);
 }
 
 /// The default settings, or those that an operator uses for distant replicas, but with a small log, so that

@@ -90,6 +90,9 @@ impl Default for LogOptions {
 const FIRST_SEGMENT_BYTES: u64 = 8 << 20;
 const LEAST_SEGMENT_BYTES: u64 = 16 << 10;
 
+/// While the log saves memory, its queue has one part in this many of its size.
+const SMALL_QUEUE_PART: u64 = 32;
+
 /// Whether the log can accept more entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released")]
@@ -311,6 +314,28 @@ impl Log {
     /// The number of bytes waiting to be written to disk.
     pub fn bytes_waiting(&self) -> u64 {
         self.handle.shared.tail.lock().queued_bytes
+    }
+
+    /// Shrinks the cache and the queue, or restores their sizes.
+    pub(crate) fn save_memory(&self, saves: bool) {
+        self.handle.shared.tail.lock().saves_memory = saves;
+    }
+
+    /// Whether new entries should wait, to save memory. `append` itself does not wait for this, because that would delay
+    /// heartbeats and votes.
+    pub(crate) fn is_congested(&self) -> bool {
+        let tail = self.handle.shared.tail.lock();
+        tail.saves_memory && tail.queued_bytes > self.handle.options.queue_bytes / SMALL_QUEUE_PART
+    }
+
+    pub(crate) async fn wait_while_congested(&self) {
+        loop {
+            let room = self.handle.shared.room.notified();
+            if !self.is_congested() {
+                return;
+            }
+            room.await;
+        }
     }
 
     /// How long the oldest unwritten data has been waiting for the disk.

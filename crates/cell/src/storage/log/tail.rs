@@ -17,6 +17,9 @@ use super::record::{Entry, LogId, leader_id, weight};
 use super::segment::Segment;
 use crate::consensus::TypeConfig;
 
+/// While the log saves memory, its cache has one part in this many of its size.
+const SMALL_CACHE_PART: u64 = 4;
+
 /// Where an entry's record is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
@@ -117,6 +120,8 @@ pub(super) struct Tail {
     /// Why nothing can be written any more.
     pub(super) failed: Option<String>,
     pub(super) closing: bool,
+    /// Whether the cache and the queue are smaller than their settings.
+    pub(super) saves_memory: bool,
 }
 
 impl Tail {
@@ -234,6 +239,7 @@ impl Tail {
 
     /// Shrinks the cache to about `limit` bytes. Entries that are not on disk stay.
     pub(super) fn shrink(&mut self, limit: u64) {
+        let limit = if self.saves_memory { limit / SMALL_CACHE_PART } else { limit };
         while self.recent_bytes > limit {
             let oldest = self.slots.len() - self.recent.len();
             if self.slots[oldest].place.segment == 0 {

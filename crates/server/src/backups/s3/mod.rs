@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 pub use self::bucket::S3Bucket;
 use self::errors::{demands_checksum, failed};
 use super::pieces::Pieces;
+use crate::admission::Revocable;
 
 /// The size of each part of a transfer. A store accepts 10,000 parts, so a backup can have 80 GB.
 const PART_BYTES: usize = 8 << 20;
@@ -93,8 +94,12 @@ impl Bucket {
         backup: Backup,
         check: &(dyn Fn() -> io::Result<()> + Sync),
     ) -> io::Result<()> {
-        let path = self.path(name)?;
-        self.upload(|store| upload_parts(store, &path, Pieces::of(backup.clone(), ()), check)).await
+        let (path, permit) = (&self.path(name)?, backup.permit());
+        let backup = &Revocable::new(backup, permit);
+        self.upload(|store| async move {
+            upload_parts(store, path, backup.with(|backup| Pieces::of(backup.clone(), ()))?, check).await
+        })
+        .await
     }
 
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {

@@ -250,7 +250,8 @@ fn entry(entry: DirectoryEntry) -> v1::DirectoryEntry {
 fn gone(path: &Path, revision: u64) -> v1::Failure {
     let why = format!(
         "this replica does not keep revision {revision} of {path}: the next page of a listing is \
-         available for 30 s, from the replica that served the previous page; start the listing again"
+         available for 30 s, from the replica that served the previous page, unless that is near its memory \
+         limit; start the listing again"
     );
     failure(Code::RevisionGone, why)
 }

@@ -179,6 +179,8 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
             Place::Waiting { .. } if Instant::now() < until => {
                 // No event says that another request of the session has left the queue.
                 let next_look = Instant::now() + (handles.lease / 3).min(LOOK_EVERY);
+                // The view would keep everything that is overwritten meanwhile.
+                drop(std::mem::take(&mut handles.state));
                 call.wait_for(&mut grants, until.min(next_look)).await.map_err(Problem::uncertain)?;
                 let look = call.unless_interrupted(handles.look()).await;
                 look.map_err(|problem| if problem.is_temporary() { problem.uncertain() } else { problem })?;

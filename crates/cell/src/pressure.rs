@@ -1,0 +1,222 @@
+//! Keeps a replica below its memory limit while its data is overwritten.
+//!
+//! The capacity bounds only the current state. Every older view of it also keeps the values that were replaced since, so
+//! each one can double the memory. Near the limit, a snapshot therefore slows the application of entries, because it has
+//! to finish. All other views are revoked.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// Above this share of the limit, memory is tight: queues shrink, and entries wait for a snapshot.
+const TIGHT_PERCENT: u64 = 80;
+/// Above this share, views are revoked.
+const CRITICAL_PERCENT: u64 = 93;
+/// A snapshot stays this many times as fast as the log. The data takes at most 70 % of the limit, so memory grows by 7 %.
+const SNAPSHOT_LEAD: u64 = 10;
+/// Writes may take one part in this many of the free memory before they wait or revoke a view.
+const SLACK_PART: u64 = 16;
+/// How long one entry waits for a snapshot that makes no progress.
+const WAIT_LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(crate) struct Pressure {
+    /// The size of the entries and snapshots that were applied since the start.
+    applied_bytes: AtomicU64,
+    /// Views that were taken at fewer applied bytes are revoked.
+    revoked_before: watch::Sender<u64>,
+    is_tight: AtomicBool,
+    pace: watch::Sender<Pace>,
+    waited_us: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Pace {
+    /// How many bytes of entries are ahead of the snapshot; `None` without a snapshot.
+    ahead: Option<u64>,
+    /// How many may be; `None` unless memory is tight.
+    slack: Option<u64>,
+}
+
+impl Pace {
+    fn must_wait(&self) -> bool {
+        self.ahead.zip(self.slack).is_some_and(|(ahead, slack)| ahead > slack)
+    }
+}
+
+impl Pressure {
+    /// Returns whether memory is tight.
+    pub(crate) fn report(&self, limit: u64, resident: u64) -> bool {
+        let is_tight = resident > limit / 100 * TIGHT_PERCENT;
+        let slack = limit.saturating_sub(resident) / SLACK_PART;
+        self.is_tight.store(is_tight, Relaxed);
+        self.pace.send_modify(|pace| pace.slack = is_tight.then_some(slack));
+        let before = self.applied_bytes().saturating_sub(slack);
+        if resident > limit / 100 * CRITICAL_PERCENT && before > *self.revoked_before.borrow() {
+            self.revoked_before.send_replace(before);
+        }
+        is_tight
+    }
+
+    pub(crate) fn applied_bytes(&self) -> u64 {
+        self.applied_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn count_applied(&self, bytes: u64) {
+        self.applied_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    /// Waits until an entry of this size may be applied, and counts it.
+    pub(crate) async fn admit(&self, bytes: u64) {
+        if self.is_tight.load(Relaxed) {
+            if self.is_throttling() {
+                let (began, mut pace) = (Instant::now(), self.pace.subscribe());
+                drop(timeout(WAIT_LIMIT, pace.wait_for(|pace| !pace.must_wait())).await);
+                self.waited_us.fetch_add(began.elapsed().as_micros() as u64, Relaxed);
+            }
+            self.pace.send_modify(|pace| pace.ahead = pace.ahead.map(|ahead| ahead + bytes));
+        }
+        self.count_applied(bytes);
+    }
+
+    pub(crate) fn is_throttling(&self) -> bool {
+        self.pace.borrow().must_wait()
+    }
+
+    /// How long entries have waited for snapshots since the start.
+    pub(crate) fn waited(&self) -> Duration {
+        Duration::from_micros(self.waited_us.load(Relaxed))
+    }
+
+    /// A replica writes one snapshot at a time.
+    pub(crate) fn begin_snapshot(self: &Arc<Self>) -> SnapshotPace {
+        self.pace.send_modify(|pace| pace.ahead = Some(0));
+        SnapshotPace { pressure: Arc::clone(self), written: 0 }
+    }
+
+    pub(crate) fn permit(self: &Arc<Self>) -> ViewPermit {
+        ViewPermit { pressure: Arc::clone(self), taken_at: self.applied_bytes() }
+    }
+}
+
+/// Entries keep pace with a snapshot until this is dropped.
+pub(crate) struct SnapshotPace {
+    pressure: Arc<Pressure>,
+    written: u64,
+}
+
+impl SnapshotPace {
+    /// Notes the length of the snapshot so far. Returns whether it can pause without delaying an entry.
+    pub(crate) fn advance_to(&mut self, written: u64) -> bool {
+        let gained = (written - std::mem::replace(&mut self.written, written)) / SNAPSHOT_LEAD;
+        let pace = &self.pressure.pace;
+        pace.send_modify(|pace| pace.ahead = pace.ahead.map(|ahead| ahead.saturating_sub(gained)));
+        pace.borrow().ahead == Some(0)
+    }
+}
+
+impl Drop for SnapshotPace {
+    fn drop(&mut self) {
+        self.pressure.pace.send_modify(|pace| pace.ahead = None);
+    }
+}
+
+/// The permission to keep a view of the state, or values from it, while entries are applied. It is revoked when the
+/// replica is about to run out of memory and data has been written since. The default permit is never revoked.
+#[derive(Clone, Debug, Default)]
+pub struct ViewPermit {
+    pressure: Arc<Pressure>,
+    taken_at: u64,
+}
+
+/// A [`ViewPermit`] was revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this replica is near its memory limit, and cannot keep overwritten data for a long read; give it more memory"
+)]
+#[non_exhaustive]
+pub struct ViewRevoked;
+
+impl From<ViewRevoked> for io::Error {
+    fn from(revoked: ViewRevoked) -> Self {
+        io::Error::new(io::ErrorKind::OutOfMemory, revoked)
+    }
+}
+
+impl ViewPermit {
+    /// A permit of the same replica, for a view that is taken now.
+    pub fn renewed(&self) -> ViewPermit {
+        self.pressure.permit()
+    }
+
+    /// Checks that the view may still be kept.
+    ///
+    /// # Errors
+    /// From the moment at which the permit is revoked.
+    pub fn check(&self) -> Result<(), ViewRevoked> {
+        if self.taken_at < *self.pressure.revoked_before.borrow() { Err(ViewRevoked) } else { Ok(()) }
+    }
+
+    /// Runs work that keeps the view.
+    ///
+    /// # Errors
+    /// If the permit is revoked first, which cancels the work.
+    pub async fn guard<R>(&self, work: impl Future<Output = R>) -> Result<R, ViewRevoked> {
+        let mut revoked_before = self.pressure.revoked_before.subscribe();
+        tokio::select! {
+            biased;
+            _ = revoked_before.wait_for(|before| self.taken_at < *before) => Err(ViewRevoked),
+            result = work => Ok(result),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_wait_only_for_a_snapshot_and_only_while_memory_is_tight() {
+        let pressure = Arc::<Pressure>::default();
+        let admitted = || (0..9).take_while(|_| pressure.admit(60).now_or_never().is_some()).count();
+        pressure.report(10_000, 8_400);
+        assert_eq!(admitted(), 9);
+        let mut snapshot = pressure.begin_snapshot();
+        assert_eq!(admitted(), 2, "the slack is 100");
+        assert!(!snapshot.advance_to(600));
+        assert_eq!(admitted(), 1);
+        assert!(snapshot.advance_to(90_000));
+        assert_eq!(admitted(), 2, "earlier progress does not count");
+        pressure.admit(1).await;
+        assert_eq!(pressure.waited(), WAIT_LIMIT);
+        pressure.report(10_000, 7_000);
+        assert_eq!(admitted(), 9);
+        pressure.report(10_000, 8_400);
+        tokio::join!(biased; pressure.admit(1), async { drop(snapshot) });
+        assert_eq!((admitted(), pressure.waited()), (9, WAIT_LIMIT));
+    }
+
+    #[tokio::test]
+    async fn only_outdated_views_are_revoked_and_only_near_the_limit() {
+        let pressure = Arc::<Pressure>::default();
+        let old = pressure.permit();
+        pressure.count_applied(1_000);
+        let recent = old.renewed();
+        pressure.count_applied(10);
+        let mut work = pin!(old.guard(pending::<()>()));
+        pressure.report(10_000, 9_200);
+        assert_eq!(work.as_mut().now_or_never(), None);
+        pressure.report(10_000, 9_500);
+        pressure.report(10_000, 0);
+        assert_eq!((work.await, old.check(), recent.check()), (Err(ViewRevoked), Err(ViewRevoked), Ok(())));
+    }
+}
