@@ -1,7 +1,25 @@
-//! Finds out how much memory a process may use.
+//! Finds out how much memory a process may use, and adapts it to a small limit.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
+
+/// With less, the program and its buffers leave no safe room for data.
+pub(crate) const LEAST_BYTES: u64 = 256 << 20;
+
+/// Partly used huge pages cost about 30 MiB, which is worth their speed only from this limit on.
+const HUGE_PAGES_FROM_BYTES: u64 = 1 << 30;
+
+/// Prepares this process to run a replica within `limit`.
+pub(crate) fn adapt_to(limit: u64) {
+    if limit < LEAST_BYTES {
+        tracing::warn!(limit, "this replica has less than 256 MiB of memory, and may be killed under load");
+    }
+    if limit < HUGE_PAGES_FROM_BYTES
+        && let Err(error) = rustix::thread::disable_transparent_huge_pages(true)
+    {
+        tracing::warn!(%error, "cannot disable transparent huge pages");
+    }
+}
 
 /// The smallest of the machine's memory and the limits of the control groups of a process. `folder` is the process's
 /// folder in `/proc`.

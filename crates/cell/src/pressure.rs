@@ -1,8 +1,8 @@
-//! Keeps a replica below its memory limit while its data is overwritten.
+//! Keeps a replica below its memory limit while its data is overwritten (guarantee G-16).
 //!
 //! The capacity bounds only the current state. Every older view of it also keeps the values that were replaced since, so
-//! each one can double the memory. Near the limit, a snapshot therefore slows the application of entries, because it has
-//! to finish. All other views are revoked.
+//! each one can double the memory. Near the limit, a snapshot therefore throttles writes, because it has to finish. Other
+//! lasting views have a [`ViewPermit`], which is revoked.
 
 use std::io;
 use std::sync::Arc;
@@ -10,18 +10,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// Above this share of the limit, memory is tight: queues shrink, and entries wait for a snapshot.
 const TIGHT_PERCENT: u64 = 80;
 /// Above this share, views are revoked.
 const CRITICAL_PERCENT: u64 = 93;
-/// A snapshot stays this many times as fast as the log. The data takes at most 70 % of the limit, so memory grows by 7 %.
+/// Above this share, entries wait for the end of a snapshot. Small writes keep more memory than their size suggests.
+const EXHAUSTED_PERCENT: u64 = 97;
+/// A snapshot stays this many times as fast as the log. The data takes at most 70 % of the limit, so the values that are
+/// written meanwhile take 7 %.
 const SNAPSHOT_LEAD: u64 = 10;
-/// Writes may take one part in this many of the free memory before they wait or revoke a view.
-const SLACK_PART: u64 = 16;
-/// How long one entry waits for a snapshot that makes no progress.
-const WAIT_LIMIT: Duration = Duration::from_secs(2);
+/// Entries may run ahead of a view by the free memory divided by this.
+const SLACK_DIVISOR: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pressure {
@@ -31,7 +32,6 @@ pub(crate) struct Pressure {
     revoked_before: watch::Sender<u64>,
     is_tight: AtomicBool,
     pace: watch::Sender<Pace>,
-    waited_us: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -40,11 +40,23 @@ struct Pace {
     ahead: Option<u64>,
     /// How many may be; `None` unless memory is tight.
     slack: Option<u64>,
+    is_exhausted: bool,
+    /// Throttling lasts from the first entry that has to wait until the snapshot has caught up.
+    throttled_since: Option<Instant>,
+    /// The duration of all earlier throttling.
+    throttled_before: Duration,
 }
 
 impl Pace {
-    fn must_wait(&self) -> bool {
-        self.ahead.zip(self.slack).is_some_and(|(ahead, slack)| ahead > slack)
+    fn is_full(&self, unapplied: u64) -> bool {
+        self.ahead.zip(self.slack).is_some_and(|(ahead, slack)| ahead + unapplied > slack)
+    }
+
+    fn set_ahead(&mut self, ahead: Option<u64>) {
+        self.ahead = ahead;
+        if let Some(since) = self.throttled_since.take_if(|_| ahead.unwrap_or(0) == 0) {
+            self.throttled_before += since.elapsed();
+        }
     }
 }
 
@@ -52,9 +64,13 @@ impl Pressure {
     /// Returns whether memory is tight.
     pub(crate) fn report(&self, limit: u64, resident: u64) -> bool {
         let is_tight = resident > limit / 100 * TIGHT_PERCENT;
-        let slack = limit.saturating_sub(resident) / SLACK_PART;
+        let slack = limit.saturating_sub(resident) / SLACK_DIVISOR;
         self.is_tight.store(is_tight, Relaxed);
-        self.pace.send_modify(|pace| pace.slack = is_tight.then_some(slack));
+        self.pace.send_modify(|pace| {
+            pace.slack = is_tight.then_some(slack);
+            pace.is_exhausted = resident > limit / 100 * EXHAUSTED_PERCENT;
+            pace.set_ahead(pace.ahead.map(|ahead| if is_tight { ahead } else { 0 }));
+        });
         let before = self.applied_bytes().saturating_sub(slack);
         if resident > limit / 100 * CRITICAL_PERCENT && before > *self.revoked_before.borrow() {
             self.revoked_before.send_replace(before);
@@ -70,26 +86,38 @@ impl Pressure {
         self.applied_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Waits until an entry of this size may be applied, and counts it.
+    /// Whether another entry has to wait, behind those that are not applied yet. A leader asks before it proposes one,
+    /// because reads and KeepAlives would wait for a committed entry.
+    pub(crate) fn holds_back(&self, unapplied_bytes: impl FnOnce() -> u64) -> bool {
+        self.is_tight.load(Relaxed).then(unapplied_bytes).is_some_and(|unapplied| {
+            self.pace.send_if_modified(|pace| {
+                let is_full = pace.is_full(unapplied);
+                pace.throttled_since = pace.throttled_since.or_else(|| is_full.then(Instant::now));
+                is_full
+            })
+        })
+    }
+
+    /// Waits until an entry of this size may be applied, and counts it. Like a write to the log, this takes as long as
+    /// the disk needs. Meanwhile the replica reports an outage, and a leader hands over.
     pub(crate) async fn admit(&self, bytes: u64) {
+        if self.holds_back(|| 0) {
+            drop(self.pace.subscribe().wait_for(|pace| !pace.is_full(0)).await);
+        }
         if self.is_tight.load(Relaxed) {
-            if self.is_throttling() {
-                let (began, mut pace) = (Instant::now(), self.pace.subscribe());
-                drop(timeout(WAIT_LIMIT, pace.wait_for(|pace| !pace.must_wait())).await);
-                self.waited_us.fetch_add(began.elapsed().as_micros() as u64, Relaxed);
-            }
             self.pace.send_modify(|pace| pace.ahead = pace.ahead.map(|ahead| ahead + bytes));
         }
         self.count_applied(bytes);
     }
 
-    pub(crate) fn is_throttling(&self) -> bool {
-        self.pace.borrow().must_wait()
+    /// `None` unless a snapshot is throttling writes now.
+    pub(crate) fn throttled_for(&self) -> Option<Duration> {
+        self.pace.borrow().throttled_since.map(|since| since.elapsed())
     }
 
-    /// How long entries have waited for snapshots since the start.
-    pub(crate) fn waited(&self) -> Duration {
-        Duration::from_micros(self.waited_us.load(Relaxed))
+    pub(crate) fn throttled_in_total(&self) -> Duration {
+        let pace = self.pace.borrow();
+        pace.throttled_before + pace.throttled_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// A replica writes one snapshot at a time.
@@ -114,14 +142,18 @@ impl SnapshotPace {
     pub(crate) fn advance_to(&mut self, written: u64) -> bool {
         let gained = (written - std::mem::replace(&mut self.written, written)) / SNAPSHOT_LEAD;
         let pace = &self.pressure.pace;
-        pace.send_modify(|pace| pace.ahead = pace.ahead.map(|ahead| ahead.saturating_sub(gained)));
+        pace.send_modify(|pace| {
+            if !pace.is_exhausted {
+                pace.set_ahead(pace.ahead.map(|ahead| ahead.saturating_sub(gained)));
+            }
+        });
         pace.borrow().ahead == Some(0)
     }
 }
 
 impl Drop for SnapshotPace {
     fn drop(&mut self) {
-        self.pressure.pace.send_modify(|pace| pace.ahead = None);
+        self.pressure.pace.send_modify(|pace| pace.set_ahead(None));
     }
 }
 
@@ -184,6 +216,8 @@ mod tests {
 
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+
     #[tokio::test(start_paused = true)]
     async fn entries_wait_only_for_a_snapshot_and_only_while_memory_is_tight() {
         let pressure = Arc::<Pressure>::default();
@@ -196,13 +230,18 @@ mod tests {
         assert_eq!(admitted(), 1);
         assert!(snapshot.advance_to(90_000));
         assert_eq!(admitted(), 2, "earlier progress does not count");
-        pressure.admit(1).await;
-        assert_eq!(pressure.waited(), WAIT_LIMIT);
+        pressure.report(10_000, 9_800);
+        snapshot.advance_to(900_000);
+        assert_eq!(admitted(), 0);
+        tokio::time::advance(SECOND).await;
+        assert_eq!(pressure.throttled_for(), Some(SECOND));
         pressure.report(10_000, 7_000);
         assert_eq!(admitted(), 9);
         pressure.report(10_000, 8_400);
+        assert_eq!([100, 101].map(|unapplied| pressure.holds_back(|| unapplied)), [false, true]);
+        assert_eq!(admitted(), 2);
         tokio::join!(biased; pressure.admit(1), async { drop(snapshot) });
-        assert_eq!((admitted(), pressure.waited()), (9, WAIT_LIMIT));
+        assert_eq!((admitted(), pressure.throttled_for(), pressure.throttled_in_total()), (9, None, SECOND));
     }
 
     #[tokio::test]

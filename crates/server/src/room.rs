@@ -23,7 +23,7 @@ const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_mi
 /// The next check comes before growth at this rate could use up the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 
-/// Clients get no memory beyond this share of the limit.
+/// The budget for clients is smallest at this share of the limit.
 const CLIENTS_PERCENT: u64 = 95;
 
 /// A warning that returns within this time is not logged again.

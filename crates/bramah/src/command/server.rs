@@ -39,6 +39,9 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let stop_timeout = settings.stop_timeout;
     let mut options = settings.options.clone();
+    if let Some(limit) = options.memory_limit {
+        crate::memory_limit::adapt_to(limit);
+    }
     let backups = settings.backups.clone();
     options.backups =
         backups.map(|settings| schedule(settings, |name| std::env::var_os(name))).transpose()?;

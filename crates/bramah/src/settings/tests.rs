@@ -50,7 +50,7 @@ fn each_mistake_is_named_with_the_way_out() {
     let mistakes: &[(&[(&str, &str)], &str)] = &[
         (&[("replica", "4")], "but not this replica, 4: add it"),
         (&[("leader_priority", "256")], "is not an integer from 0 to 255"),
-        (&[("memory_limit", "4096")], "it must be at least 128MiB"),
+        (&[("memory_limit", "4096")], "it must be at least 256MiB"),
         (&[("replica", "0")], "is not a positive integer"),
         (&[("members", "1=a:2/a:1,1=b:2/b:1")], "lists replica 1 twice: give each replica its own ID"),
         (&[("members", "1=a:2/a:1,2=b:2/a:1")], "a:1 twice"),

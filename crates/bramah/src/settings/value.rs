@@ -18,8 +18,8 @@ pub(super) fn priority(text: &str) -> Result<u8, String> {
 /// A limit that is too small for a replica would stop the growth of the whole cell.
 pub(super) fn memory_limit(text: &str) -> Result<u64, String> {
     Some(bytes(text)?)
-        .filter(|limit| *limit >= 128 << 20)
-        .ok_or_else(|| format!("{text:?} is too small for a replica; it must be at least 128MiB"))
+        .filter(|limit| *limit >= crate::memory_limit::LEAST_BYTES)
+        .ok_or_else(|| format!("{text:?} is too small for a replica; it must be at least 256MiB"))
 }
 
 /// Checks that `text` is a value of `kind`.

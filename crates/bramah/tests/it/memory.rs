@@ -72,3 +72,27 @@ async fn no_mix_of_clients_takes_much_memory() {
     let grown = replica.peak_bytes() - before;
     assert!(grown < 1 << 30, "{} MiB", grown >> 20);
 }
+
+/// Each stalled list, and each snapshot, would keep another copy of the data.
+#[tokio::test]
+async fn overwrites_beside_stalled_lists_stay_within_the_memory_limit() {
+    let cell = ProcessCell::spawn(tempfile::tempdir().unwrap(), 1, 1, &["--memory-limit", "512MiB"]);
+    cell.wait_for_leader();
+    let connect = async || Client::connect_in_plain_text(&cell.layout.addresses()).await.unwrap();
+    let (writer, mut stalled) = (connect().await, Vec::new());
+    let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    for _ in 0..6 {
+        for key in 0..90 {
+            let (key, value) = (format!("k{key}").into(), vec![7; 1_000_000].into());
+            let put = pb::PutRequest { key, value, ..Default::default() };
+            let trying = async { while writer.call(methods::PUT, &put).await.is_err() {} };
+            timeout(PATIENCE, trying).await.expect("the data does not grow");
+        }
+        let reader = connect().await;
+        stalled.push((reader.download(methods::RANGE, &all).await.unwrap(), reader));
+    }
+    let peak = cell.replicas[0].peak_bytes() >> 20;
+    assert!(peak < 512, "{peak} MiB");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cell.replicas[0].pid())).unwrap();
+    assert!(!status.contains("THP_enabled:\t1"));
+}

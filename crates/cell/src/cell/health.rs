@@ -10,14 +10,16 @@ use super::Cell;
 use crate::memory::Memory;
 use crate::pressure::ViewPermit;
 use crate::raft::RESTART_TO_INSTALL;
-use crate::upkeep::Outage;
+use crate::upkeep::{Outage, OutageCause};
 
 impl Cell {
     /// Reports how many bytes of memory this process may use, and how many it uses. Call it at least once a second, and more
     /// often near the limit. The cell then refuses writes that would not fit into the memory of a voter, and this replica
     /// limits what its queues and old views of its state take.
     pub fn report_memory(&self, limit: u64, resident: u64) -> Memory {
-        let (replica, is_stalled) = (&self.inner.replica, self.stall().is_some());
+        let replica = &self.inner.replica;
+        let is_stalled =
+            self.inner.outage.borrow().is_some_and(|it| it.is_stall() && it.cause != OutageCause::Memory);
         let is_tight = replica.machine.pressure.report(limit, resident);
         replica.log.save_memory(is_tight);
         replica.intake.save_memory(is_tight.then_some(limit));
@@ -33,9 +35,9 @@ impl Cell {
         self.inner.replica.machine.pressure.permit()
     }
 
-    /// How long entries have waited for snapshots since the start, because this replica was near its memory limit.
-    pub fn memory_wait(&self) -> Duration {
-        self.inner.replica.machine.pressure.waited()
+    /// How long snapshots have throttled writes since the start, because this replica was near its memory limit.
+    pub fn throttled_time(&self) -> Duration {
+        self.inner.replica.machine.pressure.throttled_in_total()
     }
 
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.

@@ -311,7 +311,12 @@ fn services(
         caches,
         pulse: Arc::default(),
         outage: watch::Sender::default(),
-        disk_health: Arc::new(DiskHealth::new(log.clone(), snapshots, config.tuning.slow_disk)),
+        disk_health: Arc::new(DiskHealth::new(
+            log.clone(),
+            snapshots,
+            Arc::clone(&replica.machine.pressure),
+            config.tuning.slow_disk,
+        )),
         peer_address,
         started: Instant::now(),
         handed_over: AtomicBool::new(false),
@@ -336,6 +341,8 @@ fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
         election_timeout_min: ms(vote_limit),
         election_timeout_max: ms(vote_limit) + 1,
         max_payload_entries: 64,
+        // Each commit takes a place, and a full channel delays appends and votes. A throttled follower needs many.
+        state_machine_channel_size: Some(1 << 17),
         // `upkeep::log_compaction` decides when to write a snapshot and to purge the log. It counts bytes,
         // and openraft could only count entries.
         snapshot_policy: SnapshotPolicy::Never,

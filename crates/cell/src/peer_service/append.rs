@@ -12,6 +12,7 @@ use crate::storage::log::{Log, Space};
 /// How often a stream checks whether a full disk delays its answers.
 const SHORTAGE_TICK: Duration = Duration::from_millis(500);
 
+/// How long a message waits for room in the queue of the log.
 const CONGESTION_LIMIT: Duration = Duration::from_secs(1);
 
 /// Refuses entries for which there is no space, before openraft sees them. It would have to keep what it has

@@ -51,7 +51,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let waited_before = self.machine.pressure.waited();
+        let throttled_before = self.machine.pressure.throttled_in_total();
         let file = loop {
             let view = self.take_view().await;
             match self.write(view).await {
@@ -65,11 +65,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             }
         };
         self.machine.set_snapshot_bytes(file.length());
-        let waited = self.machine.pressure.waited() - waited_before;
-        if !waited.is_zero() {
+        let took = self.machine.pressure.throttled_in_total() - throttled_before;
+        if !took.is_zero() {
             tracing::warn!(
-                ?waited,
-                "writes waited for a snapshot, because this replica is near its memory limit"
+                ?took,
+                "a snapshot throttled writes, because this replica is near its memory limit"
             );
         }
         Ok(SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file })
@@ -82,7 +82,8 @@ impl SnapshotBuilder {
         Self { view: Some(machine.view()), machine, disk, snapshots }
     }
 
-    /// Each attempt has a new view, because an old one would keep overwritten values for as long as the disk is full.
+    /// Each attempt has a new view, because an old one would keep overwritten values for as long as the disk is full. A
+    /// shrunk state is skipped, because it differs from what the log made.
     async fn take_view(&mut self) -> AppliedState {
         loop {
             if let Some(view) =
@@ -99,7 +100,8 @@ impl SnapshotBuilder {
         let meta =
             SnapshotMetaOf::<TypeConfig> { last_log_id: view.last, last_membership: view.membership.clone() };
         run_paced(&self.machine, &self.disk, move |may_pause| {
-            let may_pause = move |written| Ok(pace.advance_to(written) & may_pause(written)?);
+            let may_pause =
+                move |written| may_pause(written).map(|is_ahead| pace.advance_to(written) && is_ahead);
             // The view and the pace are dropped before the last sync.
             snapshots.write(meta, move |body| snapshot_codec::write(&view, &mut Paced::new(body, may_pause)))
         })

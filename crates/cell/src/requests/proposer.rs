@@ -236,7 +236,7 @@ impl Proposer {
                 }
                 return;
             }
-            let may_propose = !self.awaits_version() && !self.log.is_congested();
+            let may_propose = !self.awaits_version() && !self.awaits_memory();
             let Some(leader) = self.gate.leader().filter(|_| may_propose) else { return };
             self.propose_batch(leader);
         }
@@ -246,6 +246,11 @@ impl Proposer {
     /// they came before the leader has tried to raise the version.
     fn awaits_version(&self) -> bool {
         !self.version_attempted.load(Ordering::Relaxed) && self.machine.read(|state| state.history().id == 0)
+    }
+
+    fn awaits_memory(&self) -> bool {
+        self.log.is_congested()
+            || self.machine.pressure.holds_back(|| self.log.bytes_since(self.machine.next_index()))
     }
 
     fn batch_is_due(&mut self) -> bool {
@@ -370,9 +375,13 @@ impl Proposer {
         if self.waiting.submissions.iter().all(|submission| submission.deadline > now) {
             return;
         }
+        let is_throttled = self.log.is_congested() || self.machine.pressure.throttled_for().is_some();
+        let (is_overloaded, waiting) = (is_throttled && self.leadership.borrow().here, self.waiting.requests);
         for submission in self.waiting.take() {
             if submission.deadline > now {
                 self.waiting.push_back(submission);
+            } else if is_overloaded {
+                submission.fail(ProposeError::Overloaded { waiting, retry_after_ms: 50 });
             } else {
                 let (waited, members) = (now - submission.submitted, self.addresses.describe());
                 submission.fail(ProposeError::NoLeader { waited, members });

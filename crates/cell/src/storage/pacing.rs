@@ -20,7 +20,7 @@ pub(crate) struct Paced<W, F> {
 }
 
 impl<W: Write, F: FnMut(u64) -> io::Result<bool>> Paced<W, F> {
-    /// `may_pause` gets the number of bytes so far. Its error ends the work.
+    /// `may_pause` gets the number of bytes so far, after every step. Its error ends the work.
     pub(crate) fn new(output: W, may_pause: F) -> Self {
         Self { output, may_pause, written: 0, step_began: Instant::now() }
     }

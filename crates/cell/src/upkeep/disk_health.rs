@@ -20,6 +20,7 @@ use tonic::Status;
 
 use crate::consensus::{Member, ReplicaId};
 use crate::peers::Lane;
+use crate::pressure::Pressure;
 use crate::raft::is_majority;
 use crate::replica::Replica;
 use crate::storage::log::{Log, Space};
@@ -53,6 +54,7 @@ const LEAST_FREE_BYTES: u64 = 64 << 10;
 pub(crate) struct DiskHealth {
     log: Log,
     snapshots: SnapshotStore,
+    pressure: Arc<Pressure>,
     /// How long the log may wait for the disk; zero if no disk counts as slow.
     slow_disk: Duration,
     /// When the disk was last slow, and how long a sync took then.
@@ -67,8 +69,13 @@ struct DiskProblem {
 }
 
 impl DiskHealth {
-    pub(crate) fn new(log: Log, snapshots: SnapshotStore, slow_disk: Duration) -> Self {
-        Self { log, snapshots, slow_disk, slow_at: Mutex::default() }
+    pub(crate) fn new(
+        log: Log,
+        snapshots: SnapshotStore,
+        pressure: Arc<Pressure>,
+        slow_disk: Duration,
+    ) -> Self {
+        Self { log, snapshots, pressure, slow_disk, slow_at: Mutex::default() }
     }
 
     /// For the status: what is wrong with the disk, or with the files on it. `free` is its free space, if
@@ -93,7 +100,14 @@ impl DiskHealth {
         if let Some(free) = free.filter(|free| *free < LEAST_FREE_BYTES) {
             return Some(format!("the disk is full: it has {free} bytes free; free some space"));
         }
-        self.snapshots.damage().or_else(|| self.delay().map(slow))
+        self.snapshots.damage().or_else(|| self.delay().map(slow)).or_else(|| self.throttling())
+    }
+
+    fn throttling(&self) -> Option<String> {
+        let lasted = self.pressure.throttled_for().filter(|lasted| *lasted >= HANG)?;
+        Some(format!(
+            "a snapshot has been throttling writes for {lasted:.0?}, because this replica is near its memory limit"
+        ))
     }
 
     /// How long the log has waited for the disk, if that is too long.
@@ -108,7 +122,9 @@ impl DiskHealth {
             let text = format!("the disk is full: it has {free} bytes free and needs {needed}");
             return Some(DiskProblem { text, sync: None });
         }
-        let waited = self.delay()?;
+        let Some(waited) = self.delay() else {
+            return self.throttling().map(|text| DiskProblem { text, sync: None });
+        };
         // A disk may hang outside of a sync. An ordinary wait lasts fewer syncs than this.
         let sync = self.log.longest_sync().max(waited / 4);
         *self.slow_at.lock() = Some((Instant::now(), sync));
@@ -123,7 +139,7 @@ impl DiskHealth {
     /// Whether this disk would make its replica hand leadership back to a member whose syncs take `theirs`.
     pub(crate) fn is_worse_than(&self, theirs: Option<Duration>) -> bool {
         let is_slower = |(_, ours)| theirs.is_none_or(|theirs| is_much_faster(theirs, ours));
-        !self.takes_entries() || self.recently_slow().is_some_and(is_slower)
+        !self.takes_entries() || self.throttling().is_some() || self.recently_slow().is_some_and(is_slower)
     }
 
     fn recently_slow(&self) -> Option<(Instant, Duration)> {

@@ -26,9 +26,6 @@ const MAX_LINK_ALLOWANCE: Duration = Duration::from_secs(2);
 /// commits while it waits for a vote to be stored.
 const HUNG_DISK: Duration = Duration::from_secs(3);
 
-/// At the pace of a snapshot, this much of the log takes seconds to apply.
-const FAR_BEHIND_BYTES: u64 = 64 << 20;
-
 /// This replica has been unable to keep its state current for longer than an election takes. Its clients
 /// should use another replica. It displays as a human-readable sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,10 +136,11 @@ fn observe(replica: &Replica) -> Observation {
     // A long entry delays all replicas alike, so moving would not help.
     let is_held_up =
         (committed > applied || disk_wait >= HUNG_DISK) && !replica.machine.long_entries().is_applying();
-    let is_throttled = replica.machine.pressure.is_throttling();
+    // A leader holds writes back before it commits them, so it does not fall behind.
+    let falls_behind = replica.machine.pressure.throttled_for().is_some() && !replica.leads();
     let obstacle = is_held_up.then(|| match () {
-        () if is_throttled && replica.log.bytes_since(applied + 1) > FAR_BEHIND_BYTES => OutageCause::Memory,
-        () if is_throttled || disk_wait >= TICK || replica.log.space() != Space::Enough => OutageCause::Disk,
+        () if disk_wait >= TICK || replica.log.space() != Space::Enough => OutageCause::Disk,
+        () if falls_behind => OutageCause::Memory,
         () => OutageCause::MissingEntries,
     });
     let leadership = replica.leadership.borrow();
@@ -167,11 +165,12 @@ pub(crate) async fn watch_outage(replica: Arc<Replica>, published: watch::Sender
     let mut leadership = replica.leadership.clone();
     loop {
         let before = *published.borrow();
+        let ends_by_progress = before.is_some_and(|outage| outage.cause != OutageCause::Memory);
         // The end of an outage is published at once, because the fronts refuse calls until then.
         let passed = tokio::select! {
             biased;
             Ok(()) = leadership.changed(), if before.is_some() => Duration::ZERO,
-            Ok(()) = async { replica.machine.applied_index().changed().await }, if before.is_some() => Duration::ZERO,
+            Ok(()) = async { replica.machine.applied_index().changed().await }, if ends_by_progress => Duration::ZERO,
             () = sleep(TICK) => TICK,
         };
         detector.note(observe(&replica), passed);

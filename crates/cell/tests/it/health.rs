@@ -15,23 +15,23 @@ use crate::trio::{LIMIT, Trio, add, hits, increment, path, patient, small};
 /// Long enough for several looks at the disk, and for the other replicas' answers.
 const SEVERAL_LOOKS: Duration = Duration::from_secs(2);
 
-struct Gated {
-    trio: Trio,
+pub(crate) struct Gated {
+    pub(crate) trio: Trio,
     disks: [GatedDisk; 3],
 }
 
 impl Gated {
-    async fn start(tuning: Tuning) -> Gated {
+    pub(crate) async fn start(tuning: Tuning) -> Gated {
         let disks: [GatedDisk; 3] = Default::default();
         let shared = disks.clone().map(|disk| Arc::new(disk) as Arc<dyn Disk>);
         Gated { trio: Trio::start_on(tuning, shared).await, disks }
     }
 
-    fn gate(&self, id: ReplicaId) -> &Gate {
+    pub(crate) fn gate(&self, id: ReplicaId) -> &Gate {
         &self.disks[id as usize - 1].gate
     }
 
-    fn shut(&self, id: ReplicaId, shut: bool) {
+    pub(crate) fn shut(&self, id: ReplicaId, shut: bool) {
         self.gate(id).change(|state| state.shut = shut);
     }
 

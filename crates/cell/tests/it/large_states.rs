@@ -6,17 +6,24 @@ use bramah_cell::{Cell, Change, LogOptions, Tuning};
 use bramah_machine::{Command, Identity, MAX_CONTENTS_BYTES, Outcome, Refusal, Request, SetContents, State};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::health::Gated;
 use crate::membership::change;
 use crate::trio::{LIMIT, Trio, path, patient, small};
 
-async fn write(cell: &Cell, file: usize, bytes: usize) -> Outcome {
+pub(crate) async fn write(cell: &Cell, file: usize, bytes: usize) -> Outcome {
     let (path, contents) = (path(&format!("/file-{file}")), vec![1; bytes].into());
     let command = Command::SetContents(SetContents { path, contents, if_generation: None, parents: false });
     let request = Request { identity: Identity::Key(format!("{file} {bytes}").into_bytes()), command };
     cell.propose(&request, Instant::now() + LIMIT).await.expect("a majority runs")
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+async fn write_all(cell: &Cell, files: usize, round: usize) {
+    for file in 0..files {
+        write(cell, file, MAX_CONTENTS_BYTES - round).await.expect("there is no limit");
+    }
+}
+
+pub(crate) async fn until(what: &str, is_so: impl Fn() -> bool) {
     let waiting = async {
         while !is_so() {
             sleep(Duration::from_millis(20)).await;
@@ -111,19 +118,36 @@ async fn a_large_snapshot_waits_for_a_member_that_is_down_but_not_for_ever() {
     trio.kill(1).await;
     // The interval of this replica is the size of its last snapshot.
     let cell = trio.cell(3).clone();
-    let write_all = async |files, round: usize| {
-        for file in 0..files {
-            write(&cell, file, MAX_CONTENTS_BYTES - round).await.expect("there is no limit");
-        }
-    };
-    write_all(270, 0).await;
+    write_all(&cell, 270, 0).await;
     until("a large snapshot is written", || cell.status().snapshot_bytes >= 64 << 20).await;
-    write_all(290, 1).await;
+    write_all(&cell, 290, 1).await;
     sleep(Duration::from_secs(2)).await;
     let snapshots = std::fs::read_dir(trio.data(3).join("snapshots")).expect("a folder").count();
     assert_eq!((cell.counts().snapshots, snapshots), (1, 1), "none is written or begun");
-    write_all(130, 2).await;
+    write_all(&cell, 130, 2).await;
     until("the overdue snapshot is written", || cell.counts().snapshots == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_snapshot_waits_for_that_of_another_member() {
+    let (slow_disk, digest_interval) = (Duration::ZERO, Duration::ZERO);
+    let tuning = Tuning { snapshot_log_bytes: 66 << 20, slow_disk, digest_interval, ..Tuning::default() };
+    let gated = Gated::start(patient(tuning)).await;
+    // Replica 3 has the shortest interval, and replica 1 the next one.
+    let cell = gated.trio.cell(3);
+    write_all(cell, 265, 0).await;
+    until("all have a snapshot", || (1..=3).all(|id| gated.trio.cell(id).counts().snapshots == 1)).await;
+    gated.gate(3).change(|state| state.new_snapshots_shut = true);
+    write_all(cell, 275, 1).await;
+    until("the first member begins", || gated.gate(3).snapshots_begun() == 2).await;
+    // Probes tell the others within this time.
+    sleep(Duration::from_secs(3)).await;
+    write_all(cell, 40, 2).await;
+    sleep(Duration::from_secs(1)).await;
+    let begun = gated.gate(1).snapshots_begun();
+    gated.gate(3).change(|state| state.new_snapshots_shut = false);
+    assert_eq!(begun, 1);
+    until("the next member follows", || gated.gate(1).snapshots_begun() == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

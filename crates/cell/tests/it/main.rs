@@ -28,5 +28,6 @@ mod slow_disks;
 mod snapshots;
 mod stopping;
 mod storage;
+mod tight_memory;
 mod trio;
 mod versions;

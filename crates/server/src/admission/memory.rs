@@ -27,6 +27,9 @@ const STEP_BYTES: usize = 32 << 10;
 /// A connection that has held memory of the budget for this long is also closed in favour of one that asks for more.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// What one large request takes with the default settings.
+const REQUEST_BYTES: usize = 6 << 20;
+
 /// The streams of a connection produce no more while its unsent responses take one part in this many of the budget.
 const UNSENT_PART: usize = 8;
 
@@ -99,6 +102,8 @@ enum Need {
     /// The memory only saves work, so no connection is closed for it.
     Optional,
     Usual,
+    /// A request arrives. Refusing it is better than closing a connection whose write may already be under way.
+    Request,
     /// The memory is in use already, so it may exceed the share of the connection.
     Taken,
 }
@@ -113,7 +118,7 @@ pub(crate) struct Charge {
 /// The connection may not hold more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this connection uses too much memory on the replica; read the responses, or send fewer requests at once"
+    "this connection uses too much memory on the replica, or the replica has none left; read the responses, or send fewer requests at once"
 )]
 pub(crate) struct NoMemory;
 
@@ -167,12 +172,13 @@ impl Budget {
             let limit = match need {
                 // Memory that only saves work must not make others close a connection.
                 Need::Optional => (self.limit - table.withheld) / 2,
-                Need::Usual => self.limit - table.withheld,
+                Need::Usual | Need::Request => self.limit - table.withheld,
                 Need::Taken => self.limit,
             };
             while table.granted - table.leaving + bytes - before > limit {
                 // Closed connections return their memory only when their tasks get a turn.
-                if !(may_evict && table.leaving <= self.limit / 2 && table.evict_for(account.id, bytes)) {
+                if !(may_evict && table.leaving <= self.limit / 2 && table.evict_for(account.id, bytes, need))
+                {
                     return Err(NoMemory);
                 }
             }
@@ -201,13 +207,15 @@ impl Holder {
 
 impl Table {
     /// Closes a connection in favour of one that wants to have `wanted` bytes. Returns whether there was one.
-    fn evict_for(&mut self, id: u64, wanted: usize) -> bool {
+    fn evict_for(&mut self, id: u64, wanted: usize, need: Need) -> bool {
         let now = Instant::now();
         let since = self.holders.get(&id).map_or(now, |holder| holder.since);
         let may_lose = |holder: &Holder| {
             let is_stale = holder.since + GRACE < since && holder.lasting <= holder.bytes / 2;
             let is_larger = holder.since + GRACE < now && holder.weight() > wanted;
-            holder.evict.is_some() && (holder.weight() > 2 * wanted || is_stale || is_larger)
+            let is_like_request = need == Need::Request && holder.weight() <= REQUEST_BYTES;
+            let is_much_larger = holder.weight() > 2 * wanted && !is_like_request;
+            holder.evict.is_some() && (is_much_larger || is_stale || is_larger)
         };
         let Some(victim) = self.holders.values_mut().filter(|it| may_lose(it)).max_by_key(|it| it.weight())
         else {
@@ -291,6 +299,11 @@ impl Charge {
 
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), NoMemory> {
         self.resize(self.bytes.saturating_add(bytes))
+    }
+
+    /// The same for the next bytes of a request.
+    pub(crate) fn grow_request(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.set(self.bytes.saturating_add(bytes), Need::Request)
     }
 
     pub(crate) fn shrink(&mut self, bytes: usize) {
@@ -384,6 +397,15 @@ mod tests {
             (0..64).rfind(|size| budget.share().take(size * MIB).is_ok())
         };
         assert_eq!([0, 40, 1_000].map(largest), [16, 20, 32].map(Some));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_does_not_close_the_connection_of_a_recent_one() {
+        let budget = Budget::new(16 * MIB);
+        let _writes = [(); 4].map(|()| budget.share().take(4 * MIB).unwrap());
+        assert_eq!(budget.share().empty_charge().grow_request(MIB), Err(NoMemory));
+        tokio::time::advance(2 * GRACE).await;
+        assert_eq!(budget.share().empty_charge().grow_request(MIB), Ok(()));
     }
 
     fn is_evicted(share: &Share) -> bool {

@@ -186,3 +186,49 @@ async fn a_list_without_memory_for_its_keys_reads_them_from_the_history() {
         assert_eq!(list.await.err(), Some(Error::TooManyRequests.into()));
     }
 }
+
+#[tokio::test]
+async fn a_replica_at_its_memory_limit_frees_what_stalled_readers_keep() {
+    let (_folder, etcd) = with_many_keys().await;
+    let (cell, reader) = (&etcd.front.cell, caller(1));
+    let put = async |bytes| {
+        let put = Put {
+            key: "kz".into(),
+            value: Some(vec![1; bytes].into()),
+            lease: Some(0),
+            returns_previous: false,
+        };
+        etcd.write(&reader, Operation::Step(Step::Put(put))).await.unwrap().revision
+    };
+    for _ in 0..3 {
+        put(1 << 20).await;
+    }
+    let old = cell.read(|state| Arc::downgrade(state.keyspace().store().versions().last().unwrap()));
+    let answers = [etcd.range(&reader, all()).await, etcd.range_stream(&reader, all()).await];
+    let _snapshot = etcd.snapshot(&reader).await.unwrap();
+    let mut backup = crate::backups::Pieces::of(cell.backup(), ());
+    let listed = cell.read(|state| (etcd.front.pinned.keep(state, None), state.revision()).1);
+    put(1).await;
+    etcd.write(&reader, Operation::Compact(put(1).await)).await.unwrap();
+    assert!(old.strong_count() > 0 && etcd.front.pinned.at(listed).is_some());
+
+    cell.report_memory(1 << 30, 1 << 30);
+    let freed = async {
+        while old.strong_count() > 0 || etcd.front.pinned.at(listed).is_some() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(Duration::from_secs(25), freed).await.expect("nobody has to read for that");
+    for answer in answers {
+        let Ok(Answer::Pieces(pieces)) = answer else { panic!("the response does not begin") };
+        assert!(pieces.try_collect::<Vec<_>>().await.unwrap_err().to_string().contains("memory limit"));
+    }
+    let error = loop {
+        if let Err(error) = backup.next().await.expect("it does not seem complete") {
+            break error;
+        }
+    };
+    assert!(error.to_string().contains("memory limit"));
+    let Ok(Answer::Pieces(later)) = etcd.range(&reader, all()).await else { panic!("it does not begin") };
+    later.try_collect::<Vec<_>>().await.expect("it keeps nothing that was overwritten");
+}

@@ -34,7 +34,7 @@ struct Pins {
     states: BTreeMap<u64, PinnedState>,
     /// Whether a task is running that drops expired states.
     is_cleaned_up: bool,
-    /// It is renewed for each state.
+    /// Issues the permit of each state.
     permit: ViewPermit,
 }
 

@@ -55,7 +55,7 @@ async fn collect(body: &mut Body, max_bytes: usize, charge: &mut Charge) -> Resu
             drain(body).await;
             return Err(too_large(max_bytes));
         }
-        charge.grow(REQUEST_COPIES * data.len()).map_err(v1::Failure::from)?;
+        charge.grow_request(REQUEST_COPIES * data.len()).map_err(v1::Failure::from)?;
         bytes.extend_from_slice(data);
     }
     Ok(bytes.into())

@@ -47,10 +47,10 @@ fn write_limits(text: &mut MetricsText, sources: &Sources<'_>) {
         evictions,
     );
     text.single(
-        "memory_wait_seconds_total",
+        "throttled_seconds_total",
         Kind::Counter,
-        "Time for which writes waited for a snapshot near the memory limit",
-        sources.cell.memory_wait().as_secs_f64(),
+        "Time for which snapshots throttled writes near the memory limit",
+        sources.cell.throttled_time().as_secs_f64(),
     );
     let name = "certificate_expiry_timestamp_seconds";
     text.begin(

@@ -79,7 +79,7 @@ impl HttpBody for MeteredRequest {
         {
             this.unread.note_read(data.len());
             let charged = match &mut this.metering {
-                Metering::Whole(charge) => charge.lock().grow(REQUEST_COPIES * data.len()),
+                Metering::Whole(charge) => charge.lock().grow_request(REQUEST_COPIES * data.len()),
                 Metering::Messages(charge, prefixes) => {
                     charge.resize(charge.bytes().max(prefixes.longest_in(data).min(MAX_MESSAGE_BYTES)))
                 }

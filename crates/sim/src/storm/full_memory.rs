@@ -1,11 +1,14 @@
 //! A follower has little memory. The cell must refuse puts that would not fit, under the next leader too, and accept
 //! them again after one deletion (guarantee N-10).
 
+use std::sync::atomic::Ordering;
+
 use bramah_etcd::keyspace::{Error, KeyRange};
 use bramah_etcd::{Code, Status};
 
 use super::application::Application;
 use super::keyspace::Connection;
+use super::replica::MEMORY_TICK_MS;
 use super::{StartMode, Storm};
 use crate::check::keyspace::{Request, Step};
 
@@ -18,6 +21,9 @@ const SETTLE_MS: u64 = 4_000;
 impl Storm {
     /// Runs this trial in a healthy cell. It comes last, because the leader compacts revisions that the journal lacks.
     pub(super) fn fill_memory(&mut self) {
+        self.replicas.iter().for_each(|replica| replica.has_free_memory.store(true, Ordering::Relaxed));
+        // The leader must hear of that first, or it would freeze the capacity.
+        self.run_for(8 * MEMORY_TICK_MS);
         let voters = self.leader_first();
         let [leader, small, _, ..] = voters[..] else { return };
         let Some(cell) = self.replicas[small].cell().filter(|_| self.has_newest_version()) else { return };

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use bramah_cell::{Cell, LogOptions, Member, ReplicaId, Tuning, WallClock, World};
@@ -23,6 +23,9 @@ pub(super) const ONLY_CELL: &str = "storm";
 /// The ports of every replica.
 pub(super) const CLIENTS_PORT: u16 = 7_501;
 const PEERS_PORT: u16 = 7_502;
+
+/// How often a process at its memory limit checks whether that has ended.
+pub(super) const MEMORY_TICK_MS: u64 = 250;
 
 /// What is known about the process of a replica from outside.
 #[derive(Default)]
@@ -79,6 +82,8 @@ pub struct Replica {
     pub(super) newest_version: u32,
     /// Its leader priority, which a process that is starting reads when it is up.
     pub(super) priority: Arc<AtomicU8>,
+    /// Until this is set, a third of the processes are at their memory limit.
+    pub(super) has_free_memory: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for Replica {
@@ -104,6 +109,7 @@ impl Replica {
             retired: false,
             newest_version: NEWEST_VERSION,
             priority: Arc::new(DEFAULT_PRIORITY.into()),
+            has_free_memory: Arc::default(),
         }
     }
 
@@ -148,7 +154,7 @@ impl Replica {
         let backups = settings.backups.clone();
         let config = self.config(settings, mode);
         let (slot, number) = (Arc::clone(&self.slot), self.number);
-        let priority = Arc::clone(&self.priority);
+        let (priority, has_free_memory) = (Arc::clone(&self.priority), Arc::clone(&self.has_free_memory));
         async move {
             // Ample, but different in each process, so that the capacity changes with the faults.
             let memory_limit = (1 << 40) + (clock.now_ms() % 1_000) * 1_000;
@@ -158,7 +164,11 @@ impl Replica {
                     replica.cell().set_leader_priority(priority.load(Ordering::Relaxed));
                     replica.cell().report_memory(memory_limit, 0);
                     if memory_limit.is_multiple_of(3) {
-                        tokio::spawn(run_out_of_memory(replica.cell().clone(), memory_limit));
+                        tokio::spawn(run_out_of_memory(
+                            replica.cell().clone(),
+                            memory_limit,
+                            has_free_memory,
+                        ));
                     }
                     serve(replica, &slot, number, watch).await;
                 }
@@ -207,12 +217,14 @@ async fn serve(replica: InPlace, slot: &Mutex<Slot>, number: ReplicaId, watch: W
     }
 }
 
-/// Takes a process to its memory limit for a while, so that entries wait for snapshots and views are revoked.
-async fn run_out_of_memory(cell: Cell, limit: u64) {
-    const TICK: Duration = Duration::from_millis(100);
-    for _ in 0..50 {
-        tokio::time::sleep(TICK).await;
-        cell.report_memory(limit, limit - 1_000);
+/// Keeps a process at its memory limit, so that snapshots throttle it. Only the first seconds revoke views, because
+/// backups have to succeed later.
+async fn run_out_of_memory(cell: Cell, limit: u64, has_free_memory: Arc<AtomicBool>) {
+    for tick in (0..).take_while(|_| !has_free_memory.load(Ordering::Relaxed)) {
+        if tick < 20 {
+            cell.report_memory(limit, limit);
+        }
+        tokio::time::sleep(Duration::from_millis(MEMORY_TICK_MS)).await;
     }
     cell.report_memory(limit, 0);
 }

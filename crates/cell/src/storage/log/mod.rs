@@ -318,7 +318,9 @@ impl Log {
 
     /// Shrinks the cache and the queue, or restores their sizes.
     pub(crate) fn save_memory(&self, saves: bool) {
-        self.handle.shared.tail.lock().saves_memory = saves;
+        let mut tail = self.handle.shared.tail.lock();
+        tail.saves_memory = saves;
+        tail.shrink(self.handle.options.cache_bytes);
     }
 
     /// Whether new entries should wait, to save memory. `append` itself does not wait for this, because that would delay

@@ -35,6 +35,10 @@ pub(crate) struct GateState {
     pub(crate) full: bool,
     /// Snapshots that are written here wait before they are put in place.
     pub(crate) snapshots_shut: bool,
+    /// They wait, or find no space, before their first byte.
+    pub(crate) new_snapshots_shut: bool,
+    pub(crate) full_for_snapshots: bool,
+    snapshots_begun: u64,
     /// The ranges that were released from the page cache.
     pub(crate) evicted: Vec<(u64, u64)>,
 }
@@ -52,6 +56,19 @@ impl Gate {
 
     pub(crate) fn passed(&self) -> u64 {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).passed
+    }
+
+    pub(crate) fn snapshots_begun(&self) -> u64 {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).snapshots_begun
+    }
+
+    fn begin_snapshot(&self) -> io::Result<()> {
+        let mut is_full = false;
+        self.change(|state| {
+            (is_full, state.snapshots_begun) = (state.full_for_snapshots, state.snapshots_begun + 1)
+        });
+        self.wait_until(|state| !state.new_snapshots_shut);
+        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn is_full(&self) -> bool {
@@ -111,6 +128,10 @@ impl DiskFile for GatedFile {
 
 impl Disk for GatedDisk {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn DiskFile>> {
+        let is_partial = path.extension().is_some_and(|extension| extension == "partial");
+        if is_partial && path.parent().is_some_and(|folder| folder.ends_with("snapshots")) {
+            self.gate.begin_snapshot()?;
+        }
         let file = RealDisk.open(path, access)?;
         Ok(Arc::new(GatedFile { file, gate: Arc::clone(&self.gate) }))
     }
