@@ -61,8 +61,7 @@ impl Pace {
 }
 
 impl Pressure {
-    /// Returns whether memory is tight.
-    pub(crate) fn report(&self, limit: u64, resident: u64) -> bool {
+    pub(crate) fn report(&self, limit: u64, resident: u64) {
         let is_tight = resident > limit / 100 * TIGHT_PERCENT;
         let slack = limit.saturating_sub(resident) / SLACK_DIVISOR;
         self.is_tight.store(is_tight, Relaxed);
@@ -75,7 +74,10 @@ impl Pressure {
         if resident > limit / 100 * CRITICAL_PERCENT && before > *self.revoked_before.borrow() {
             self.revoked_before.send_replace(before);
         }
-        is_tight
+    }
+
+    pub(crate) fn is_tight(&self) -> bool {
+        self.is_tight.load(Relaxed)
     }
 
     pub(crate) fn applied_bytes(&self) -> u64 {
@@ -89,7 +91,7 @@ impl Pressure {
     /// Whether another entry has to wait, behind those that are not applied yet. A leader asks before it proposes one,
     /// because reads and KeepAlives would wait for a committed entry.
     pub(crate) fn holds_back(&self, unapplied_bytes: impl FnOnce() -> u64) -> bool {
-        self.is_tight.load(Relaxed).then(unapplied_bytes).is_some_and(|unapplied| {
+        self.is_tight().then(unapplied_bytes).is_some_and(|unapplied| {
             self.pace.send_if_modified(|pace| {
                 let is_full = pace.is_full(unapplied);
                 pace.throttled_since = pace.throttled_since.or_else(|| is_full.then(Instant::now));
@@ -104,7 +106,7 @@ impl Pressure {
         if self.holds_back(|| 0) {
             drop(self.pace.subscribe().wait_for(|pace| !pace.is_full(0)).await);
         }
-        if self.is_tight.load(Relaxed) {
+        if self.is_tight() {
             self.pace.send_modify(|pace| pace.ahead = pace.ahead.map(|ahead| ahead + bytes));
         }
         self.count_applied(bytes);

@@ -99,7 +99,10 @@ fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Opt
     let data = data_bytes(state);
     if memory.is_short {
         let [resident, limit] = [resident, limit].map(mebibytes);
-        return Some(format!("the process uses {resident} of its memory limit of {limit}: {ADVICE}"));
+        return Some(format!(
+            "the process uses {resident} of its memory limit of {limit}: {ADVICE}. A restart also frees \
+             the memory that deletions have fragmented"
+        ));
     }
     if is_nearly_full(data, memory.capacity) {
         let [data, capacity, limit] = [data, memory.capacity, limit].map(mebibytes);

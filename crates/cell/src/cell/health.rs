@@ -20,7 +20,8 @@ impl Cell {
         let replica = &self.inner.replica;
         let is_stalled =
             self.inner.outage.borrow().is_some_and(|it| it.is_stall() && it.cause != OutageCause::Memory);
-        let is_tight = replica.machine.pressure.report(limit, resident);
+        replica.machine.pressure.report(limit, resident);
+        let is_tight = replica.machine.pressure.is_tight();
         replica.log.save_memory(is_tight);
         replica.intake.save_memory(is_tight.then_some(limit));
         let mut memory = replica.network.links.local.gossip.memory.lock();

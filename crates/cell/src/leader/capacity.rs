@@ -10,6 +10,8 @@ use crate::memory::Memory;
 use crate::replica::Replica;
 
 const TICK: Duration = Duration::from_millis(500);
+/// The tick while the leader itself is near its limit.
+const FAST_TICK: Duration = Duration::from_millis(50);
 
 /// The growth that remains possible while a voter is short of memory. Even overwriting a key needs some room.
 const MARGIN_PERCENT: u64 = 3;
@@ -32,7 +34,7 @@ pub(crate) async fn set_capacity(replica: Arc<Replica>) {
         {
             tracing::error!(%error, "cannot encode the capacity");
         }
-        sleep(TICK).await;
+        sleep(if replica.machine.pressure.is_tight() { FAST_TICK } else { TICK }).await;
     }
 }
 
@@ -46,13 +48,20 @@ fn memory_of_voters(replica: &Replica) -> Vec<Memory> {
     others.chain(own).collect()
 }
 
-/// While a voter is short of memory, the capacity stays just above the size that the state had then. Writes can still
-/// reuse the room that deletions and compactions free.
+/// While a voter is short of memory, the capacity stays just above the size that the state had then. It also falls with
+/// deletions, because the gaps that these leave in the heap may be too small for new values.
 fn wanted(voters: &[Memory], state: &State) -> Option<u64> {
     let smallest = voters.iter().map(|memory| memory.capacity).min()?;
-    let frozen = state
-        .capacity()
-        .filter(|capacity| *capacity < smallest)
-        .unwrap_or(state.memory_bytes() + smallest / 100 * MARGIN_PERCENT);
-    Some(if voters.iter().any(|memory| memory.is_short) { frozen.min(smallest) } else { smallest })
+    if !voters.iter().any(|memory| memory.is_short) {
+        return Some(smallest);
+    }
+    let margin = smallest / 100 * MARGIN_PERCENT;
+    let present = state.memory_bytes() + margin;
+    // A compaction leaves the history more than a third of the free room, so it does not lower the capacity.
+    let ceiling = present + 2 * state.keyspace().store().history_bytes();
+    Some(match state.capacity().filter(|capacity| *capacity < smallest) {
+        Some(frozen) if frozen > ceiling + margin => ceiling,
+        Some(frozen) => frozen,
+        None => present.min(smallest),
+    })
 }

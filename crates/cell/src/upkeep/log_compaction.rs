@@ -23,6 +23,10 @@ const TICK: Duration = Duration::from_millis(500);
 /// The most log that is kept only because the archive lacks it.
 const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
 
+/// The least extra log for a member that catches up, if the disk has room. Heavy writes replace a small state faster than a
+/// member can restart and load it.
+const CATCH_UP_BYTES: u64 = 2 << 30;
+
 struct Budget {
     /// A snapshot is due after this much log. It is at least the size of the last one, so that snapshots cost in
     /// proportion to the writes.
@@ -123,7 +127,10 @@ pub(crate) async fn compact_log(replica: Arc<Replica>) {
         let mut upto = purge_point(&replica, purged, snapshot, replica.config.tuning.log_keep_bytes);
         if upto > purged && budget.keep > replica.config.tuning.log_keep_bytes {
             // A member that is getting the previous snapshot needs the log behind it, or it would get this one too.
-            let extra = if turns::does_member_catch_up(&replica) { 2 * budget.slack } else { 0 };
+            let extra = match turns::does_member_catch_up(&replica) {
+                true => (2 * budget.slack).max(CATCH_UP_BYTES.min(free_bytes(&replica).await / 4)),
+                false => 0,
+            };
             let keep = budget.keep.saturating_add(extra).min(spare_bytes(&replica).await);
             upto = upto.min(purge_point(&replica, purged, snapshot, keep));
         }

@@ -50,7 +50,12 @@ async fn the_memory_of_a_follower_limits_the_growth_of_the_cell() {
     write(&cell, 3, 1).await.expect("there is a small margin");
     write(&cell, 2, 1_000).await.expect_err("the follower is short of memory");
     write(&cell, 1, 0).await.expect("a file may shrink");
+    until("the freed memory may be fragmented", || capacity() < Some(10_000)).await;
+    trio.cell(small).report_memory(100_000, 80_000);
+    until("it was not", || capacity() == Some(35_000)).await;
     write(&cell, 2, 10_000).await.expect("freed room is reused");
+    trio.cell(small).report_memory(100_000, 91_000);
+    until("growth stops again", || capacity() < Some(35_000)).await;
 
     trio.start_replica(4).await.expect("it finds its cell");
     trio.cell(4).report_memory(10_000, 0);
@@ -115,6 +120,7 @@ async fn a_member_that_missed_less_than_a_large_snapshot_catches_up_from_the_log
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_snapshot_waits_for_a_member_that_is_down_but_not_for_ever() {
     let mut trio = Trio::start(patient(Tuning { snapshot_log_bytes: 66 << 20, ..Tuning::default() })).await;
+    until("all are probed", || trio.cell(3).links().iter().all(|link| link.round_trip.is_some())).await;
     trio.kill(1).await;
     // The interval of this replica is the size of its last snapshot.
     let cell = trio.cell(3).clone();
@@ -126,6 +132,8 @@ async fn a_large_snapshot_waits_for_a_member_that_is_down_but_not_for_ever() {
     assert_eq!((cell.counts().snapshots, snapshots), (1, 1), "none is written or begun");
     write_all(&cell, 130, 2).await;
     until("the overdue snapshot is written", || cell.counts().snapshots == 2).await;
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(cell.status().purged_index, 0, "the log waits for the member, too");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

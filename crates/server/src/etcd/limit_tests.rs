@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_etcd::framing::{Deframer, decode};
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Branches, Delete, Error, KeyRange, Operation, Put, Step, Txn};
 use futures_util::{FutureExt, TryStreamExt};
@@ -12,7 +13,9 @@ use tokio::time::{Instant, advance, sleep, timeout};
 use super::caller::Caller;
 use super::exchange::Answer;
 use super::keep_alives::Turn;
+use super::pieces::Pieces;
 use super::service::Etcd;
+use super::watch::WatchOptions;
 use crate::admission::Budget;
 use crate::front::testing::{alone, connection, front};
 use crate::options::EtcdOptions;
@@ -231,4 +234,44 @@ async fn a_replica_at_its_memory_limit_frees_what_stalled_readers_keep() {
     assert!(error.to_string().contains("memory limit"));
     let Ok(Answer::Pieces(later)) = etcd.range(&reader, all()).await else { panic!("it does not begin") };
     later.try_collect::<Vec<_>>().await.expect("it keeps nothing that was overwritten");
+}
+
+#[tokio::test]
+async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
+    let (_folder, etcd) = with_many_keys().await;
+    for round in 0..26 {
+        let puts = (0..100).map(|number| {
+            let (key, value) = (format!("k{round}-{number}").into(), Some(vec![1; 13_000].into()));
+            Step::Put(Put { key, value, lease: Some(0), returns_previous: false })
+        });
+        let txn = Txn(vec![Branches { then: puts.collect(), ..Branches::default() }]);
+        etcd.write(&caller(1), Operation::Txn(txn)).await.unwrap();
+    }
+    let range = KeyRange::prefix("k".into());
+    let [reading, stalled] = [1, 2].map(|port| etcd.hub.watcher(&caller(port)));
+    for watcher in [&reading, &stalled] {
+        watcher.create(1, WatchOptions { range: range.clone(), with_previous: true, ..Default::default() });
+        watcher.next().await;
+    }
+    let old =
+        etcd.front.cell.read(|state| Arc::downgrade(state.keyspace().store().versions().next().unwrap()));
+    let delete = Delete { range, returns_previous: false };
+    let revision = etcd.write(&caller(1), Operation::Step(Step::Delete(delete))).await.unwrap().revision;
+
+    let (mut output, mut deframer) = (Pieces::default(), Deframer::new(usize::MAX));
+    let mut unsent = reading.next().await.encode(etcd.header(0), &mut output).expect("it is long");
+    while unsent.put_next(&mut output) {
+        assert!(unsent.bytes() + output.own_bytes() < 1 << 20);
+        deframer.push(output.pop().unwrap());
+    }
+    let response: pb::WatchResponse = decode(deframer.pop().unwrap().unwrap()).unwrap();
+    assert_eq!(response.events.iter().filter(|event| event.prev_kv.is_some()).count(), 14_600);
+
+    let upkeep = Operation::Upkeep { ends_leases: false, compacts_to: Some(revision + 1) };
+    let freed = async {
+        while old.strong_count() > 0 {
+            etcd.write(&caller(1), upkeep.clone()).await.unwrap();
+        }
+    };
+    timeout(Duration::from_secs(30), freed).await.expect("the stalled watch keeps no deleted value");
 }

@@ -11,10 +11,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::caller::Caller;
-use super::exchange::{Answer, Requests};
+use super::exchange::{Answer, Requests, cut_off};
 use super::pieces::Pieces;
 use super::service::Etcd;
-use super::watch::{WatchOptions, Watcher};
+use super::watch::{Unsent, WatchOptions, Watcher};
+use crate::admission::{Charge, NoMemory, Revocable};
 
 /// How many requests of one stream are taken before other calls get their turn.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -32,12 +33,14 @@ impl Etcd {
         let mut progress = interval_at(Instant::now() + every, every);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut output, mut charge) = (Pieces::default(), caller.memory.empty_charge());
+        let (memory, mut long) = (caller.memory.clone(), None::<(Revocable<Unsent>, Charge)>);
         let responses = stream::poll_fn(move |context| {
             let (header, mut taken) = (etcd.header(0), 0);
             while progress.poll_tick(context).is_ready() {
                 watcher.note_progress();
             }
             while !output.is_full()
+                && long.is_none()
                 && let Poll::Ready(Some(request)) = requests.poll_next_unpin(context)?
             {
                 obey(&watcher, request);
@@ -47,14 +50,23 @@ impl Etcd {
                     break;
                 }
             }
-            while !output.is_full()
-                && let Poll::Ready(message) = watcher.poll_next(context)
-            {
-                message.encode(header, &mut output);
+            while !output.is_full() {
+                if let Some((unsent, _)) = &long {
+                    if !unsent.with(|unsent| unsent.put_next(&mut output)).map_err(cut_off)? {
+                        long = None;
+                        // The requests were not polled meanwhile.
+                        context.waker().wake_by_ref();
+                    }
+                    continue;
+                }
+                let Poll::Ready(message) = watcher.poll_next(context) else { break };
+                if let Some(unsent) = message.encode(header, &mut output) {
+                    let charge = memory.take(unsent.bytes()).map_err(resumable)?;
+                    long = Some((Revocable::new(unsent, etcd.front.cell.view_permit()), charge));
+                }
             }
             let piece = output.pop();
-            // Clients resume their watches after this code.
-            charge.resize(output.own_bytes()).map_err(|error| Status::new(Code::Unavailable, error))?;
+            charge.resize(output.own_bytes()).map_err(resumable)?;
             piece.map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(piece))))
         });
         self.streaming(caller, |_| true, responses)
@@ -82,6 +94,11 @@ impl Etcd {
             Ok(request)
         }
     }
+}
+
+/// Clients resume their watches after this code.
+fn resumable(error: NoMemory) -> Status {
+    Status::new(Code::Unavailable, error)
 }
 
 fn obey(watcher: &Watcher, request: pb::WatchRequest) {

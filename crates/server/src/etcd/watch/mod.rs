@@ -12,5 +12,5 @@ mod stream;
 mod hub;
 
 pub(super) use hub::{Hub, Watcher};
-pub(super) use message::Content;
+pub(super) use message::{Content, Unsent};
 pub(super) use stream::WatchOptions;

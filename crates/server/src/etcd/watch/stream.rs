@@ -166,9 +166,13 @@ impl Stream {
         let begins_revision =
             watch.queue.back().is_none_or(|last| last.version().revision != version.revision);
         let charged = ((self.queued_bytes + event.bytes()) / QUEUE_STEP_BYTES * QUEUE_STEP_BYTES) as usize;
-        if begins_revision
-            && (self.queued_bytes > QUEUED_BYTES || self.queues_charge.resize_if_free(charged).is_err())
-        {
+        let is_full = match begins_revision {
+            true => self.queued_bytes > QUEUED_BYTES || self.queues_charge.resize_if_free(charged).is_err(),
+            // A huge deletion would keep all its values here for as long as the client does not read.
+            false => self.queued_bytes > 2 * QUEUED_BYTES,
+        };
+        if is_full {
+            watch.queue.retain(|queued| queued.version().revision < version.revision);
             if !planted::is(Bug::StarvedWatchLosesEvents) {
                 (watch.is_live, watch.next) = (false, version.revision);
                 self.behind.push_back(id);
