@@ -45,6 +45,7 @@ struct Pace {
     throttled_since: Option<Instant>,
     /// The duration of all earlier throttling.
     throttled_before: Duration,
+    throttled_until: Option<Instant>,
 }
 
 impl Pace {
@@ -56,6 +57,7 @@ impl Pace {
         self.ahead = ahead;
         if let Some(since) = self.throttled_since.take_if(|_| ahead.unwrap_or(0) == 0) {
             self.throttled_before += since.elapsed();
+            self.throttled_until = Some(Instant::now());
         }
     }
 }
@@ -115,6 +117,16 @@ impl Pressure {
     /// `None` unless a snapshot is throttling writes now.
     pub(crate) fn throttled_for(&self) -> Option<Duration> {
         self.pace.borrow().throttled_since.map(|since| since.elapsed())
+    }
+
+    pub(crate) fn was_throttled_within(&self, time: Duration) -> bool {
+        let pace = self.pace.borrow();
+        pace.throttled_since.is_some() || pace.throttled_until.is_some_and(|until| until.elapsed() < time)
+    }
+
+    /// Whether a committed entry is waiting in [`Pressure::admit`].
+    pub(crate) fn has_waiting_entry(&self) -> bool {
+        self.pace.receiver_count() > 0
     }
 
     pub(crate) fn throttled_in_total(&self) -> Duration {

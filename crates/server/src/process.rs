@@ -21,6 +21,11 @@ pub(crate) fn resident_bytes() -> u64 {
     std::fs::read_to_string("/proc/self/status").ok().and_then(|status| resident_in(&status)).unwrap_or(0)
 }
 
+/// mimalloc returns free memory to the kernel only while it frees more, which an idle process does not do.
+pub(crate) fn prompt_allocator() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(1 << 20)));
+}
+
 /// `statm` would count pages, whose size differs among arm64 kernels.
 fn resident_in(status: &str) -> Option<u64> {
     let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

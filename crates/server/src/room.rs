@@ -70,6 +70,9 @@ impl Room {
             if let Some(limit) = self.memory_limit {
                 let resident = process::resident_bytes();
                 let memory = cell.report_memory(limit, resident);
+                if memory.is_short {
+                    process::prompt_allocator();
+                }
                 clients.fit_into((limit / 100 * CLIENTS_PERCENT).saturating_sub(resident));
                 tick = Duration::from_millis(limit.saturating_sub(resident) / GROWTH_BYTES_PER_MS);
                 self.note(MEMORY, cell.read(|state| about_memory(state, memory, limit, resident)));

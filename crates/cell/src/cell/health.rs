@@ -41,6 +41,11 @@ impl Cell {
         self.inner.replica.machine.pressure.throttled_in_total()
     }
 
+    /// Whether a snapshot is throttling writes, or was less than this long ago.
+    pub fn was_throttled_within(&self, time: Duration) -> bool {
+        self.inner.replica.machine.pressure.was_throttled_within(time)
+    }
+
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.
     pub fn ended(&self) -> Option<String> {
         let replica = &self.inner.replica;

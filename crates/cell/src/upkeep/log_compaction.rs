@@ -23,8 +23,8 @@ const TICK: Duration = Duration::from_millis(500);
 /// The most log that is kept only because the archive lacks it.
 const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
 
-/// The least extra log for a member that catches up, if the disk has room. Heavy writes replace a small state faster than a
-/// member can restart and load it.
+/// The least extra log for a member that catches up with a large state, if the disk has room. Heavy writes can replace the
+/// state faster than a member can restart and load it.
 const CATCH_UP_BYTES: u64 = 2 << 30;
 
 struct Budget {

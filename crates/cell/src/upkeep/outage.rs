@@ -136,8 +136,10 @@ fn observe(replica: &Replica) -> Observation {
     // A long entry delays all replicas alike, so moving would not help.
     let is_held_up =
         (committed > applied || disk_wait >= HUNG_DISK) && !replica.machine.long_entries().is_applying();
-    // A leader holds writes back before it commits them, so it does not fall behind.
-    let falls_behind = replica.machine.pressure.throttled_for().is_some() && !replica.leads();
+    // A leader holds writes back before it commits them, so it rarely falls behind.
+    let pressure = &replica.machine.pressure;
+    let falls_behind =
+        pressure.has_waiting_entry() || (pressure.throttled_for().is_some() && !replica.leads());
     let obstacle = is_held_up.then(|| match () {
         () if disk_wait >= TICK || replica.log.space() != Space::Enough => OutageCause::Disk,
         () if falls_behind => OutageCause::Memory,

@@ -20,11 +20,12 @@ async fn start(tuning: Tuning) -> Gated {
 /// Hangs a snapshot of this replica, and writes as much as may be ahead of it.
 async fn throttle(gated: &Gated, id: ReplicaId) {
     let (cell, gate) = (gated.trio.cell(id), gated.gate(id));
-    cell.report_memory(LIMIT, TIGHT);
+    cell.report_memory(LIMIT, 0);
     until("the capacity is set", || cell.read(State::capacity).is_some()).await;
     gate.change(|state| state.new_snapshots_shut = true);
     write(cell, 0, MAX_CONTENTS_BYTES).await.expect("it fits");
-    until("a snapshot begins", || gate.snapshots_begun() > 0).await;
+    until("a snapshot begins", || gate.snapshots_begun() > 0 && cell.read(State::node_count) == 2).await;
+    cell.report_memory(LIMIT, TIGHT);
     write(cell, 1, MAX_CONTENTS_BYTES).await.expect("it fits");
 }
 

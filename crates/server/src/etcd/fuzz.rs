@@ -31,7 +31,7 @@ fn etcd_requests() {
         State::new().apply_with_effects(Batch { time_ms: 1, requests }, 1, &mut Vec::new(), &mut effects);
         assert_eq!(effects.replies.len(), 2 * transactions.len());
         for applied in effects.replies.into_iter().filter_map(|(_, reply)| reply.ok()) {
-            assert!(translate::response(applied, Default::default()).is_ok());
+            assert!(translate::response(applied, Default::default(), None).is_ok());
         }
     });
 }

@@ -107,7 +107,7 @@ impl Etcd {
     async fn answer(&self, caller: &Caller, applied: Applied) -> Result<Answer, Status> {
         let header = self.header(0);
         if !applied.reply.is_long(CHUNK_BYTES as u64) {
-            return Ok(match translate::response(applied, header)? {
+            return Ok(match translate::response(applied, header, None)? {
                 Response::ResponseRange(response) => Answer::of(&response),
                 Response::ResponsePut(response) => Answer::of(&response),
                 Response::ResponseDeleteRange(response) => Answer::of(&response),
@@ -116,8 +116,11 @@ impl Etcd {
         }
         let (is_slow, memory) = (applied.reply.is_long(SHORT_REPLY_BYTES), caller.memory.clone());
         let permit = self.front.cell.view_permit();
-        let prepare =
-            move || LongResponse::of(translate::response(applied, header)?).0.into_answer(&memory, permit);
+        let prepare = move || {
+            LongResponse::of(translate::response(applied, header, Some(&memory))?)
+                .0
+                .into_answer(&memory, permit)
+        };
         match is_slow {
             // A write was done by now, which only this error allows for.
             true => Box::pin(self.long(prepare)).await.map_err(|_| Status::TIMED_OUT)?,

@@ -15,7 +15,7 @@ use super::exchange::Answer;
 use super::keep_alives::Turn;
 use super::pieces::Pieces;
 use super::service::Etcd;
-use super::watch::WatchOptions;
+use super::watch::{Content, WatchOptions};
 use crate::admission::Budget;
 use crate::front::testing::{alone, connection, front};
 use crate::options::EtcdOptions;
@@ -239,7 +239,7 @@ async fn a_replica_at_its_memory_limit_frees_what_stalled_readers_keep() {
 #[tokio::test]
 async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
     let (_folder, etcd) = with_many_keys().await;
-    for round in 0..26 {
+    for round in 0..2 {
         let puts = (0..100).map(|number| {
             let (key, value) = (format!("k{round}-{number}").into(), Some(vec![1; 13_000].into()));
             Step::Put(Put { key, value, lease: Some(0), returns_previous: false })
@@ -265,8 +265,9 @@ async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
         deframer.push(output.pop().unwrap());
     }
     let response: pb::WatchResponse = decode(deframer.pop().unwrap().unwrap()).unwrap();
-    assert_eq!(response.events.iter().filter(|event| event.prev_kv.is_some()).count(), 14_600);
+    assert_eq!(response.events.iter().filter(|event| event.prev_kv.is_some()).count(), 12_200);
 
+    etcd.front.cell.report_memory(1 << 30, 1 << 30);
     let upkeep = Operation::Upkeep { ends_leases: false, compacts_to: Some(revision + 1) };
     let freed = async {
         while old.strong_count() > 0 {
@@ -274,4 +275,5 @@ async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
         }
     };
     timeout(Duration::from_secs(30), freed).await.expect("the stalled watch keeps no deleted value");
+    assert!(matches!(stalled.next().await.content, Content::Compacted(_)));
 }

@@ -14,6 +14,8 @@ use bramah_machine::keyspace::{
 };
 use bytes::Bytes;
 
+use crate::admission::{Charge, Share};
+
 /// Maximum number of comparisons and operations with all nested transactions, which would multiply `etcd.max_txn_ops`.
 const MAX_IN_ALL: usize = 4_096;
 
@@ -154,19 +156,37 @@ pub(super) fn shown(version: &Version, query: &Query) -> pb::KeyValue {
     }
 }
 
-/// The response to a put, a deletion or a transaction.
-pub(super) fn response(applied: Applied, header: pb::Header) -> Result<Response, Status> {
-    let mut room = MAX_REPLY_BYTES;
-    response_within(&mut room, applied, header)
+/// The response to a put, a deletion or a transaction. A long one is charged to `memory` while it is built.
+pub(super) fn response(
+    applied: Applied,
+    header: pb::Header,
+    memory: Option<&Share>,
+) -> Result<Response, Status> {
+    response_within(
+        &mut Room { bytes: MAX_REPLY_BYTES, charge: memory.map(Share::empty_charge) },
+        applied,
+        header,
+    )
 }
 
-fn bytes_of(versions: &[Arc<Version>]) -> u64 {
-    versions.iter().map(|version| version.bytes().max(KEY_BYTES)).sum()
+/// What the rest of a response may take.
+struct Room {
+    bytes: u64,
+    charge: Option<Charge>,
+}
+
+impl Room {
+    fn take(&mut self, versions: &[Arc<Version>], counted: u64) -> Result<(), Status> {
+        let bytes: u64 = versions.iter().map(|version| version.bytes().max(KEY_BYTES)).sum();
+        self.bytes = self.bytes.checked_sub(bytes + counted * COUNTED_BYTES).ok_or(REPLY_TOO_LARGE)?;
+        let grow = |charge: &mut Charge| charge.grow(versions.len() * size_of::<pb::KeyValue>());
+        self.charge.as_mut().map_or(Ok(()), grow).map_err(|_| REPLY_TOO_LARGE)
+    }
 }
 
 /// Responses within a transaction have only a revision in their header.
 fn response_within(
-    room: &mut u64,
+    room: &mut Room,
     Applied { revision, reply }: Applied,
     header: pb::Header,
 ) -> Result<Response, Status> {
@@ -175,8 +195,7 @@ fn response_within(
         Reply::Read(read) => {
             let Read { query, reading } = *read;
             let Found { versions, more, count } = reading.finish(&query);
-            let bytes = count * COUNTED_BYTES + bytes_of(&versions);
-            *room = room.checked_sub(bytes).ok_or(REPLY_TOO_LARGE)?;
+            room.take(&versions, count)?;
             let kvs = versions.iter().map(|version| shown(version, &query)).collect();
             Response::ResponseRange(pb::RangeResponse { header, kvs, more, count: count as i64 })
         }
@@ -184,7 +203,7 @@ fn response_within(
             Response::ResponsePut(pb::PutResponse { header, prev_kv: previous.as_deref().map(Into::into) })
         }
         Reply::Deleted(count, previous) => {
-            *room = room.checked_sub(bytes_of(&previous)).ok_or(REPLY_TOO_LARGE)?;
+            room.take(&previous, 0)?;
             let prev_kvs = previous.iter().map(|version| (&**version).into()).collect();
             Response::ResponseDeleteRange(pb::DeleteRangeResponse { header, deleted: count as i64, prev_kvs })
         }

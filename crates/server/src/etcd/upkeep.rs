@@ -58,7 +58,6 @@ impl Etcd {
         let (mut retention, mut leadership) = (Retention::new(&self.options), self.leadership.clone());
         let (mut reachable_since, mut looked) = (Instant::now(), Instant::now());
         let (mut long_entries, outage) = (self.front.cell.long_entries(), self.front.cell.outage());
-        let mut throttled = Duration::ZERO;
         loop {
             long_entries.wait().await;
             let (now, state) = (Instant::now(), self.front.cell.view());
@@ -72,9 +71,8 @@ impl Etcd {
             }
             looked = now;
             let leads = leadership.borrow_and_update().here;
-            // Renewals wait behind throttled writes.
-            let was_throttled =
-                std::mem::replace(&mut throttled, self.front.cell.throttled_time()) != throttled;
+            // Renewals wait behind throttled writes, and some have to be sent again.
+            let was_throttled = self.front.cell.was_throttled_within(GRACE / 2);
             let due = if leads {
                 self.due(state, &retention, now - reachable_since >= GRACE && !was_throttled).await
             } else {

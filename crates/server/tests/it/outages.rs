@@ -174,12 +174,17 @@ async fn until_health(health: &mut Streaming<HealthCheckResponse>, wanted: Servi
     while in_time(health.message()).await.unwrap().unwrap().status() != wanted {}
 }
 
-/// Opens a session that sends nothing more.
-async fn idle_session(address: &str) -> Streaming<v1::SessionReply> {
+/// Opens a session that sends only one KeepAlive, when that is `due`.
+async fn session<F: Future<Output = ()> + Send + 'static>(
+    address: &str,
+    due: impl Fn() -> F,
+) -> Streaming<v1::SessionReply> {
     eventually("a session is opened", async || {
         let open = v1::OpenSession { nonce: nonce(), lease_ms: 60_000, ..Default::default() };
         let first = v1::SessionRequest { open: Some(open), ..Default::default() };
-        let requests = stream::iter([first]).chain(stream::pending());
+        let keep_alive =
+            stream::once(due()).map(|()| v1::SessionRequest { keep_alive: true, ..Default::default() });
+        let requests = stream::iter([first]).chain(keep_alive).chain(stream::pending());
         let mut replies = BramahClient::new(channel(address)).session(requests).await.ok()?.into_inner();
         replies.message().await.ok()??.opened.map(|_| replies)
     })
@@ -201,7 +206,7 @@ async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     let client = Client::builder().addresses(&hung.address).route(Route::Any).deadline(LIMIT);
     let client = client.connect().await.unwrap();
     let proxy = Proxy::of(vec![hung.address.clone()]).await;
-    let mut proxied = idle_session(&proxy.address).await;
+    let mut proxied = session(&proxy.address, std::future::pending).await;
     let mut reports = LeadershipClient::new(channel(&hung.address));
     let mut reports = reports.follow(FollowRequest {}).await.unwrap().into_inner();
     let at_hung = hung.etcd().await;
@@ -246,4 +251,39 @@ async fn clients_of_a_replica_without_a_leader_are_told() {
     let error = renew(&etcd, lease).await.unwrap_err();
     assert!(error.message.contains("knows no leader"), "{error}");
     waiters.are_told("knows no leader").await;
+}
+
+/// Snapshots may throttle a follower too briefly for an outage, but during each KeepAlive of a session.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_follower_sends_a_session_away_when_it_cannot_renew_its_lease() {
+    let folder = tempfile::tempdir().unwrap();
+    // The timeouts delay the outage, which would also end the stream.
+    let (election_min, election_max) = (Duration::from_millis(2_500), Duration::from_secs(3));
+    let tuning = Tuning {
+        election_min,
+        election_max,
+        slow_disk: Duration::ZERO,
+        snapshot_log_bytes: 1,
+        ..Tuning::default()
+    };
+    let [tight, well, _third] = three(folder.path(), tuning).await;
+    let (keep_alive, due) = tokio::sync::watch::channel(false);
+    let mut replies = session(&tight.address, || {
+        let mut due = due.clone();
+        async move { drop(due.wait_for(|due| *due).await) }
+    })
+    .await;
+    let (gate, etcd) = (&tight.disk.gate, well.etcd().await);
+    let mut begun = 0;
+    gate.change(|state| (state.new_snapshots_shut, begun) = (true, state.snapshots_begun));
+    tight.cell.report_memory(1 << 30, 1 << 30);
+    eventually("it is throttled", async || {
+        let _ = put(&etcd).await;
+        (gate.snapshots_begun() > begun && tight.cell.was_throttled_within(Duration::ZERO)).then_some(())
+    })
+    .await;
+    keep_alive.send_replace(true);
+    let ended = eventually("the stream ends", async || replies.message().await.ok()??.ended).await;
+    gate.change(|state| state.new_snapshots_shut = false);
+    assert!(ended.message.contains("cannot renew leases"), "{ended:?}");
 }

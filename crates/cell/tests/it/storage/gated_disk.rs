@@ -38,7 +38,7 @@ pub(crate) struct GateState {
     /// They wait, or find no space, before their first byte.
     pub(crate) new_snapshots_shut: bool,
     pub(crate) full_for_snapshots: bool,
-    snapshots_begun: u64,
+    pub(crate) snapshots_begun: u64,
     /// The ranges that were released from the page cache.
     pub(crate) evicted: Vec<(u64, u64)>,
 }
@@ -63,12 +63,13 @@ impl Gate {
     }
 
     fn begin_snapshot(&self) -> io::Result<()> {
-        let mut is_full = false;
-        self.change(|state| {
-            (is_full, state.snapshots_begun) = (state.full_for_snapshots, state.snapshots_begun + 1)
-        });
-        self.wait_until(|state| !state.new_snapshots_shut);
-        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.snapshots_begun += 1;
+        let state = self
+            .changed
+            .wait_while(state, |state| state.new_snapshots_shut)
+            .unwrap_or_else(PoisonError::into_inner);
+        if state.full_for_snapshots { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn is_full(&self) -> bool {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
-use bramah_cell::{Cell, KeyspaceNews};
+use bramah_cell::{Cell, KeyspaceNews, ViewPermit};
 use bramah_etcd::Status;
 use bramah_machine::State;
 use bramah_machine::keyspace::{Error, KeyEvent, KeyRange};
@@ -50,13 +50,15 @@ struct Table {
     awaiting: BTreeSet<u64>,
     /// The streams with events that [`Hub::pace`] has yet to wake.
     paced: BTreeSet<u64>,
+    /// For the values that queued events keep. One deletion can cover the whole keyspace.
+    permit: ViewPermit,
 }
 
 impl Hub {
     pub(in crate::etcd) fn new(cell: Cell) -> Arc<Hub> {
         Arc::new(Hub {
+            table: Mutex::new(Table { permit: cell.view_permit(), ..Table::default() }),
             cell,
-            table: Mutex::default(),
             is_restricted: AtomicBool::new(false),
             has_paced_streams: Notify::new(),
         })
@@ -80,6 +82,10 @@ impl Hub {
         let table = &mut *self.table.lock();
         if is_restricted {
             self.is_restricted.store(true, Relaxed);
+        }
+        if table.permit.check().is_err() {
+            table.permit = table.permit.renewed();
+            table.streams.values().for_each(|stream| stream.lock().drop_uncharged_events());
         }
         if has_gap {
             table.streams.values().for_each(|stream| stream.lock().fall_behind(table.revision + 1));

@@ -166,13 +166,9 @@ impl Stream {
         let begins_revision =
             watch.queue.back().is_none_or(|last| last.version().revision != version.revision);
         let charged = ((self.queued_bytes + event.bytes()) / QUEUE_STEP_BYTES * QUEUE_STEP_BYTES) as usize;
-        let is_full = match begins_revision {
-            true => self.queued_bytes > QUEUED_BYTES || self.queues_charge.resize_if_free(charged).is_err(),
-            // A huge deletion would keep all its values here for as long as the client does not read.
-            false => self.queued_bytes > 2 * QUEUED_BYTES,
-        };
-        if is_full {
-            watch.queue.retain(|queued| queued.version().revision < version.revision);
+        if begins_revision
+            && (self.queued_bytes > QUEUED_BYTES || self.queues_charge.resize_if_free(charged).is_err())
+        {
             if !planted::is(Bug::StarvedWatchLosesEvents) {
                 (watch.is_live, watch.next) = (false, version.revision);
                 self.behind.push_back(id);
@@ -184,6 +180,21 @@ impl Stream {
         self.queued_bytes += if is_shared { size_of::<Arc<Event>>() as u64 } else { event.bytes() };
         self.ready.extend(watch.queue.is_empty().then_some(id));
         watch.queue.push_back(Arc::clone(event));
+    }
+
+    /// Drops the queues if they keep much more than their charge, which covers only the first event of the last revision.
+    /// Their watches read the history instead.
+    pub(super) fn drop_uncharged_events(&mut self) {
+        if self.queued_bytes < self.queues_charge.bytes() as u64 + 2 * MESSAGE_BYTES {
+            return;
+        }
+        for (id, watch) in &mut self.watches {
+            if let Some(first) = std::mem::take(&mut watch.queue).front() {
+                self.behind.extend(watch.is_live.then_some(*id));
+                (watch.is_live, watch.next) = (false, first.version().revision);
+            }
+        }
+        self.queued_bytes = 0;
     }
 
     /// Has all watches read the history from a revision on, because the hub lacks its events.

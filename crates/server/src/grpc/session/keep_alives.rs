@@ -1,14 +1,22 @@
 //! Answers the KeepAlives of streams.
 
+use std::time::Duration;
+
 use bramah_cell::Cell;
 use bramah_machine::SessionId;
+use bramah_wire::v1::failure::Code;
 
 use super::completion_queue::CompletionQueue;
 use super::replies::{Outbox, Outgoing};
 use crate::front::opening::expired;
+use crate::front::translate::failure;
 use crate::grpc::renewals;
 use crate::keep_alive_batcher::KeepAliveBatcher;
 use crate::metrics::{Arrival, RequestKind};
+
+/// A follower that was throttled within this time is likely to miss the next KeepAlive too, which would end the lease.
+const THROTTLING_RETURNS: Duration = Duration::from_secs(10);
+const THROTTLED: &str = "this replica cannot renew leases in time near its memory limit; use another replica";
 
 /// The KeepAlives of all streams.
 #[derive(Clone)]
@@ -35,6 +43,7 @@ impl KeepAlives {
 async fn answer_all(cell: Cell, completions: CompletionQueue, batch: Vec<KeepAlive>) {
     let sessions: Vec<_> = batch.iter().map(|keep_alive| keep_alive.session).collect();
     let mut leases = renewals::renew(&cell, &sessions).await.into_iter().flatten();
+    let is_unreliable = cell.was_throttled_within(THROTTLING_RETURNS) && !cell.leadership().borrow().here;
     for KeepAlive { session, out, arrival } in batch {
         let lease_ms = leases.next();
         arrival.count_now(RequestKind::KeepAlive, renewals::outcome(lease_ms));
@@ -42,6 +51,9 @@ async fn answer_all(cell: Cell, completions: CompletionQueue, batch: Vec<KeepAli
             Some(Some(lease_ms)) => out.send(Outgoing::Lease(lease_ms)),
             // The end of a session is the last message on its stream, so it must not overtake the outcomes of calls.
             Some(None) => completions.after_all(out, Outgoing::Ended(expired(session))),
+            None if is_unreliable => {
+                out.send(Outgoing::Ended(failure(Code::Unavailable, THROTTLED.to_owned())))
+            }
             // Without a leader, the client continues to ask, here or at other replicas, until its own lease runs out.
             None => out.send(Outgoing::Lease(0)),
         }
