@@ -35,6 +35,8 @@ mod peer_service;
 mod cell;
 pub mod probe;
 pub mod recovery;
+#[doc(hidden)]
+pub mod internal;
 
 pub use caches::{CacheCounts, CacheLink};
 pub use cell::{Cell, Counts};
