@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use bramah_machine::{
-    AclNames, Acquire, Answer, CancelAcquire, CloseHandles, Command, ConfirmAnswers, CreateDirectory,
-    Creation, Delete, DeleteTree, EndSession, ExpireSession, Guard, HandleId, Identity, Increment, Mode,
-    NodeKind, OnHandle, OpenNode, OpenSession, Outcome, Path, Principal, Quota, RaiseVersion, Release,
-    Request, ResetCounter, RevokeHandle, Sequencer, SessionId, SetAcl, SetContents, SetQuota, SetSequencer,
-    State, Txn, TxnOperation, Verb,
+    AclNames, Acquire, Answer, BatchBuilder, CancelAcquire, CloseHandles, Command, Conditions,
+    ConfirmAnswers, CreateDirectory, Creation, Delete, DeleteTree, EndSession, ExpireSession, Guard,
+    HISTORY_VERSION, HandleId, Identity, Increment, Mode, NodeKind, OnHandle, OpenNode, OpenSession, Outcome,
+    Path, Principal, Quota, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, Sequencer, SessionId,
+    SetAcl, SetContents, SetQuota, SetSequencer, State, Txn, TxnOperation, Verb,
 };
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
 use super::Entry;
 use crate::formats;
-use crate::generate::{batches, encode};
+use crate::generate::batches;
 
 const ALL: Mode = Mode { read: true, write: true, change_acl: true };
 const WRITE: Mode = Mode { read: false, write: true, change_acl: false };
@@ -24,32 +24,32 @@ const WRITE: Mode = Mode { read: false, write: true, change_acl: false };
 pub(super) struct History {
     pub(super) state: State,
     pub(super) entries: Vec<Entry>,
-    time_ms: u64,
+    pub(super) time_ms: u64,
     term: u64,
 }
 
-fn path(text: &str) -> Path {
+pub(super) fn path(text: &str) -> Path {
     Path::parse(text).unwrap()
 }
 
-fn ann() -> Principal {
+pub(super) fn ann() -> Principal {
     Principal::named("ann").unwrap()
 }
 
-fn set(text: &str, contents: &'static str) -> SetContents {
+pub(super) fn set(text: &str, contents: &'static str) -> SetContents {
     let contents = bytes::Bytes::from_static(contents.as_bytes());
     SetContents { path: path(text), contents, if_generation: None, parents: false }
 }
 
-fn delete(text: &str) -> Delete {
+pub(super) fn delete(text: &str) -> Delete {
     Delete { path: path(text), if_generation: None }
 }
 
-fn directory(text: &str, parents: bool) -> Command {
+pub(super) fn directory(text: &str, parents: bool) -> Command {
     Command::CreateDirectory(CreateDirectory { path: path(text), parents })
 }
 
-fn increment(text: &str, delta: i64, floor: Option<i64>, ceiling: Option<i64>) -> Command {
+pub(super) fn increment(text: &str, delta: i64, floor: Option<i64>, ceiling: Option<i64>) -> Command {
     Command::Increment(Increment { path: path(text), delta, create: true, floor, ceiling })
 }
 
@@ -57,41 +57,44 @@ fn reset(text: &str, value: i64, expect: Option<i64>) -> Command {
     Command::ResetCounter(ResetCounter { path: path(text), value, expect, create: true })
 }
 
-fn txn(guards: Vec<Guard>, then: Vec<TxnOperation>) -> Command {
+pub(super) fn txn(guards: Vec<Guard>, then: Vec<TxnOperation>) -> Command {
     Command::Txn(Txn { guards, then, otherwise: Vec::new() })
 }
 
-fn creation(kind: NodeKind, ephemeral: bool) -> Creation {
+pub(super) fn creation(kind: NodeKind, ephemeral: bool) -> Creation {
     Creation { must: false, kind, ephemeral, contents: Default::default(), acl: None, parents: false }
 }
 
-fn open(text: &str, create: Option<Creation>) -> OpenNode {
+pub(super) fn open(text: &str, create: Option<Creation>) -> OpenNode {
     OpenNode { path: path(text), mode: ALL, create, lock_delay_ms: 0, within: None }
 }
 
-fn acquire(handle: HandleId, shared: bool, wait: bool) -> Command {
+pub(super) fn acquire(handle: HandleId, shared: bool, wait: bool) -> Command {
     Command::Acquire(Acquire { handle, shared, wait })
 }
 
-fn set_acl(text: &str, name: &str) -> Command {
+pub(super) fn set_acl(text: &str, name: &str) -> Command {
     let names = AclNames { read: name.into(), write: name.into(), change_acl: name.into() };
     Command::SetAcl(SetAcl { path: path(text), names, if_generation: None })
 }
 
-fn open_session(lease_ms: u32, client: &str) -> Command {
+pub(super) fn open_session(lease_ms: u32, client: &str) -> Command {
     Command::OpenSession(OpenSession { lease_ms, client: client.to_owned(), secret: [7; 16] })
 }
 
-fn quota(text: &str, nodes: Option<u64>, bytes: Option<u64>) -> Command {
+pub(super) fn quota(text: &str, nodes: Option<u64>, bytes: Option<u64>) -> Command {
     Command::SetQuota(SetQuota { path: path(text), quota: Quota { nodes, bytes } })
 }
 
 impl History {
+    pub(super) fn new() -> History {
+        History { state: State::new(), entries: Vec::new(), time_ms: 1_000_000, term: 1 }
+    }
+
     /// All of it, under the rules of this version.
     pub(super) fn told(version: u32) -> History {
-        let mut history = History { state: State::new(), entries: Vec::new(), time_ms: 1_000_000, term: 1 };
-        let raise = Command::RaiseVersion(RaiseVersion { to: version });
-        history.run(Identity::Anonymous, raise).unwrap();
+        let mut history = History::new();
+        history.raise(version, 7).unwrap();
         history.entry(formats::requests());
         history.nodes();
         history.transactions();
@@ -105,15 +108,26 @@ impl History {
     }
 
     fn entry(&mut self, requests: Vec<Request>) -> Vec<Outcome> {
-        let batch = encode(self.time_ms, &requests);
-        let entry = Entry::apply(&mut self.state, self.term, batch);
+        self.entry_if(requests.into_iter().map(|request| (request, Conditions::NONE)).collect())
+    }
+
+    pub(super) fn entry_if(&mut self, requests: Vec<(Request, Conditions)>) -> Vec<Outcome> {
+        let mut batch = BatchBuilder::new();
+        for (request, conditions) in requests {
+            batch.push_encoded(&request.encode_with(&conditions).unwrap()).unwrap();
+        }
+        let batch = match self.state.version() {
+            HISTORY_VERSION.. => batch.finish_at(self.time_ms, 1_800_000_000_000 + self.time_ms),
+            _ => batch.finish(self.time_ms),
+        };
+        let entry = Entry::apply(&mut self.state, self.term, batch.to_vec());
         let outcomes = entry.outcomes.clone();
         self.entries.push(entry);
         outcomes
     }
 
     /// A command of each kind of sender, so that its outcome is kept twice.
-    fn by_all(&mut self, session: SessionId, command: Command) {
+    pub(super) fn by_all(&mut self, session: SessionId, command: Command) {
         self.time_ms += 7;
         let key = format!("key {}", self.entries.len()).into_bytes();
         let identities =
@@ -122,29 +136,38 @@ impl History {
         self.entry(identities.map(request).into());
     }
 
-    fn next_of(&self, session: SessionId) -> Identity {
+    pub(super) fn next_of(&self, session: SessionId) -> Identity {
         let number = self.state.session(session).map_or(1, |it| it.highest() + 1);
         Identity::Session { session, number, confirmed: number / 3 }
     }
 
-    fn by(&mut self, session: SessionId, command: Command) -> Outcome {
+    pub(super) fn by(&mut self, session: SessionId, command: Command) -> Outcome {
         let identity = self.next_of(session);
         self.run(identity, command)
     }
 
-    fn run(&mut self, identity: Identity, command: Command) -> Outcome {
-        self.time_ms += 3;
-        self.entry(vec![Request { identity, command }]).remove(0)
+    pub(super) fn run(&mut self, identity: Identity, command: Command) -> Outcome {
+        self.run_if(identity, command, Conditions::NONE)
     }
 
-    fn session(&mut self) -> SessionId {
+    pub(super) fn run_if(&mut self, identity: Identity, command: Command, conditions: Conditions) -> Outcome {
+        self.time_ms += 3;
+        self.entry_if(vec![(Request { identity, command }, conditions)]).remove(0)
+    }
+
+    pub(super) fn raise(&mut self, to: u32, history_id: u64) -> Outcome {
+        let raise = RaiseVersion { to };
+        self.run(raise.identity(history_id), Command::RaiseVersion(raise))
+    }
+
+    pub(super) fn session(&mut self) -> SessionId {
         match self.run(Identity::Anonymous, open_session(12_000, "history")) {
             Ok(Answer::SessionOpened { session, .. }) => session,
             other => panic!("{other:?}"),
         }
     }
 
-    fn open(&mut self, session: SessionId, open: OpenNode) -> HandleId {
+    pub(super) fn open(&mut self, session: SessionId, open: OpenNode) -> HandleId {
         match self.by(session, Command::OpenNode(open)) {
             Ok(Answer::NodeOpened { handle, .. }) => handle,
             other => panic!("{other:?}"),

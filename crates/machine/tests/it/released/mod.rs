@@ -3,15 +3,18 @@
 //!
 //! `tests/released/version-N` holds entries, and what came of them where a program first knew version N of the rules.
 //! Such a file is never written anew. For another version, add its number to `RELEASED` and run the test: it writes the
-//! file.
+//! file. `version-5-additions` is such a file for what version 5 encodes as older commands.
 
 mod history;
 mod limits;
+mod version_5;
 
 use std::collections::BTreeSet;
 
+use bramah_machine::keyspace::Effects;
 use bramah_machine::{
-    Batch, Change, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, State, decode_outcomes, encode_outcomes,
+    Batch, Change, LogEntry, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, Request, State, decode_outcomes,
+    encode_outcomes,
 };
 use twox_hash::XxHash3_64;
 
@@ -19,7 +22,11 @@ use crate::snapshot::snapshot_of;
 use history::History;
 
 /// The versions of which a program was released.
-const RELEASED: [u32; 2] = [1, 4];
+const RELEASED: [u32; 3] = [1, 4, 5];
+const ADDITIONS: &str = "version-5-additions";
+
+/// The replica that gets the replies of the keyspace.
+const SENDER: u64 = 1;
 
 /// What the first release told of an event: its `Debug` was recorded.
 #[derive(Debug)]
@@ -36,7 +43,7 @@ struct Entry {
     term: u64,
     batch: Vec<u8>,
     outcomes: Vec<Outcome>,
-    /// XXH3-64 of the events as text.
+    /// XXH3-64 of the events as text. For a batch with the time of day, it also covers what happened in the keyspace.
     events: u64,
     /// That of the state.
     digest: u64,
@@ -45,13 +52,24 @@ struct Entry {
 impl Entry {
     fn apply(state: &mut State, term: u64, batch: Vec<u8>) -> Entry {
         let mut told = Vec::new();
-        let outcomes = state.apply_batch(&batch, term, &mut told).unwrap();
+        let mut effects = Effects { sender: Some(SENDER), ..Effects::default() };
+        let outcomes = state.apply_entry(LogEntry::decode(&batch).unwrap(), term, &mut told, &mut effects);
         let told: Vec<_> = told
             .iter()
             .map(|it| Event { revision: it.revision, path: &it.path, change: &it.change })
             .collect();
-        let events = XxHash3_64::oneshot(format!("{told:?}").as_bytes());
-        Entry { term, batch, outcomes, events, digest: state.digest() }
+        let mut text = format!("{told:?}");
+        if Batch::wall_time_ms(&batch).is_some() {
+            let replies =
+                effects.replies.iter().map(|(number, it)| (number, it.as_ref().map(|it| it.revision)));
+            let keys = effects.events.iter().map(|it| (&it.version.key, it.version.revision));
+            text += &format!("{:?}{:?}", Vec::from_iter(replies), Vec::from_iter(keys));
+        }
+        Entry { term, batch, outcomes, events: XxHash3_64::oneshot(text.as_bytes()), digest: state.digest() }
+    }
+
+    fn results(&self) -> (&[Outcome], u64, u64) {
+        (&self.outcomes, self.events, self.digest)
     }
 
     fn write(&self, file: &mut Vec<u8>) {
@@ -89,10 +107,10 @@ fn read_part<'a>(file: &mut &'a [u8]) -> &'a [u8] {
 }
 
 /// The entries, and the snapshot of the state after the last.
-fn recorded(version: u32) -> (Vec<Entry>, Vec<u8>) {
-    let name = format!("{}/tests/released/version-{version}", env!("CARGO_MANIFEST_DIR"));
+fn recorded(name: &str, tell: impl FnOnce() -> History) -> (Vec<Entry>, Vec<u8>) {
+    let name = format!("{}/tests/released/{name}", env!("CARGO_MANIFEST_DIR"));
     let Ok(file) = std::fs::read(&name) else {
-        let history = History::told(version);
+        let history = tell();
         let mut file = Vec::new();
         write_part(&snapshot_of(&history.state), &mut file);
         history.entries.iter().for_each(|entry| entry.write(&mut file));
@@ -113,19 +131,49 @@ fn recorded(version: u32) -> (Vec<Entry>, Vec<u8>) {
 #[test]
 fn does_what_released_programs_did() {
     for version in RELEASED {
-        let (entries, snapshot) = recorded(version);
-        let mut state = State::new();
-        for (index, expected) in entries.iter().enumerate() {
-            let requests = Batch::decode(&expected.batch).unwrap().requests;
-            let found = Entry::apply(&mut state, expected.term, expected.batch.clone());
-            assert_eq!(&found, expected, "version {version}, entry {index}: {requests:#?}");
-            if index % 50 == 49 {
-                state = State::read_snapshot(&mut &snapshot_of(&state)[..]).unwrap();
-            }
-        }
-        assert!(snapshot_of(&state) == snapshot, "version {version}: another snapshot");
-        assert_eq!(State::read_snapshot(&mut &snapshot[..]).unwrap().digest(), state.digest());
+        replay(&format!("version-{version}"), || History::told(version), 50);
     }
+}
+
+/// Guarantee G-10, for the commands, answers and refusals that are encoded as others.
+#[test]
+fn does_what_version_5_added() {
+    for snapshot_every in [usize::MAX, 1] {
+        replay(ADDITIONS, version_5::told, snapshot_every);
+    }
+}
+
+/// A released replica must understand what a new leader proposes.
+#[test]
+fn encodes_what_version_5_added_as_it_did() {
+    let (told, (recorded, _)) = (version_5::told().entries, recorded(ADDITIONS, version_5::told));
+    assert_eq!(told.len(), recorded.len());
+    for (index, (told, recorded)) in told.iter().zip(&recorded).enumerate() {
+        assert!(told.batch == recorded.batch, "entry {index}: {:#?}", requests_of(told));
+    }
+}
+
+fn replay(name: &str, tell: impl FnOnce() -> History, snapshot_every: usize) {
+    let (entries, snapshot) = recorded(name, tell);
+    let mut state = State::new();
+    for (index, expected) in entries.iter().enumerate() {
+        let found = Entry::apply(&mut state, expected.term, expected.batch.clone());
+        assert_eq!(
+            found.results(),
+            expected.results(),
+            "{name}, entry {index}: {:#?}",
+            requests_of(expected)
+        );
+        if (index + 1) % snapshot_every == 0 {
+            state = State::read_snapshot(&mut &snapshot_of(&state)[..]).unwrap();
+        }
+    }
+    assert!(snapshot_of(&state) == snapshot, "{name}: another snapshot");
+    assert_eq!(State::read_snapshot(&mut &snapshot[..]).unwrap().digest(), state.digest());
+}
+
+fn requests_of(entry: &Entry) -> Vec<Request> {
+    LogEntry::decode(&entry.batch).unwrap().batch.requests
 }
 
 /// The first word of what `Debug` shows.
@@ -142,7 +190,7 @@ fn a_history_has_everything_in_it() {
 }
 
 fn has_everything(entries: &[Entry]) {
-    let requests = entries.iter().flat_map(|entry| Batch::decode(&entry.batch).unwrap().requests);
+    let requests = entries.iter().flat_map(requests_of);
     let commands: BTreeSet<String> = requests.map(|request| kind(format!("{:?}", request.command))).collect();
     let outcomes = || entries.iter().flat_map(|entry| &entry.outcomes);
     let answers: BTreeSet<String> =
