@@ -2,6 +2,7 @@
 
 use crate::acl::Principal;
 use crate::caller::Caller;
+use crate::failure::Failure;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
 use crate::mirror::MirrorCommand;
@@ -127,7 +128,7 @@ impl State {
                 command: Command::Keyspace(call),
             } => self.call_keyspace(*call, &principal, is_revoked, effects),
             request if MirrorCommand::is_in(&request.command) => match is_revoked {
-                true => Err(Refusal::invalid(crate::TOKEN_REVOKED)),
+                true => Err(Failure::TokenRevoked.into()),
                 false => self.apply_to_mirror(request, events, effects),
             },
             request => self.answer(request, conditions, events),

@@ -7,8 +7,6 @@ use crate::{Path, Refusal};
 
 /// The name under which clients read and write the map. No cell name contains an underscore.
 pub const MAP_PATH: &str = "/ls/_map";
-/// The beginning of the [`Refusal::InvalidArgument`] for a path that a cell does not own.
-pub const WRONG_CELL: &str = "wrong cell: ";
 
 const MAX_CELLS: usize = 256;
 const MAX_ADDRESSES: usize = 16;

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Caller;
+use crate::failure::Failure;
 use crate::keys::KeptAnswer;
 use crate::{Answer, Command, Guard, MAX_KEYS_BYTES, Path, Principal, Refusal, SessionId, State};
-
-/// The text of the [`Refusal::InvalidArgument`] for a request whose token was revoked.
-pub const TOKEN_REVOKED: &str = "the token was revoked; ask for a new one";
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
 const STEP_RETENTION_MS: u64 = 130_000;
@@ -105,7 +103,7 @@ impl State {
         caller: &Caller,
     ) -> Result<(), Refusal> {
         if conditions.token.is_some_and(|token| self.is_revoked(&token)) {
-            return Err(Refusal::invalid(TOKEN_REVOKED));
+            return Err(Failure::TokenRevoked.into());
         }
         conditions.mounted.iter().try_for_each(|path| self.check_mounted(path))?;
         let Some((path, revision)) = &conditions.created_by else { return Ok(()) };
@@ -148,7 +146,7 @@ mod tests {
             let (path, contents) = (path("/acl/revoked-tokens"), contents.into());
             let revoke = SetContents { path, contents, if_generation: None, parents: true };
             cell.run(Command::SetContents(revoke)).unwrap();
-            let refused = Err(Refusal::invalid(TOKEN_REVOKED));
+            let refused = Err(Refusal::invalid(crate::TOKEN_REVOKED));
             assert_eq!(apply(&mut cell, Identity::Anonymous, increment("/n", 1), with(0xab)), refused);
             assert_eq!(apply(&mut cell, Identity::Anonymous, open_session(5_000), with(0xab)), refused);
             assert_eq!(apply(&mut cell, key("k"), increment("/n", 1), with(0xab)), first);

@@ -17,6 +17,8 @@ mod acl_text;
 mod stat;
 mod invalid;
 mod outcome;
+mod failure;
+mod disguise;
 mod acl_names;
 mod kept;
 mod shares;
@@ -54,6 +56,8 @@ mod snapshot;
 mod apply;
 mod new_cell;
 mod secrets;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(test)]
 mod testing;
 
@@ -64,14 +68,15 @@ pub use batch::{
     Batch, BatchBuilder, BatchError, LogEntry, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES,
     append_to_run, check_requests, decode_outcomes, decode_requests, encode_outcomes, max_batch_bytes,
 };
-pub use cell_map::{CellMap, KnownCell, MAP_PATH, Mount, MountState, WRONG_CELL};
+pub use cell_map::{CellMap, KnownCell, MAP_PATH, Mount, MountState};
 pub use command::{
     Acquire, CancelAcquire, CloseHandles, Command, Comparison, ConfirmAnswers, CreateDirectory, Creation,
     DeclareCache, Delete, DeleteTree, EndSession, ExpireSession, Guard, Increment, MAX_CONTENTS_BYTES,
     OnHandle, OpenNode, OpenSession, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, SetAcl,
     SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
-pub use conditions::{Conditions, SessionStep, TOKEN_REVOKED};
+pub use conditions::{Conditions, SessionStep};
+pub use disguise::{TOKEN_REVOKED, WRONG_CELL};
 pub use event::{Change, Event};
 pub use handle::{
     HANDLES_SHARE, Handle, MAX_HANDLE_NAMES_BYTES, MAX_HANDLES, MAX_HANDLES_PER_SESSION, Mode, Place,

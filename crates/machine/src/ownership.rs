@@ -2,7 +2,8 @@
 //!
 //! Commands are checked when they are applied, so neither a client with an old map nor a lagging replica gets past.
 
-use crate::cell_map::{Mount, MountState, WRONG_CELL};
+use crate::cell_map::{Mount, MountState};
+use crate::failure::Failure;
 use crate::planted::{self, Bug};
 use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
 
@@ -215,7 +216,7 @@ fn uses(txn: &Txn) -> impl Iterator<Item = (&Path, Use)> {
 }
 
 fn wrong_cell(why: String) -> Refusal {
-    Refusal::invalid(format!("{WRONG_CELL}{why}"))
+    Failure::WrongCell { why }.into()
 }
 
 fn spread(Mount { path, cells, .. }: &Mount) -> Refusal {

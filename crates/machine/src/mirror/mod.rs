@@ -14,6 +14,7 @@ mod administration;
 #[cfg(test)]
 mod tests;
 
+pub use crate::disguise::OVERTAKEN;
 pub use crate::mirror_table::{Mirror, Scope, Upstream};
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
@@ -30,9 +31,6 @@ pub const MAX_SCOPE_BYTES: usize = 1024;
 pub const MAX_STEP_ITEMS: usize = 1_000_000;
 /// Maximum size of the encoded items of one step.
 pub const MAX_STEP_BYTES: usize = 512 << 20;
-
-/// Why a command is refused that was made for an earlier position of its mirror.
-pub const OVERTAKEN: &str = "the mirror was changed in the meantime; try again";
 
 impl State {
     /// The mirrors of this cell.

@@ -5,7 +5,8 @@ use twox_hash::XxHash3_64;
 
 use super::command::{Action, PIECE_BYTES};
 use super::item::{Content, Difference, Item, Value, check_size, malformed};
-use super::{MAX_MIRRORS, MAX_SCOPE_BYTES, OVERTAKEN};
+use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
+use crate::failure::Failure;
 use crate::keyspace::{Effects, Version};
 use crate::mirror_table::{Mirror, Scope, Upstream};
 use crate::{Event, Path, QuotaKind, Refusal, State};
@@ -13,7 +14,7 @@ use crate::{Event, Path, QuotaKind, Refusal, State};
 const MAX_TROUBLE_BYTES: usize = 1024;
 
 pub(super) fn overtaken() -> Refusal {
-    Refusal::invalid(OVERTAKEN)
+    Failure::MirrorOvertaken.into()
 }
 
 impl State {
