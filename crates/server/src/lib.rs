@@ -4,21 +4,16 @@
 //! cannot delay a heartbeat. The front ends use only the cell's public interface.
 
 mod process;
-mod panics;
 mod identity;
 mod admission;
 mod backups;
 mod audit;
 mod traces;
 mod options;
-pub mod probe;
-mod mirror_status;
-mod room;
 mod warnings;
 mod metrics;
 mod keep_alive_batcher;
 mod front;
-mod dns_directory;
 mod mirrors;
 mod grpc;
 mod overview;
@@ -26,11 +21,7 @@ mod etcd;
 mod http;
 mod port;
 mod relay;
-mod threads;
-mod server;
-mod in_place;
-#[cfg(feature = "testing")]
-mod test_cell;
+mod replica;
 
 pub use audit::AuditOptions;
 #[cfg(feature = "s3")]
@@ -42,9 +33,8 @@ pub use backups::{
 pub use identity::authority::{Authority, AuthorityError, SignedCertificate};
 pub use identity::certificates::CertificateInfo;
 pub use identity::revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
-pub use in_place::InPlace;
 pub use options::{EtcdOptions, PortTls, ServerOptions};
-pub use panics::report_panics;
+pub use process::panics::report_panics;
 pub use relay::{CellProxy, CellProxyConfig};
 pub use traces::TraceOptions;
 
@@ -60,11 +50,11 @@ pub use bramah_cell::backup;
 /// Starts a new cell from the data of one replica, after a majority of the replicas has been lost permanently.
 pub use bramah_cell::recovery;
 pub use bramah_cell::{LogOptions, Member, ReplicaId, StartError, Tuning};
-pub use server::{Server, ServerConfig};
 #[cfg(feature = "testing")]
-pub use test_cell::TestCell;
+pub use replica::TestCell;
+pub use replica::{InPlace, Server, ServerConfig, probe};
 
-pub use dns_directory::dns_instance;
+pub use front::dns_directory::dns_instance;
 
 /// Node paths.
 pub use bramah_machine::{InvalidPath, Path};

@@ -8,7 +8,7 @@ use bramah_machine::{HISTORY_VERSION, State};
 use tokio::time::Instant;
 
 use crate::options::EtcdOptions;
-use crate::room::{is_nearly_full, mebibytes};
+use crate::warnings::room::{is_nearly_full, mebibytes};
 
 /// Kubernetes reads and compacts at revisions that are five minutes old.
 const RECENT: Duration = Duration::from_secs(330);

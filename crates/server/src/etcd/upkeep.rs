@@ -13,7 +13,7 @@ use super::service::Etcd;
 use crate::front::calls::Front;
 use crate::options::EtcdOptions;
 use crate::overview::Overview;
-use crate::room::HISTORY;
+use crate::warnings::room::HISTORY;
 
 /// How often the leader looks for something to do.
 const TICK: Duration = Duration::from_millis(250);

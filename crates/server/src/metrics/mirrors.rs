@@ -6,7 +6,7 @@ use bramah_machine::State;
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::mirrors::mirror_status::State::{Copying, Following, Interrupted, Stopped};
 
-use crate::mirror_status::{age_ms, state_of};
+use crate::warnings::mirror_status::{age_ms, state_of};
 
 pub(super) fn write(text: &mut MetricsText, state: &State, now_ms: u64) {
     let mut by_source = BTreeMap::<&str, Vec<_>>::new();

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use crate::front::translate::{self, failure, invalid};
-use crate::mirror_status::{age_ms, state_of};
+use crate::warnings::mirror_status::{age_ms, state_of};
 
 /// Reads a scope of the cell with this name.
 pub(super) fn scope(scope: Option<wire::Scope>, cell: &str) -> Result<Scope, Failure> {

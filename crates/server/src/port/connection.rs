@@ -21,6 +21,7 @@ use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
+use super::http2::HTTP2_BEGINNING;
 use super::liveness::Liveness;
 use super::places::{Place, Places, Silent};
 use crate::metrics::Traffic;
@@ -34,9 +35,6 @@ const WRITE_LIMIT: Duration = Duration::from_secs(30);
 /// After reading this much without a pause, a connection lets other tasks run. Its own calls then take their messages, of
 /// which HTTP/2 keeps only some thousand.
 const READ_AT_ONCE: usize = 32 << 10;
-
-/// The beginning of every HTTP/2 connection. The HTTP server sends no pings until it has all of it.
-pub(super) const HTTP2_BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The answer to an HTTP/1.1 client for which there is no place.
 const NO_PLACE: &str = concat!(

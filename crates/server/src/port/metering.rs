@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::unread::OpenBody;
+use super::http2::OpenBody;
 use crate::admission::{Charge, NoMemory, Pause, REQUEST_COPIES, Share, give_way};
 
 /// The longest message that a stream accepts.

@@ -2,10 +2,8 @@
 
 mod places;
 mod liveness;
+mod http2;
 mod connection;
-mod hpack;
-mod authority;
-mod unread;
 mod metering;
 mod services;
 mod protocols;
@@ -13,4 +11,4 @@ mod serve;
 
 pub(crate) use connection::connections;
 pub(crate) use protocols::grpc_server;
-pub(crate) use serve::{ServeOptions, serve};
+pub(crate) use serve::Port;

@@ -9,8 +9,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 
+use super::http2::{CONNECTION_WINDOW, Inspected, Unread};
 use super::services::Services;
-use super::unread::{CONNECTION_WINDOW, Inspected, Unread};
 use crate::front::calls::Front;
 use crate::front::connection::Connection;
 

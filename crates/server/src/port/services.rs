@@ -21,8 +21,8 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Service, ServiceExt};
 
+use super::http2::Unread;
 use super::metering::{MeteredRequest, MeteredResponse, Metering, Prefixes, exhausted};
-use super::unread::Unread;
 use crate::admission::NoMemory;
 use crate::etcd::{self, Etcd};
 use crate::front::connection::{Connection, SessionBegan};

@@ -1,4 +1,6 @@
-//! The resources that the process uses, as reported by Linux.
+//! The process that a replica runs in: the resources that it uses, as reported by Linux, and its panics.
+
+pub(crate) mod panics;
 
 use std::time::Duration;
 

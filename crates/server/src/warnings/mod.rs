@@ -1,6 +1,9 @@
 //! What an operator should know although the replica works. The status, the log, the metrics and `bramah check` all
 //! get it from here.
 
+pub(crate) mod mirror_status;
+pub(crate) mod room;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,13 +16,12 @@ use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::room::Room;
 use crate::audit::AuditLog;
 use crate::backups::{self, BackupReports};
 use crate::identity::certificates::CertificateInfo;
-use crate::mirror_status;
 use crate::options::PortTls;
-use crate::panics;
-use crate::room::{self, Room};
+use crate::process::panics;
 
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";

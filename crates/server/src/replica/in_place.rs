@@ -8,11 +8,12 @@ use bramah_cell::{Cell, StartError, World};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::STOP_LIMIT;
+use super::config::{ServerConfig, cell_config};
+use super::services::{Services, listen};
 use crate::backups::{self, BackupSchedule};
 use crate::front::observer::Observer;
 use crate::options::ServerOptions;
-use crate::port;
-use crate::server::{FRONT_STOP_LIMIT, ServerConfig, cell_config, listen, serve_options};
 use crate::warnings::Warnings;
 
 /// A replica that runs on the caller's runtime. It stops when that runtime ends, or when [`InPlace::stop`] is called.
@@ -20,7 +21,6 @@ pub struct InPlace {
     cell: Cell,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
-    dispatching: JoinHandle<()>,
     backups: Option<JoinHandle<()>>,
 }
 
@@ -52,25 +52,22 @@ impl InPlace {
         let transport = Arc::clone(&world.transport);
         let (options, clock) = (ServerOptions::default(), world.clock.clone());
         let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
-        let mut options = serve_options(&config, &options, observer, clock.clone())?;
+        let mut services = Services::new(&config, &options, observer, clock.clone())?;
         // Nobody else reaches simulated connections.
-        options.sources.warnings = Warnings::default();
-        // A status contains figures of the real process, with which a simulation would not be repeatable.
-        options.records_history = false;
+        services.sources.warnings = Warnings::default();
         // For mirrors.
-        options.dialer.transport = Arc::clone(&transport);
+        services.dialer.transport = Arc::clone(&transport);
         let cell = Cell::start(cell_config(&config), world).await?;
         let listener = listen(transport.as_ref(), &config.clients_listen).await?;
-        let reports = options.sources.backups.clone();
+        let reports = services.sources.backups.clone();
         let backups =
             schedule.map(|schedule| tokio::spawn(backups::follow(cell.clone(), schedule, reports, clock)));
         let (stop, mut stopped) = watch::channel(false);
         let stopping = async move {
             let _ = stopped.wait_for(|stop| *stop).await;
         };
-        let serving = tokio::spawn(port::serve(cell.clone(), vec![listener], options, stopping));
-        let dispatching = tokio::spawn(cell.dispatch_events());
-        Ok(InPlace { cell, stop, serving, dispatching, backups })
+        let serving = tokio::spawn(services.serve(cell.clone(), vec![listener], stopping));
+        Ok(InPlace { cell, stop, serving, backups })
     }
 
     /// The cell interface.
@@ -83,8 +80,7 @@ impl InPlace {
         self.cell.hand_over().await;
         self.backups.inspect(JoinHandle::abort);
         self.stop.send_replace(true);
-        let _ = tokio::time::timeout(FRONT_STOP_LIMIT, self.serving).await;
-        self.dispatching.abort();
+        let _ = tokio::time::timeout(STOP_LIMIT, self.serving).await;
         self.cell.stop().await;
     }
 }

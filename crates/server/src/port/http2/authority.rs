@@ -5,7 +5,7 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::connection::HTTP2_BEGINNING;
+use super::HTTP2_BEGINNING;
 use super::hpack::with_valid_authority;
 
 pub(super) const FRAME_HEAD_BYTES: usize = 9;

@@ -13,13 +13,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Sleep, sleep};
 
+use super::HTTP2_BEGINNING;
 use super::authority::{AuthorityFilter, FRAME_HEAD_BYTES, payload_length};
-use super::connection::HTTP2_BEGINNING;
 use crate::admission::{Charge, NoMemory, Share};
 
 /// How much a client may send ahead on one connection: several of the largest requests, so that a stream whose client
 /// does not read, and which is therefore not read either, does not block the others.
-pub(super) const CONNECTION_WINDOW: u32 = 4 << 20;
+pub(in crate::port) const CONNECTION_WINDOW: u32 = 4 << 20;
 
 const DATA: u8 = 0;
 
@@ -36,7 +36,7 @@ const MAX_SMALL_FRAMES: usize = 2_048;
 const CATCH_UP_LIMIT: Duration = Duration::from_millis(100);
 
 /// The unread data of a connection. That of cancelled calls is dropped unseen, so this is an upper bound.
-pub(super) struct Unread(Mutex<Count>);
+pub(in crate::port) struct Unread(Mutex<Count>);
 
 struct Count {
     charge: Charge,
@@ -49,13 +49,13 @@ struct Count {
 }
 
 /// A request body that may have unread data.
-pub(super) struct OpenBody {
+pub(in crate::port) struct OpenBody {
     unread: Arc<Unread>,
     is_stream: bool,
 }
 
 impl Unread {
-    pub(super) fn new(memory: &Share) -> Arc<Unread> {
+    pub(in crate::port) fn new(memory: &Share) -> Arc<Unread> {
         Arc::new(Unread(Mutex::new(Count {
             charge: memory.empty_charge(),
             memory: memory.clone(),
@@ -65,7 +65,7 @@ impl Unread {
         })))
     }
 
-    pub(super) fn open_body(self: &Arc<Self>, is_stream: bool) -> OpenBody {
+    pub(in crate::port) fn open_body(self: &Arc<Self>, is_stream: bool) -> OpenBody {
         self.0.lock().open_bodies[usize::from(is_stream)] += 1;
         OpenBody { unread: Arc::clone(self), is_stream }
     }
@@ -80,7 +80,7 @@ impl Unread {
 
 impl OpenBody {
     /// The call has read a frame of this length.
-    pub(super) fn note_read(&self, bytes: usize) {
+    pub(in crate::port) fn note_read(&self, bytes: usize) {
         let mut count = self.unread.0.lock();
         count.charge.shrink(bytes);
         count.small_frames = count.small_frames.saturating_sub(usize::from(SMALL_FRAME.contains(&bytes)));
@@ -144,7 +144,7 @@ impl Frames {
 }
 
 /// A connection whose input is filtered and counted.
-pub(super) struct Inspected<S> {
+pub(in crate::port) struct Inspected<S> {
     stream: S,
     filter: Option<AuthorityFilter>,
     frames: Frames,
@@ -159,7 +159,7 @@ pub(super) struct Inspected<S> {
 }
 
 impl<S> Inspected<S> {
-    pub(super) fn new(stream: S, unread: Arc<Unread>) -> Self {
+    pub(in crate::port) fn new(stream: S, unread: Arc<Unread>) -> Self {
         let (filter, unwritten) = (Some(AuthorityFilter::default()), unread.0.lock().memory.empty_charge());
         Self {
             stream,

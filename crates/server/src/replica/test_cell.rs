@@ -4,7 +4,8 @@ use bramah_cell::{Member, ReplicaId, StartError, Tuning};
 use bramah_wire::transport::ReservedPorts;
 use tempfile::TempDir;
 
-use crate::server::{Server, ServerConfig};
+use super::config::ServerConfig;
+use super::server::Server;
 
 /// A cell in this process, with its own ports on loopback and a temporary folder, for tests of programs that
 /// use a cell. Dropping it stops it, and blocks for that time.
