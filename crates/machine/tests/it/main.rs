@@ -3,6 +3,7 @@
 mod cache_model;
 mod caching;
 mod dedup;
+mod disguises;
 mod formats;
 mod fuzz;
 mod garbled;
