@@ -5,14 +5,18 @@ use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
-use crate::mirror::MirrorCommand;
+use crate::op::Op;
 use crate::permissions::check_sender;
+use crate::reply::Reply;
 use crate::state::WORK_PER_ENTRY;
+use crate::tagged::TAGGED_VERSION;
 use crate::{
-    Answer, Batch, BatchError, Command, Conditions, CreateDirectory, Creation, Event, Identity, Increment,
-    Invalid, LogEntry, OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId, SetContents, State,
-    kept, planted,
+    Answer, Batch, BatchError, Command, Conditions, CreateDirectory, Creation, Event, HISTORY_VERSION,
+    Identity, Increment, Invalid, LogEntry, OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId,
+    SetContents, State, kept, mirror, planted,
 };
+
+const TAGGED_TOO_EARLY: &str = "the command needs version 6 of the cell; upgrade all replicas";
 
 /// The time and term of a log entry, which apply to all commands in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +26,12 @@ pub struct Moment {
     pub time_ms: u64,
     /// The leader's term.
     pub term: u64,
+}
+
+/// Where commands report what they have changed.
+struct Changes<'a> {
+    events: &'a mut Vec<Event>,
+    effects: &'a mut Effects,
 }
 
 fn keyspace_calls(requests: &[Request]) -> impl Iterator<Item = &Call> {
@@ -62,17 +72,33 @@ impl State {
         self.apply_entry(batch.into(), term, events, effects)
     }
 
-    /// The same for requests that may have conditions.
+    /// The same for requests that may have conditions or tagged commands.
+    #[doc(hidden)]
     pub fn apply_entry(
         &mut self,
-        LogEntry { batch, conditions }: LogEntry,
+        entry: LogEntry,
         term: u64,
         events: &mut Vec<Event>,
         effects: &mut Effects,
     ) -> Vec<Outcome> {
-        let mut conditions = conditions.iter().peekable();
-        let moment = Moment { time_ms: batch.time_ms, term };
         let seen = events.len();
+        let outcomes = self.apply_requests(entry, term, events, effects);
+        if cfg!(debug_assertions) {
+            self.assert_invariants_after(&events[seen..]);
+        }
+        outcomes
+    }
+
+    /// The same, without a check of the invariants.
+    pub(crate) fn apply_requests(
+        &mut self,
+        LogEntry { batch, conditions, tagged }: LogEntry,
+        term: u64,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+    ) -> Vec<Outcome> {
+        let (mut conditions, mut tagged) = (conditions.iter().peekable(), tagged.into_iter().peekable());
+        let (moment, changes) = (Moment { time_ms: batch.time_ms, term }, &mut Changes { events, effects });
         let mut outcomes = Vec::with_capacity(batch.requests.len());
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
         let mut requests = batch.requests.into_iter();
@@ -82,99 +108,86 @@ impl State {
             }
             let Some(request) = requests.next() else { break };
             let own = conditions.next_if(|(of, _)| *of == index).map(|(_, own)| own);
-            outcomes.push(self.apply_next(request, own, moment, events, effects));
-        }
-        if cfg!(debug_assertions) {
-            self.assert_invariants_after(&events[seen..]);
+            let (sender, op) = match tagged.next_if(|(of, _)| *of == index) {
+                None => request.into_op(),
+                Some((_, op)) if self.version >= TAGGED_VERSION => (request.identity, op),
+                Some(_) => {
+                    outcomes.push(Err(Refusal::invalid(TAGGED_TOO_EARLY)));
+                    continue;
+                }
+            };
+            outcomes.push(self.apply_next(sender, op, own, moment, changes));
         }
         outcomes
     }
 
     /// Whether applying this entry may take long, because it deletes or compares many keys.
     pub fn may_take_long(&self, batch: &Batch) -> bool {
-        let mut of_mirrors = batch.requests.iter().filter_map(|request| MirrorCommand::of(&request.command));
-        of_mirrors.any(|command| command.may_take_long())
+        let is_long = |request: &Request| match request.op() {
+            Op::Mirror(command) => command.may_take_long(),
+            Op::Plain(_)
+            | Op::WriteMap(_)
+            | Op::MalformedMirror
+            | Op::SetCapacity(_)
+            | Op::NameHistory { .. } => false,
+        };
+        batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
     }
 
     /// Applies a request as if it were alone in a log entry.
     pub fn apply(&mut self, request: Request, moment: Moment, events: &mut Vec<Event>) -> Outcome {
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
-        self.apply_next(request, None, moment, events, &mut Effects::default())
+        let (sender, op) = request.into_op();
+        self.apply_next(sender, op, None, moment, &mut Changes { events, effects: &mut Effects::default() })
     }
 
     fn apply_next(
         &mut self,
-        request: Request,
+        sender: Identity,
+        op: Op,
         conditions: Option<&Conditions>,
         moment: Moment,
-        events: &mut Vec<Event>,
-        effects: &mut Effects,
+        changes: &mut Changes<'_>,
     ) -> Outcome {
         self.time_ms = self.time_ms.max(moment.time_ms);
         self.highest_term = self.highest_term.max(moment.term);
         self.keys.clear_expired(self.time_ms);
         self.nonces.clear_expired(self.time_ms);
         self.tree.revisions.begin();
-        self.end_lock_delays(events);
+        self.end_lock_delays(changes.events);
         self.clear_orphaned_delays();
-        let is_revoked = conditions.and_then(|own| own.token).is_some_and(|token| self.is_revoked(&token));
-        let outcome = match request {
-            Request { identity: Identity::Anonymous, command: Command::Keyspace(call) } => {
-                self.call_keyspace(*call, &Principal::anonymous(), is_revoked, effects)
-            }
-            Request {
-                identity: Identity::Known { principal, key: None },
-                command: Command::Keyspace(call),
-            } => self.call_keyspace(*call, &principal, is_revoked, effects),
-            request if MirrorCommand::is_in(&request.command) => match is_revoked {
-                true => Err(Failure::TokenRevoked.into()),
-                false => self.apply_to_mirror(request, events, effects),
-            },
-            request => self.answer(request, conditions, events),
-        };
-        self.locks.merge_wanted(events);
+        let outcome = self.answer(sender, op, conditions, changes);
+        self.locks.merge_wanted(changes.events);
         if self.version >= 2 { outcome } else { outcome.map_err(Refusal::with_text) }
     }
 
     /// Executes a request, or finds the answer that its first copy got.
     fn answer(
         &mut self,
-        request: Request,
+        sender: Identity,
+        op: Op,
         conditions: Option<&Conditions>,
-        events: &mut Vec<Event>,
+        changes: &mut Changes<'_>,
     ) -> Outcome {
-        if let Command::RaiseVersion(raise) = request.command
-            && let Some(history) = raise.history_in(&request.identity)
-        {
-            return raise.apply_with_history(history, self);
-        }
-        if self.apply_capacity(&request) {
-            return Ok(Answer::Done);
-        }
-        check_sender(&request)?;
-        match request.identity {
-            Identity::Anonymous => self.perform(
-                request.command,
-                conditions,
-                &Caller::sessionless(Principal::anonymous()),
-                events,
-            ),
+        check_sender(&sender, &op)?;
+        let (principal, key) = match sender {
             Identity::Session { session, number, confirmed } => {
-                self.perform_numbered(session, number, confirmed, request.command, conditions, events)
+                return self.perform_numbered(session, number, confirmed, op, conditions, changes);
             }
-            Identity::Key(key) => self.perform_keyed(
-                key,
-                request.command,
-                conditions,
-                &Caller::sessionless(Principal::anonymous()),
-                events,
-            ),
-            Identity::Known { principal, key: None } => {
-                self.perform(request.command, conditions, &Caller::sessionless(principal), events)
+            Identity::Anonymous => (Principal::anonymous(), None),
+            Identity::Key(key) => (Principal::anonymous(), Some(key)),
+            Identity::Known { principal, key } => (principal, key),
+        };
+        match (key, op) {
+            // The keyspace recognises copies and refuses callers by itself, and tells the sender in the effects.
+            (None, Op::Plain(Command::Keyspace(call))) => {
+                let is_revoked = conditions.is_some_and(|conditions| self.check_token(conditions).is_err());
+                self.call_keyspace(*call, &principal, is_revoked, changes.effects).map(Answer::from)
             }
-            Identity::Known { principal, key: Some(key) } => {
-                self.perform_keyed(key, request.command, conditions, &Caller::sessionless(principal), events)
+            (None, op) => self.perform(op, conditions, &Caller::sessionless(principal), changes),
+            (Some(key), op) => {
+                self.perform_keyed(key, op, conditions, &Caller::sessionless(principal), changes)
             }
         }
     }
@@ -186,9 +199,9 @@ impl State {
         session: SessionId,
         number: u64,
         confirmed: u64,
-        command: Command,
+        op: Op,
         conditions: Option<&Conditions>,
-        events: &mut Vec<Event>,
+        changes: &mut Changes<'_>,
     ) -> Outcome {
         if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.version)? {
             return outcome;
@@ -197,7 +210,7 @@ impl State {
         if let Some(step) = conditions.and_then(|conditions| conditions.step) {
             self.take_step(session, number, step, &caller.principal)?;
         }
-        let outcome = self.perform(command, conditions, &caller, events);
+        let outcome = self.perform(op, conditions, &caller, changes);
         if !is_overload(&outcome) {
             self.sessions.keep_answer(session, number, self.to_keep(&outcome));
         }
@@ -209,17 +222,17 @@ impl State {
     fn perform_keyed(
         &mut self,
         key: Vec<u8>,
-        command: Command,
+        op: Op,
         conditions: Option<&Conditions>,
         caller: &Caller,
-        events: &mut Vec<Event>,
+        changes: &mut Changes<'_>,
     ) -> Outcome {
-        let (now_ms, opens) = (self.time_ms, matches!(command, Command::OpenSession(_)));
+        let (now_ms, opens) = (self.time_ms, matches!(op, Op::Plain(Command::OpenSession(_))));
         let version = self.version;
         if let Some(outcome) = self.keys_for(opens).admit(&key, &caller.principal, now_ms, version)? {
             return outcome;
         }
-        let outcome = self.perform(command, conditions, caller, events);
+        let outcome = self.perform(op, conditions, caller, changes);
         if !is_overload(&outcome) {
             let owner = if version >= 2 { caller.principal.clone() } else { Principal::anonymous() };
             let kept = self.to_keep(&outcome);
@@ -242,34 +255,70 @@ impl State {
         if opens { &mut self.nonces } else { &mut self.keys }
     }
 
+    /// Checks and executes a command. Here its result becomes the outcome that the state keeps and replicas exchange.
     fn perform(
         &mut self,
-        command: Command,
+        op: Op,
         conditions: Option<&Conditions>,
         caller: &Caller,
-        events: &mut Vec<Event>,
+        changes: &mut Changes<'_>,
     ) -> Outcome {
+        self.check(&op, conditions, caller)?;
+        Ok(self.execute(op, caller, changes)?.into())
+    }
+
+    /// The first refusal is kept, so the order of these checks is a rule of the replicated state.
+    fn check(&self, op: &Op, conditions: Option<&Conditions>, caller: &Caller) -> Result<(), Failure> {
         if let Some(conditions) = conditions {
-            self.check_conditions(conditions, &command, caller)?;
+            self.check_conditions(conditions, op, caller)?;
         }
-        self.check_ownership(&command, caller.session().ok())?;
-        match command {
-            Command::Txn(command) => command.apply(self, caller, events),
-            Command::SetContents(set) if set.path.as_str() == crate::MAP_PATH => {
-                self.write_map(set, &caller.principal, events)
+        self.check_version(op)?;
+        self.check_ownership(op, caller.session().ok())?;
+        Ok(self.permissions_of_command(&caller.principal).permit_op(op)?)
+    }
+
+    /// Refuses what the cell version does not have yet, as the replicas of that version do.
+    fn check_version(&self, op: &Op) -> Result<(), Refusal> {
+        match op {
+            Op::Mirror(_) if self.version < HISTORY_VERSION => Err(mirror::malformed()),
+            Op::SetCapacity(_) if self.version < HISTORY_VERSION => {
+                Err(Refusal::Invalid(Invalid::LeadersAlone))
             }
-            command => self.carry_out(command, caller, events),
+            // These check the version after the permissions, if they need a newer one.
+            Op::Plain(_) | Op::WriteMap(_) => Ok(()),
+            Op::Mirror(_) | Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
         }
     }
 
-    /// Executes any command but a transaction.
-    pub(crate) fn carry_out(
+    fn execute(&mut self, op: Op, caller: &Caller, changes: &mut Changes<'_>) -> Result<Reply, Failure> {
+        let Changes { events, effects } = changes;
+        Ok(match op {
+            Op::Plain(Command::Txn(txn)) => Reply::Plain(txn.apply(self, caller, events)?),
+            Op::Plain(command) => Reply::Plain(self.carry_out(command, caller, events)?),
+            Op::WriteMap(write) => Reply::Plain(write.apply(self, events)?),
+            Op::Mirror(command) => self.apply_to_mirror(*command, &caller.principal, events, effects)?,
+            Op::MalformedMirror => return Err(mirror::malformed().into()),
+            Op::SetCapacity(bytes) => {
+                self.set_capacity(bytes);
+                Reply::DONE
+            }
+            Op::NameHistory { raise, id } => Reply::Plain(raise.apply_with_history(id, self)?),
+        })
+    }
+
+    /// Executes an operation of a transaction. Its permission depends on what the operations before it have done.
+    pub(crate) fn carry_out_part(
         &mut self,
         command: Command,
         caller: &Caller,
         events: &mut Vec<Event>,
     ) -> Outcome {
         self.permissions_of_command(&caller.principal).permit_command(&command)?;
+        self.carry_out(command, caller, events)
+    }
+
+    /// Executes any plain command but a transaction.
+    fn carry_out(&mut self, command: Command, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
         if self.work_left == 0 {
             self.check_work(self.missing_ancestors(&command))?;
         }

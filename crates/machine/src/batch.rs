@@ -5,7 +5,7 @@
 //! time     u64 LE  milliseconds since the Unix epoch
 //! count    u32 LE  requests that follow
 //! count ×  u32 LE  length of the request in bytes
-//!          ...     the request, postcard; if it has conditions, then the byte 0xC0 and these, postcard
+//!          ...     the request, postcard or tagged; if it has conditions, then the byte 0xC0 and these, postcard
 //! wall     u64 LE  in version 3: the time of day at the leader, in milliseconds since the Unix epoch
 //! ```
 
@@ -13,7 +13,9 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::keyspace::MAX_LARGE_CALL_BYTES;
-use crate::{Command, Conditions, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Request};
+use crate::op::Op;
+use crate::tagged::{self, Tagged};
+use crate::{Command, Conditions, Identity, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Request};
 
 /// Maximum size of a batch of several requests in bytes.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
@@ -28,6 +30,8 @@ const STAMPED_VERSION: u8 = 3;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
 const CONDITIONS_FOLLOW: u8 = 0xc0;
+/// What a [`Request`] has in place of a tagged command.
+const PLACEHOLDER: Command = Command::PassTime;
 
 /// Maximum size of a batch with this many requests. The largest keyspace calls have a batch of their own.
 pub fn max_batch_bytes(requests: usize) -> usize {
@@ -44,13 +48,15 @@ pub struct Batch {
     pub requests: Vec<Request>,
 }
 
-/// A batch with the conditions of its requests.
+/// A batch with the parts of its requests that a [`Request`] cannot hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// The requests.
+    /// The requests. [`Command::PassTime`] keeps the place of a tagged command.
     pub batch: Batch,
     /// For the requests that have some, by ascending index.
     pub(crate) conditions: Vec<(usize, Conditions)>,
+    /// The tagged commands, by ascending index.
+    pub(crate) tagged: Vec<(usize, Op)>,
 }
 
 impl LogEntry {
@@ -59,9 +65,10 @@ impl LogEntry {
         let (time_ms, framed) = split(encoded)?;
         let mut entry = LogEntry::from(Batch { time_ms, requests: Vec::with_capacity(framed.len()) });
         for (index, framed) in framed.into_iter().enumerate() {
-            let (request, conditions) = decode_with_conditions(framed, index)?;
+            let Decoded { request, conditions, tagged } = Decoded::new(framed, index)?;
             entry.batch.requests.push(request);
             entry.conditions.extend(conditions.map(|conditions| (index, conditions)));
+            entry.tagged.extend(tagged.map(|op| (index, *op)));
         }
         Ok(entry)
     }
@@ -69,7 +76,7 @@ impl LogEntry {
 
 impl From<Batch> for LogEntry {
     fn from(batch: Batch) -> LogEntry {
-        LogEntry { batch, conditions: Vec::new() }
+        LogEntry { batch, conditions: Vec::new(), tagged: Vec::new() }
     }
 }
 
@@ -153,14 +160,11 @@ impl Request {
     }
 
     /// The same with conditions. Only [`LogEntry::decode`] decodes a batch that contains some.
+    #[doc(hidden)]
     pub fn encode_with(&self, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
         check_rules(self, 0)?;
-        let encoded = match *conditions == Conditions::NONE {
-            true => postcard::to_stdvec(self),
-            false => postcard::to_stdvec(&(self, CONDITIONS_FOLLOW, conditions)),
-        };
-        let encoded = encoded.map_err(encoding)?;
-        check_length_of(self, encoded.len())?;
+        let encoded = with_conditions(postcard::to_stdvec(self).map_err(encoding)?, conditions)?;
+        check_length_of(&self.command, encoded.len())?;
         Ok(encoded)
     }
 
@@ -169,6 +173,26 @@ impl Request {
         check_request_length(encoded.len())?;
         decode_request(encoded, 0)
     }
+}
+
+/// Encodes a request with a tagged command for [`BatchBuilder::push_encoded`]. Only [`LogEntry::decode`] decodes a batch
+/// that contains one. Do not propose it before the cell has the version of the command: older replicas would stop.
+pub fn encode_tagged(
+    identity: &Identity,
+    command: &impl Tagged,
+    conditions: &Conditions,
+) -> Result<Vec<u8>, BatchError> {
+    let encoded = tagged::encode(identity, command).map_err(|why| BatchError::Encoding { why })?;
+    let encoded = with_conditions(encoded, conditions)?;
+    check_length_of(&PLACEHOLDER, encoded.len())?;
+    Ok(encoded)
+}
+
+fn with_conditions(request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
+    if *conditions == Conditions::NONE {
+        return Ok(request);
+    }
+    postcard::to_extend(&(CONDITIONS_FOLLOW, conditions), request).map_err(encoding)
 }
 
 impl Batch {
@@ -180,6 +204,7 @@ impl Batch {
 
     /// The wall-clock time at which the leader proposed an encoded batch, if the batch [records
     /// it](BatchBuilder::finish_at).
+    #[doc(hidden)]
     pub fn wall_time_ms(encoded: &[u8]) -> Option<u64> {
         Some(u64::from_le_bytes(*encoded.strip_prefix(&[STAMPED_VERSION])?.last_chunk()?))
     }
@@ -288,6 +313,7 @@ impl BatchBuilder {
     /// The same, and with the wall-clock time. It has no effect on the state, and only serves to find a
     /// moment in the log. Programs before [`HISTORY_VERSION`](crate::HISTORY_VERSION) cannot read such a
     /// batch.
+    #[doc(hidden)]
     pub fn finish_at(mut self, time_ms: u64, wall_time_ms: u64) -> Bytes {
         // The buffer must not double for this.
         self.buffer.reserve_exact(8);
@@ -316,7 +342,7 @@ pub fn append_to_run(run: &mut Vec<u8>, request: &[u8]) -> Result<(), BatchError
 /// can decode.
 pub fn check_requests(count: usize, requests: &[u8]) -> Result<(), BatchError> {
     for (index, framed) in run(count, requests)?.into_iter().enumerate() {
-        decode_with_conditions(framed, index)?;
+        Decoded::new(framed, index)?;
     }
     Ok(())
 }
@@ -326,7 +352,7 @@ pub fn decode_requests(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
     run(count, requests)?
         .into_iter()
         .enumerate()
-        .map(|(index, framed)| Ok(decode_with_conditions(framed, index)?.0))
+        .map(|(index, framed)| Ok(Decoded::untagged(framed, index)?.request))
         .collect()
 }
 
@@ -369,29 +395,51 @@ fn run(count: usize, mut rest: &[u8]) -> Result<Vec<&[u8]>, BatchError> {
 }
 
 fn decode_request(encoded: &[u8], index: usize) -> Result<Request, BatchError> {
-    match decode_with_conditions(encoded, index)? {
-        (request, None) => Ok(request),
+    match Decoded::untagged(encoded, index)? {
+        Decoded { request, conditions: None, .. } => Ok(request),
         _ => Err(BatchError::BadRequest { index, why: "it has conditions".to_owned() }),
     }
 }
 
-pub(crate) fn decode_with_conditions(
-    encoded: &[u8],
-    index: usize,
-) -> Result<(Request, Option<Conditions>), BatchError> {
-    let bad = |error: postcard::Error| BatchError::BadRequest { index, why: error.to_string() };
-    let (request, mut rest) = postcard::take_from_bytes(encoded).map_err(bad)?;
-    let mut conditions = None;
-    if let [CONDITIONS_FOLLOW, more @ ..] = rest {
-        let (decoded, after) = postcard::take_from_bytes(more).map_err(bad)?;
-        (conditions, rest) = (Some(decoded), after);
+/// Everything in an encoded request.
+pub(crate) struct Decoded {
+    pub(crate) request: Request,
+    pub(crate) conditions: Option<Conditions>,
+    /// If there is one, the request has the [`PLACEHOLDER`].
+    pub(crate) tagged: Option<Box<Op>>,
+}
+
+impl Decoded {
+    pub(crate) fn new(encoded: &[u8], index: usize) -> Result<Decoded, BatchError> {
+        let bad = |why| BatchError::BadRequest { index, why };
+        let (request, tagged, mut rest) = match postcard::take_from_bytes(encoded) {
+            Ok((request, rest)) => (request, None, rest),
+            Err(error) => {
+                let (identity, command) = tagged::split(encoded).ok_or_else(|| bad(error.to_string()))?;
+                let (op, rest) = tagged::decode(command).map_err(bad)?;
+                (Request { identity, command: PLACEHOLDER }, Some(Box::new(op)), rest)
+            }
+        };
+        let mut conditions = None;
+        if let [CONDITIONS_FOLLOW, more @ ..] = rest {
+            let (decoded, after) = postcard::take_from_bytes(more).map_err(|error| bad(error.to_string()))?;
+            (conditions, rest) = (Some(decoded), after);
+        }
+        if !rest.is_empty() {
+            return Err(bad(format!("{} bytes follow it", rest.len())));
+        }
+        check_rules(&request, index)?;
+        check_length_of(&request.command, encoded.len())?;
+        Ok(Decoded { request, conditions, tagged })
     }
-    if !rest.is_empty() {
-        return Err(BatchError::BadRequest { index, why: format!("{} bytes follow it", rest.len()) });
+
+    /// For callers that return only the request, and so would lose a tagged command.
+    fn untagged(encoded: &[u8], index: usize) -> Result<Decoded, BatchError> {
+        match Decoded::new(encoded, index)? {
+            decoded @ Decoded { tagged: None, .. } => Ok(decoded),
+            _ => Err(BatchError::BadRequest { index, why: "it has a tagged command".to_owned() }),
+        }
     }
-    check_rules(&request, index)?;
-    check_length_of(&request, encoded.len())?;
-    Ok((request, conditions))
 }
 
 fn check_rules(request: &Request, index: usize) -> Result<(), BatchError> {
@@ -408,8 +456,8 @@ fn check_request_length(bytes: usize) -> Result<(), BatchError> {
     if bytes > MAX_LARGE_CALL_BYTES { Err(BatchError::RequestTooLarge { bytes }) } else { Ok(()) }
 }
 
-fn check_length_of(request: &Request, bytes: usize) -> Result<(), BatchError> {
-    match bytes <= MAX_REQUEST_BYTES || matches!(request.command, Command::Keyspace(_)) {
+fn check_length_of(command: &Command, bytes: usize) -> Result<(), BatchError> {
+    match bytes <= MAX_REQUEST_BYTES || matches!(command, Command::Keyspace(_)) {
         true => check_request_length(bytes),
         false => Err(BatchError::RequestTooLarge { bytes }),
     }

@@ -3,17 +3,9 @@
 //! Every replica applies every write, so none can refuse growth alone. The leader therefore puts the limit into the
 //! state, where it works like a quota of the root.
 
-use crate::{Command, HISTORY_VERSION, Identity, Request, State};
+use crate::State;
 
-impl Request {
-    /// The request with which a leader sets or removes the [capacity](State::capacity). It has no effect before
-    /// [`HISTORY_VERSION`].
-    pub fn set_capacity(bytes: Option<u64>) -> Request {
-        let key = bytes.unwrap_or(u64::MAX).to_le_bytes().to_vec();
-        Request { identity: Identity::Key(key), command: Command::PassTime }
-    }
-}
-
+#[doc(hidden)]
 impl State {
     /// About how much memory the tree and the keyspace take.
     pub fn memory_bytes(&self) -> u64 {
@@ -25,13 +17,7 @@ impl State {
         self.tree.quotas.capacity
     }
 
-    /// Applies [`Request::set_capacity`]. Returns false for any other request.
-    pub(crate) fn apply_capacity(&mut self, request: &Request) -> bool {
-        let Request { command: Command::PassTime, identity: Identity::Key(key) } = request else {
-            return false;
-        };
-        let Some(bytes) = key.as_array().filter(|_| self.version >= HISTORY_VERSION) else { return false };
-        self.tree.quotas.capacity = Some(u64::from_le_bytes(*bytes)).filter(|bytes| *bytes != u64::MAX);
-        true
+    pub(crate) fn set_capacity(&mut self, bytes: Option<u64>) {
+        self.tree.quotas.capacity = bytes;
     }
 }

@@ -81,6 +81,20 @@ impl MountState {
     }
 }
 
+/// How much a read or a watch covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Extent {
+    /// The node alone.
+    Node,
+    /// The node and its children.
+    Children,
+    /// The node and everything below it.
+    Subtree,
+    /// Only what this cell stores. A client that merges the parts gives the [digest](CellMap::digest) of its map.
+    Part(Option<u64>),
+}
+
 /// FNV-1a, and a final mix, without which the low bits would depend only on the low bits of the bytes.
 fn hash(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
@@ -120,6 +134,11 @@ impl Mount {
 }
 
 impl CellMap {
+    /// The file that stores the map.
+    pub(crate) fn path() -> Path {
+        Path::internal(MAP_PATH)
+    }
+
     /// The other cell with this name.
     pub fn cell(&self, name: &str) -> Option<&KnownCell> {
         self.cells.iter().find(|cell| cell.name == name)

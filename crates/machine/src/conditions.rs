@@ -6,9 +6,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Caller;
+use crate::disguise::{decode_step, encode_step, step_key};
 use crate::failure::Failure;
 use crate::keys::KeptAnswer;
-use crate::{Answer, Command, Guard, MAX_KEYS_BYTES, Path, Principal, Refusal, SessionId, State};
+use crate::op::Op;
+use crate::{Command, MAX_KEYS_BYTES, Path, Principal, Refusal, SessionId, State};
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
 const STEP_RETENTION_MS: u64 = 130_000;
@@ -51,11 +53,7 @@ impl Conditions {
     pub const NONE: Conditions = Conditions { token: None, step: None, created_by: None, mounted: None };
 }
 
-/// Steps share the table of idempotency keys, whose callers cannot choose this prefix.
-fn step_key(session: SessionId, subject: u64) -> Vec<u8> {
-    [&b"step:"[..], &session.0.to_le_bytes(), &subject.to_le_bytes()].concat()
-}
-
+#[doc(hidden)]
 impl State {
     /// Whether the file `/acl/revoked-tokens` lists the token with this id.
     pub fn is_revoked(&self, token: &[u8; 16]) -> bool {
@@ -64,10 +62,8 @@ impl State {
 
     /// The number of the session's last step on a subject; 0 if there was none in the last two minutes.
     pub fn last_step(&self, session: SessionId, subject: u64) -> u64 {
-        match self.keys.kept.get(&step_key(session, subject)[..]) {
-            Some(KeptAnswer { outcome: Ok(Answer::Deleted { revision: number }), .. }) => *number,
-            _ => 0,
-        }
+        let kept = self.keys.kept.get(&step_key(session, subject)[..]);
+        kept.and_then(|kept| decode_step(&kept.outcome)).unwrap_or(0)
     }
 
     /// Refuses a step that another one has overtaken, and records it otherwise.
@@ -88,7 +84,7 @@ impl State {
         if self.keys.owners.all() < MAX_KEYS_BYTES / 2 {
             let kept = KeptAnswer {
                 expires_ms: self.time_ms.saturating_add(STEP_RETENTION_MS),
-                outcome: Ok(Answer::Deleted { revision: number }),
+                outcome: encode_step(number),
                 owner: owner.clone(),
             };
             self.keys.insert(Arc::from(key), kept);
@@ -96,27 +92,39 @@ impl State {
         Ok(())
     }
 
+    pub(crate) fn check_token(&self, conditions: &Conditions) -> Result<(), Failure> {
+        match conditions.token {
+            Some(token) if self.is_revoked(&token) => Err(Failure::TokenRevoked),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the conditions that apply to a command, other than its step.
     pub(crate) fn check_conditions(
         &self,
         conditions: &Conditions,
-        command: &Command,
+        op: &Op,
         caller: &Caller,
-    ) -> Result<(), Refusal> {
-        if conditions.token.is_some_and(|token| self.is_revoked(&token)) {
-            return Err(Failure::TokenRevoked.into());
+    ) -> Result<(), Failure> {
+        match op {
+            Op::Plain(_) | Op::WriteMap(_) => {
+                self.check_token(conditions)?;
+                conditions.mounted.iter().try_for_each(|path| self.check_mounted(path))?;
+                Ok(self.check_created_by(conditions, op, caller)?)
+            }
+            Op::Mirror(_) | Op::MalformedMirror => self.check_token(conditions),
+            // The leader sends these for no client.
+            Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
         }
-        conditions.mounted.iter().try_for_each(|path| self.check_mounted(path))?;
+    }
+
+    fn check_created_by(&self, conditions: &Conditions, op: &Op, caller: &Caller) -> Result<(), Refusal> {
         let Some((path, revision)) = &conditions.created_by else { return Ok(()) };
         let Some(node) = self.node(path).filter(|node| node.created_revision > *revision) else {
             return Ok(());
         };
-        // The refusal must not tell a stranger that the node exists.
-        let permissions = self.permissions_of_command(&caller.principal);
-        match command {
-            Command::Txn(_) => permissions.permit_guard(&Guard::Exists(path.clone()))?,
-            command => permissions.permit_command(command)?,
-        }
-        let is_acl = matches!(command, Command::SetAcl(_));
+        self.permissions_of_command(&caller.principal).permit_mismatch(op, path)?;
+        let is_acl = matches!(op, Op::Plain(Command::SetAcl(_)));
         let current = if is_acl { node.acl_generation } else { node.content_generation };
         Err(Refusal::GenerationMismatch { path: path.clone(), current })
     }

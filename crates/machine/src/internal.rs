@@ -1,5 +1,17 @@
 //! What the other crates of Bramah need from this one.
 //!
-//! **Unstable.** This is not part of the public API. Anything here can change or disappear in any release.
+//! **Unstable.** This is not part of the public API. Anything here can change or disappear in any release, unless the
+//! crate root also exports it.
 
+pub use crate::batch::{
+    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, encode_outcomes,
+    encode_tagged, max_batch_bytes,
+};
+pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
+pub use crate::conditions::{Conditions, SessionStep};
+pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
 pub use crate::failure::Failure;
+pub use crate::reply::{MirrorEnd, Renewal};
+pub use crate::secrets::batch_without_secrets;
+pub use crate::tagged::Tagged;
+pub use crate::{caching, mirror, planted};

@@ -7,6 +7,7 @@
 
 // Each module uses only modules above it. `cargo xtask tidy` checks this.
 mod version;
+#[doc(hidden)]
 pub mod planted;
 mod path;
 mod limits;
@@ -17,8 +18,8 @@ mod acl_text;
 mod stat;
 mod invalid;
 mod outcome;
+mod reply;
 mod failure;
-mod disguise;
 mod acl_names;
 mod kept;
 mod shares;
@@ -36,20 +37,22 @@ mod lock;
 mod declarations;
 pub mod keyspace;
 mod history;
-
 mod cell_map;
 mod state;
 mod caller;
 mod command;
-mod ownership;
-
-mod permissions;
-
 mod map_change;
+#[doc(hidden)]
 pub mod mirror;
+mod capacity;
+mod op;
+mod disguise;
+mod tagged;
+mod ownership;
+mod permissions;
+#[doc(hidden)]
 pub mod caching;
 mod conditions;
-mod capacity;
 mod batch;
 mod invariants;
 mod snapshot;
@@ -64,19 +67,13 @@ mod testing;
 pub use acl::{AclNames, MAX_PRINCIPAL_BYTES, Principal, Right};
 pub use acl_text::text_lines;
 pub use apply::Moment;
-pub use batch::{
-    Batch, BatchBuilder, BatchError, LogEntry, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES,
-    append_to_run, check_requests, decode_outcomes, decode_requests, encode_outcomes, max_batch_bytes,
-};
-pub use cell_map::{CellMap, KnownCell, MAP_PATH, Mount, MountState};
+pub use batch::{Batch, BatchBuilder, BatchError, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES};
 pub use command::{
     Acquire, CancelAcquire, CloseHandles, Command, Comparison, ConfirmAnswers, CreateDirectory, Creation,
     DeclareCache, Delete, DeleteTree, EndSession, ExpireSession, Guard, Increment, MAX_CONTENTS_BYTES,
     OnHandle, OpenNode, OpenSession, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, SetAcl,
     SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
-pub use conditions::{Conditions, SessionStep};
-pub use disguise::{TOKEN_REVOKED, WRONG_CELL};
 pub use event::{Change, Event};
 pub use handle::{
     HANDLES_SHARE, Handle, MAX_HANDLE_NAMES_BYTES, MAX_HANDLES, MAX_HANDLES_PER_SESSION, Mode, Place,
@@ -95,13 +92,11 @@ pub use limits::{
 pub use lock::{Lock, MAX_WAITERS, Waiter};
 pub use node::{File, Kind, Node};
 pub use outcome::{Answer, Outcome, QuotaKind, RangeLimit, Refusal};
-pub use ownership::Extent;
 pub use path::{InvalidPath, MAX_COMPONENT_BYTES, MAX_DEPTH, MAX_PATH_BYTES, Path};
 #[allow(deprecated, reason = "existing programs use it")]
 pub use permissions::Verdicts;
 pub use permissions::{Permissions, Readable};
 pub use quota::{Quota, Usage};
-pub use secrets::batch_without_secrets;
 pub use sequencer::Sequencer;
 pub use session::{
     Identity, KEPT_SHARE_BYTES, MAX_KEPT_ANSWERS, MAX_KEPT_BYTES, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD,
@@ -111,3 +106,11 @@ pub use snapshot::SnapshotError;
 pub use stat::{DirectoryEntry, FileContents, NodeKind, Stat};
 pub use state::State;
 pub use version::{HISTORY_VERSION, NEWEST_VERSION, OLDEST_VERSION};
+
+// These were released under these names. The list never grows.
+#[doc(hidden)]
+pub use internal::{
+    CellMap, Conditions, Extent, KnownCell, LogEntry, MAP_PATH, Mount, MountState, SessionStep,
+    TOKEN_REVOKED, WRONG_CELL, append_to_run, batch_without_secrets, check_requests, decode_outcomes,
+    decode_requests, encode_outcomes, max_batch_bytes,
+};

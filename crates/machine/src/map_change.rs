@@ -3,26 +3,50 @@
 
 use std::sync::Arc;
 
-use crate::cell_map::{CellMap, MAP_PATH, Mount, MountState};
+use bytes::Bytes;
+
+use crate::cell_map::{CellMap, Mount, MountState};
 use crate::node::NewNode;
 use crate::{
-    Answer, Change, Command, Event, HISTORY_VERSION, Kind, MAX_CONTENTS_BYTES, Node, Outcome, Path,
-    Principal, Refusal, SetContents, State,
+    Answer, Change, Event, HISTORY_VERSION, Kind, MAX_CONTENTS_BYTES, Node, Outcome, Path, Refusal, State,
 };
 
-impl CellMap {
-    /// The command that replaces the map, if it has this generation. It needs [`HISTORY_VERSION`].
-    pub fn write(text: bytes::Bytes, generation: u64) -> Command {
-        let path = Path::internal(MAP_PATH);
-        Command::SetContents(SetContents {
-            path,
-            contents: text,
-            if_generation: Some(generation),
-            parents: false,
-        })
+/// With this generation, a write is only checked. If it would succeed, its refusal is a mismatch.
+const DRY_RUN: u64 = u64::MAX;
+
+/// Replaces the map.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WriteMap {
+    pub(crate) text: Bytes,
+    /// The generation that the map must have now, or [`DRY_RUN`]. `None` matches no map.
+    pub(crate) if_generation: Option<u64>,
+}
+
+impl WriteMap {
+    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+        if state.version < HISTORY_VERSION || self.text.len() > MAX_CONTENTS_BYTES {
+            return Err(Refusal::invalid("a map needs version 5 of the cell, and has at most 256 KiB"));
+        }
+        let current = state.map_generation();
+        let mismatch = Refusal::GenerationMismatch { path: CellMap::path(), current };
+        if ![Some(current), Some(DRY_RUN)].contains(&self.if_generation) {
+            return Err(mismatch);
+        }
+        let map = Arc::new(CellMap::parse(&self.text)?);
+        state.check_transitions(&map)?;
+        if self.if_generation != Some(current) {
+            return Err(mismatch);
+        }
+        let before = std::mem::replace(&mut state.cell_map, Arc::clone(&map));
+        for mount in map.mounts.iter().filter(|mount| !before.mounts.contains(mount)) {
+            state.mount_changed(mount, events);
+        }
+        state.store_map(self.text);
+        Ok(Answer::Written { generation: current + 1, revision: state.revision(), created: current == 0 })
     }
 }
 
+#[doc(hidden)]
 impl State {
     /// What this cell knows of other cells.
     pub fn cell_map(&self) -> &Arc<CellMap> {
@@ -31,50 +55,21 @@ impl State {
 
     /// Grows with each write of the map; 0 before the first.
     pub fn map_generation(&self) -> u64 {
-        self.node(&Path::internal(MAP_PATH)).map_or(0, |node| node.content_generation)
+        self.node(&CellMap::path()).map_or(0, |node| node.content_generation)
     }
 
     /// Parses the map in a tree that was read from a snapshot.
     pub(crate) fn load_cell_map(&mut self) -> Result<(), String> {
-        if let Ok(file) = self.tree.contents(&Path::internal(MAP_PATH)) {
+        if let Ok(file) = self.tree.contents(&CellMap::path()) {
             self.cell_map = Arc::new(CellMap::parse(&file.contents).map_err(|refusal| refusal.to_string())?);
         }
         Ok(())
     }
 
-    pub(crate) fn write_map(
-        &mut self,
-        set: SetContents,
-        principal: &Principal,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
-        self.permissions_of_command(principal).permit_administration()?;
-        if self.version < HISTORY_VERSION || set.contents.len() > MAX_CONTENTS_BYTES {
-            return Err(Refusal::invalid("a map needs version 5 of the cell, and has at most 256 KiB"));
-        }
-        let current = self.map_generation();
-        let mismatch = Refusal::GenerationMismatch { path: set.path.clone(), current };
-        // The largest generation asks for a dry run.
-        if ![Some(current), Some(u64::MAX)].contains(&set.if_generation) {
-            return Err(mismatch);
-        }
-        let map = Arc::new(CellMap::parse(&set.contents)?);
-        self.check_transitions(&map)?;
-        if set.if_generation != Some(current) {
-            return Err(mismatch);
-        }
-        let before = std::mem::replace(&mut self.cell_map, Arc::clone(&map));
-        for mount in map.mounts.iter().filter(|mount| !before.mounts.contains(mount)) {
-            self.mount_changed(mount, events);
-        }
-        self.store_map(set.contents);
-        Ok(Answer::Written { generation: current + 1, revision: self.revision(), created: current == 0 })
-    }
-
-    fn store_map(&mut self, text: bytes::Bytes) {
+    fn store_map(&mut self, text: Bytes) {
         let mut node = Node::new(Kind::File(text.into()), 1, 0, NewNode::default());
         node.content_generation = self.map_generation() + 1;
-        self.tree.nodes.insert(Path::internal(MAP_PATH), Arc::new(node));
+        self.tree.nodes.insert(CellMap::path(), Arc::new(node));
     }
 
     /// Closes the mounts of a restored cell. They keep their data, and adding them again reopens them.

@@ -37,6 +37,7 @@ impl State {
     ///
     /// # Errors
     /// If the state violates its invariants.
+    #[doc(hidden)]
     pub fn begin_history(&mut self, random: u64, now_ms: u64) -> Result<(), Refusal> {
         let (highest, by_clock) = (self.highest_count(), now_ms.saturating_mul(CHANGES_PER_MS));
         let is_plausible = (self.time_ms..LATEST_MS).contains(&now_ms) && by_clock > highest;

@@ -2,24 +2,11 @@
 //!
 //! Commands are checked when they are applied, so neither a client with an old map nor a lagging replica gets past.
 
-use crate::cell_map::{Mount, MountState};
+use crate::cell_map::{Extent, Mount, MountState};
 use crate::failure::Failure;
+use crate::op::Op;
 use crate::planted::{self, Bug};
 use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
-
-/// How much a read or a watch covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Extent {
-    /// The node alone.
-    Node,
-    /// The node and its children.
-    Children,
-    /// The node and everything below it.
-    Subtree,
-    /// Only what this cell stores. A client that merges the parts gives the [digest](crate::CellMap::digest) of its map.
-    Part(Option<u64>),
-}
 
 /// What a command does with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +21,7 @@ enum Use {
     Delete,
 }
 
+#[doc(hidden)]
 impl State {
     /// Whether a mount contains this path, or is below it.
     pub fn overlaps_mount(&self, path: &Path) -> bool {
@@ -89,14 +77,17 @@ impl State {
     }
 
     /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
-    pub(crate) fn check_ownership(
-        &self,
-        command: &Command,
-        session: Option<SessionId>,
-    ) -> Result<(), Refusal> {
-        if self.owns_everything() {
-            return Ok(());
+    pub(crate) fn check_ownership(&self, op: &Op, session: Option<SessionId>) -> Result<(), Refusal> {
+        match op {
+            Op::Plain(_) if self.owns_everything() => Ok(()),
+            Op::Plain(command) => self.check_paths(command, session),
+            // These decide who owns a path, and keep mounts and mirrors apart by themselves.
+            Op::WriteMap(_) | Op::Mirror(_) => Ok(()),
+            Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
         }
+    }
+
+    fn check_paths(&self, command: &Command, session: Option<SessionId>) -> Result<(), Refusal> {
         let through = |id, usage| match session.and_then(|session| self.usable_handle(session, id).ok()) {
             Some((handle, _)) => self.check_use(&handle.path, usage),
             None => Ok(()),

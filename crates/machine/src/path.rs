@@ -171,6 +171,7 @@ impl Path {
 
     /// Whether this names one of the cell's own records. They are files below `/ls`, which no client can create. They have no
     /// directory, cause no events, and count towards no quota.
+    #[doc(hidden)]
     pub fn is_internal(&self) -> bool {
         self.text.starts_with("/ls/")
     }

@@ -8,11 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
-use crate::batch::{decode_with_conditions, split};
+use crate::batch::{Decoded, split};
 use crate::keys::Keys;
 use crate::keyspace::{Operation, Origin, Token};
+use crate::op::Op;
+use crate::tagged;
 use crate::{
-    Batch, BatchBuilder, BatchError, Command, Identity, MAX_KEY_BYTES, Request, SECRET_BYTES, Session, State,
+    Batch, BatchBuilder, BatchError, Command, Identity, MAX_KEY_BYTES, OpenSession, Request, SECRET_BYTES,
+    Session, State,
 };
 
 /// The numbers of these variants in postcard.
@@ -34,6 +37,7 @@ impl State {
     }
 
     /// A [digest](State::digest) that is the same for a state and for its copies without secrets.
+    #[doc(hidden)]
     pub fn digest_without_secrets(&self) -> u64 {
         let mut copy = self.clone();
         // Shortened keys that expire together are removed in another order.
@@ -63,13 +67,8 @@ pub fn batch_without_secrets(encoded: Bytes) -> Result<Bytes, BatchError> {
     }
     let mut batch = BatchBuilder::new();
     for request in requests {
-        match may_have_secret(request) {
-            true => {
-                let (request, conditions) = decode_with_conditions(request, 0)?;
-                batch.push_encoded(&without_secret(request).encode_with(&conditions.unwrap_or_default())?)?;
-            }
-            false => batch.push_encoded(request)?,
-        }
+        let changed = if may_have_secret(request) { without_secret(request)? } else { None };
+        batch.push_encoded(changed.as_deref().unwrap_or(request))?;
     }
     Ok(match Batch::wall_time_ms(&encoded) {
         Some(wall_time_ms) => batch.finish_at(time_ms, wall_time_ms),
@@ -84,27 +83,39 @@ fn may_have_secret(request: &[u8]) -> bool {
             Ok(((_, _, operation), _)) => operation == SET_TOKEN_KEY,
             Err(_) => true,
         },
-        Ok(((_, command), _)) => command == OPEN_SESSION,
+        Ok(((_, command), _)) => command == OPEN_SESSION || command == tagged::MARKER,
         Err(_) => true,
     }
 }
 
-fn without_secret(mut request: Request) -> Request {
-    match &mut request.command {
-        Command::OpenSession(open) => {
-            open.secret = [0; SECRET_BYTES];
-            if let Identity::Key(key) | Identity::Known { key: Some(key), .. } = &mut request.identity {
+/// An encoded request without its secret; `None` if its kind has none.
+fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
+    let Decoded { request, conditions, tagged } = Decoded::new(encoded, 0)?;
+    let (mut identity, op) = match tagged {
+        Some(op) => (request.identity, *op),
+        None => request.into_op(),
+    };
+    let command = match op {
+        Op::Plain(Command::OpenSession(open)) => {
+            if let Identity::Key(key) | Identity::Known { key: Some(key), .. } = &mut identity {
                 *key = shortened(key);
             }
+            Command::OpenSession(OpenSession { secret: [0; SECRET_BYTES], ..open })
         }
-        Command::Keyspace(call) => {
+        Op::Plain(Command::Keyspace(mut call)) => {
             if let Operation::SetTokenKey(key) = &mut call.operation {
                 *key = [0; 32];
             }
+            Command::Keyspace(call)
         }
-        _ => {}
-    }
-    request
+        Op::Plain(_)
+        | Op::WriteMap(_)
+        | Op::Mirror(_)
+        | Op::MalformedMirror
+        | Op::SetCapacity(_)
+        | Op::NameHistory { .. } => return Ok(None),
+    };
+    Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)
 }
 
 #[cfg(test)]

@@ -192,6 +192,7 @@ impl State {
     }
 
     /// The same, and passes the digested bytes to a writer, which can slow the work down or end it.
+    #[doc(hidden)]
     pub fn digest_through(&self, output: &mut impl Write) -> io::Result<u64> {
         self.write_digested(output, usize::MAX)
     }
@@ -315,6 +316,7 @@ impl State {
     /// own copy, so that the memory is free for the new history.
     ///
     /// Fails with [`io::ErrorKind::OutOfMemory`] before both states together take more than `most_bytes`.
+    #[doc(hidden)]
     pub fn read_successor(
         self,
         mut input: &mut dyn Read,

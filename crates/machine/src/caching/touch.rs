@@ -1,7 +1,7 @@
 //! Which nodes a command touches, and which cached paths that may change.
 
 use crate::acl::{ACL_DIRECTORY, Right};
-use crate::mirror::MirrorCommand;
+use crate::op::Op;
 use crate::{
     Acquire, CancelAcquire, Command, HandleId, Identity, Kind, OnHandle, Path, Release, Request, SessionId,
     State, TxnOperation, Verb,
@@ -90,18 +90,21 @@ impl<'a> Collector<'a> {
     pub(super) fn collect(state: &'a State, request: &Request, attempts: &'a mut Vec<Attempt>) -> bool {
         let mut collector =
             Collector { state, session: session_of(request), attempts, uses_newer_handles: false };
-        collector.command(&request.command);
+        collector.op(request.op());
         collector.uses_newer_handles
     }
 
-    fn command(&mut self, command: &Command) {
-        if let Some(command) = MirrorCommand::of(command) {
-            return command.touched().iter().for_each(|path| self.attempt(path, true, None));
+    fn op(&mut self, op: Op<&Command>) {
+        match op {
+            Op::Plain(command) => self.command(command),
+            Op::WriteMap(_) => self.attempt(&Path::root(), true, Some(Right::ChangeAcl)),
+            Op::Mirror(command) => command.touched().iter().for_each(|path| self.attempt(path, true, None)),
+            Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => {}
         }
+    }
+
+    fn command(&mut self, command: &Command) {
         match command {
-            Command::SetContents(set) if set.path.as_str() == crate::MAP_PATH => {
-                self.attempt(&Path::root(), true, Some(Right::ChangeAcl));
-            }
             Command::SetContents(set) => self.touch(&set.path, false),
             Command::CreateDirectory(create) => self.touch(&create.path, false),
             Command::Increment(increment) => self.touch(&increment.path, false),

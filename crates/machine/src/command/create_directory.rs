@@ -102,7 +102,7 @@ mod tests {
         let caller = crate::caller::Caller::sessionless(crate::Principal::anonymous());
         let mut full = |command| {
             cell.state.work_left = 0;
-            cell.state.carry_out(command, &caller, &mut cell.events)
+            cell.state.carry_out_part(command, &caller, &mut cell.events)
         };
         for command in [create_directories("/1/2/3/4/5/6"), increment("/1/2/3/4/5/6", 1)] {
             assert_eq!(full(command), Err(Refusal::EntryFull));

@@ -43,6 +43,7 @@ impl State {
     }
 
     /// A view of only the subtrees that sessions may cache. While it is kept, it holds no overwritten data.
+    #[doc(hidden)]
     pub fn only_cached_subtrees(&self) -> State {
         State { declarations: self.declarations.clone(), ..State::new() }
     }

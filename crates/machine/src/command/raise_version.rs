@@ -2,13 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Answer, HISTORY_VERSION, History, Identity, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
+use crate::{Answer, History, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
 /// version: a replica that does not cannot read the entry, and stops.
-///
-/// From [`HISTORY_VERSION`] on, the request has [an identity](RaiseVersion::identity) with a random number, which
-/// becomes the id of the cell's [`History`] unless it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct RaiseVersion {
@@ -18,20 +15,7 @@ pub struct RaiseVersion {
 }
 
 impl RaiseVersion {
-    /// The identity with which the leader sends this command. `random` is not 0.
-    pub fn identity(self, random: u64) -> Identity {
-        match self.to {
-            HISTORY_VERSION.. => Identity::Key(random.to_le_bytes().to_vec()),
-            _ => Identity::Anonymous,
-        }
-    }
-
-    /// The random number in the [identity](RaiseVersion::identity).
-    pub(crate) fn history_in(self, identity: &Identity) -> Option<u64> {
-        let Identity::Key(key) = identity else { return None };
-        Some(u64::from_le_bytes(key[..].try_into().ok()?)).filter(|_| self.to >= HISTORY_VERSION)
-    }
-
+    /// Also gives the history of the cell this id, unless it has one.
     pub(crate) fn apply_with_history(self, id: u64, state: &mut State) -> Outcome {
         let answer = self.apply(state)?;
         if state.history.id == 0 {
@@ -60,7 +44,7 @@ impl RaiseVersion {
 mod tests {
     use super::*;
     use crate::testing::*;
-    use crate::{Batch, BatchBuilder, BatchError, Command, OLDEST_VERSION, Request};
+    use crate::{Batch, BatchBuilder, BatchError, Command, Identity, OLDEST_VERSION, Request};
 
     fn raise(to: u32) -> Command {
         Command::RaiseVersion(RaiseVersion { to })

@@ -165,7 +165,7 @@ fn carry_out(
     let caller = if state.version >= 2 { caller.in_txn() } else { caller.clone() };
     let mut answers = Vec::with_capacity(operations.len());
     for (part, operation) in (0..).zip(operations) {
-        match state.carry_out(operation.command(), &caller, events) {
+        match state.carry_out_part(operation.command(), &caller, events) {
             Ok(answer) => answers.push(answer),
             Err(why) => {
                 if !planted::is(Bug::TxnHalfDone) {

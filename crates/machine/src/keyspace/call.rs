@@ -146,6 +146,7 @@ impl Keyspace {
     }
 
     /// The most that a put, a transaction or a grant can add to [`Keyspace::bytes`]; `None` for other operations.
+    #[doc(hidden)]
     pub fn most_growth(&self, operation: &Operation) -> Option<u64> {
         let of_step = |step: &Step| match step {
             Step::Put(Put { key, value: Some(value), .. }) => bytes_of(key, value),

@@ -202,6 +202,7 @@ impl Store {
     }
 
     /// The same, but at most `newest`.
+    #[doc(hidden)]
     pub fn revision_that_frees_up_to(&self, bytes: u64, newest: i64) -> i64 {
         let mut freed = 0;
         let last = self.events_from(self.compacted, |_| true).find(|KeyEvent { version, previous }| {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::{Cell, create_directories, delete, file, increment, key, open_node, opened, path, set};
-use crate::{AclNames, DeleteTree, Extent, Guard, Mode, OpenNode, SetAcl, Txn, WRONG_CELL};
+use crate::{AclNames, Command, DeleteTree, Extent, Guard, Mode, OpenNode, SetAcl, Txn, WRONG_CELL};
 
 const CELLS: &str = "self east 1\ncell west 2 west:7501\ncell north 3 https://[::1]:7501\n";
 /// Children of /d with two cells.

@@ -1,37 +1,26 @@
 //! Adds, promotes and removes mirrors.
 
 use super::command::{Action, MirrorCommand};
-use super::item::{Difference, Item, check_size, malformed, range_of};
+use super::item::{Difference, Item, check_size, range_of};
 use super::source::Summary;
-use super::step::overtaken;
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
+use crate::failure::Failure;
 use crate::keyspace::Effects;
 use crate::mirror_table::{Mirror, Scope};
 use crate::node::NewNode;
-use crate::{
-    Answer, Command, CreateDirectory, Event, HISTORY_VERSION, Identity, Kind, Outcome, Path, Principal,
-    Refusal, Request, Right, State, Usage,
-};
+use crate::reply::{MirrorEnd, Reply};
+use crate::{Command, CreateDirectory, Event, Kind, Path, Principal, Refusal, Right, State, Usage};
 
+#[doc(hidden)]
 impl State {
-    /// Applies a request that carries a [`MirrorCommand`]. The answer to a promotion or removal is [`Answer::Counter`]
-    /// with the number of deleted nodes or keys, and the last source revision.
     pub(crate) fn apply_to_mirror(
         &mut self,
-        request: Request,
+        MirrorCommand { id, target, action }: MirrorCommand,
+        principal: &Principal,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Outcome {
-        let command = MirrorCommand::of(&request.command).filter(|_| self.version >= HISTORY_VERSION);
-        let MirrorCommand { id, target, action } = command.ok_or_else(malformed)?;
-        let principal = match request.identity {
-            Identity::Known { principal, .. } => principal,
-            _ => Principal::anonymous(),
-        };
-        if matches!(action, Action::Add { .. } | Action::Remove | Action::Promote | Action::Resync { .. }) {
-            self.permit_managing_mirror(&principal, &target)?;
-        }
+    ) -> Result<Reply, Failure> {
         match (self.mirror(id).cloned(), action) {
             (None, Action::Add { cell, source, summary, now_ms }) => {
                 let mirror = Mirror {
@@ -46,11 +35,11 @@ impl State {
                     trouble: String::new(),
                     is_stopped: false,
                 };
-                self.add_mirror(mirror, &summary, &principal, events)?;
+                self.add_mirror(mirror, &summary, principal, events)?;
             }
             (Some(mirror), action) if mirror.target == target => match action {
                 Action::Promote if mirror.revision.is_none() && self.items(&target).is_empty() => {
-                    return Err(Refusal::invalid("the mirror has no copy yet; remove it instead"));
+                    return Err(Refusal::invalid("the mirror has no copy yet; remove it instead").into());
                 }
                 Action::Promote => return self.end_mirror(&mirror, Item::is_ephemeral, events, effects),
                 Action::Remove => return self.end_mirror(&mirror, |_| true, events, effects),
@@ -68,9 +57,9 @@ impl State {
                 }
                 action => self.advance_mirror(mirror, action, events, effects)?,
             },
-            _ => return Err(overtaken()),
+            _ => return Err(Failure::MirrorOvertaken),
         }
-        Ok(Answer::Done)
+        Ok(Reply::DONE)
     }
 
     /// Refuses a principal that does not administer the cell, and for keys, also the keyspace.
@@ -192,13 +181,13 @@ impl State {
         is_deleted: impl Fn(&Item) -> bool,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Outcome {
+    ) -> Result<Reply, Failure> {
         let deleted = self.items(&mirror.target).into_iter().filter(is_deleted);
         let deletions =
             Difference::new(deleted.map(|item| Item { content: None, ..item }).collect(), Vec::new());
-        let value = deletions.items.len() as i64;
+        let end = MirrorEnd { deleted: deletions.items.len() as u64, revision: mirror.revision.unwrap_or(0) };
         self.write_items(&mirror.target, deletions.items, events, effects)?;
         self.forget_mirror(mirror.id);
-        Ok(Answer::Counter { value, revision: mirror.revision.unwrap_or(0) })
+        Ok(Reply::MirrorEnded(end))
     }
 }

@@ -42,6 +42,7 @@ fn buckets_for(items: &[Item]) -> usize {
     (items.len() / ITEMS_PER_BUCKET).clamp(1, MAX_BUCKETS)
 }
 
+#[doc(hidden)]
 impl State {
     /// The checksums that a mirror sends to its source. This reads all of it.
     pub fn mirror_checksums(&self, target: &Scope) -> Vec<u64> {

@@ -1,7 +1,4 @@
-//! The commands for mirrors.
-//!
-//! [`Command`] cannot get another variant, so each travels as the contents of a write to an
-//! [internal](Path::is_internal) name. The order of all fields and variants is part of the durable format.
+//! The commands for mirrors. The order of all fields and variants is part of the durable format.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,9 +7,8 @@ use twox_hash::XxHash3_64;
 use super::item::{Difference, append};
 use super::source::Summary;
 use crate::mirror_table::{Mirror, Scope};
-use crate::{Command, MAX_CONTENTS_BYTES, Path, SetContents};
+use crate::{MAX_CONTENTS_BYTES, Path};
 
-const CARRIER: &str = "/ls/mirror";
 pub(super) const PIECE_BYTES: usize = MAX_CONTENTS_BYTES;
 /// Larger steps are applied on another thread, and invalidate all that is cached of the mirror.
 const SMALL_STEP_BYTES: usize = 32 << 10;
@@ -80,14 +76,23 @@ impl MirrorCommand {
         MirrorCommand { id, target, action }
     }
 
-    pub(crate) fn is_in(command: &Command) -> bool {
-        matches!(command, Command::SetContents(set) if set.path.as_str() == CARRIER)
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut encoded = Vec::new();
+        append(self, &mut encoded);
+        encoded.into()
     }
 
-    pub(crate) fn of(command: &Command) -> Option<MirrorCommand> {
-        match command {
-            Command::SetContents(set) if Self::is_in(command) => postcard::from_bytes(&set.contents).ok(),
-            _ => None,
+    pub(crate) fn decode(encoded: &[u8]) -> Option<MirrorCommand> {
+        postcard::from_bytes(encoded).ok()
+    }
+
+    /// The target of the mirror, if an operator asks for the action.
+    pub(crate) fn managed(&self) -> Option<&Scope> {
+        match self.action {
+            Action::Add { .. } | Action::Remove | Action::Promote | Action::Resync { .. } => {
+                Some(&self.target)
+            }
+            Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } => None,
         }
     }
 
@@ -109,14 +114,5 @@ impl MirrorCommand {
             }
             _ => Vec::new(),
         }
-    }
-}
-
-impl From<MirrorCommand> for Command {
-    fn from(command: MirrorCommand) -> Command {
-        let mut contents = Vec::new();
-        append(&command, &mut contents);
-        let (path, contents) = (Path::internal(CARRIER), contents.into());
-        Command::SetContents(SetContents { path, contents, if_generation: None, parents: false })
     }
 }

@@ -185,6 +185,6 @@ pub(super) fn append(value: &impl Serialize, to: &mut Vec<u8>) {
     postcard::to_io(value, to).expect("these types can be encoded, and a vector has room");
 }
 
-pub(super) fn malformed() -> Refusal {
+pub(crate) fn malformed() -> Refusal {
     Refusal::invalid("the data for the mirror is malformed")
 }

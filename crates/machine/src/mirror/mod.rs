@@ -14,10 +14,10 @@ mod administration;
 #[cfg(test)]
 mod tests;
 
-pub use crate::disguise::OVERTAKEN;
 pub use crate::mirror_table::{Mirror, Scope, Upstream};
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
+pub(crate) use item::malformed;
 pub use item::{Difference, Item};
 pub use source::{Cursor, SourceError, Summary};
 
@@ -32,6 +32,10 @@ pub const MAX_STEP_ITEMS: usize = 1_000_000;
 /// Maximum size of the encoded items of one step.
 pub const MAX_STEP_BYTES: usize = 512 << 20;
 
+/// Why a command is refused that was made for an earlier position of its mirror.
+pub const OVERTAKEN: &str = "the mirror was changed in the meantime; try again";
+
+#[doc(hidden)]
 impl State {
     /// The mirrors of this cell.
     pub fn mirrors(&self) -> impl Iterator<Item = &Mirror> {

@@ -147,6 +147,7 @@ impl Cursor {
     }
 }
 
+#[doc(hidden)]
 impl State {
     /// Describes a scope for a cell that is about to mirror it. This reads all of it.
     pub fn mirror_summary(&self, principal: &Principal, scope: &Scope) -> Result<Summary, SourceError> {

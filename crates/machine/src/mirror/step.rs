@@ -13,10 +13,7 @@ use crate::{Event, Path, QuotaKind, Refusal, State};
 
 const MAX_TROUBLE_BYTES: usize = 1024;
 
-pub(super) fn overtaken() -> Refusal {
-    Failure::MirrorOvertaken.into()
-}
-
+#[doc(hidden)]
 impl State {
     /// Applies an action of the leader. One that an earlier leader has sent, or that arrives twice, finds the mirror at
     /// another position.
@@ -26,13 +23,13 @@ impl State {
         action: Action,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Failure> {
         let is_at = |position| !mirror.is_stopped && mirror.position() == position;
         match action {
             Action::Stage { at, index, bytes } if is_at(at) => {
                 check_size(0, u64::from(index) * PIECE_BYTES as u64)?;
                 if bytes.len() != PIECE_BYTES || (index > 0 && self.piece(mirror.id, index - 1).is_none()) {
-                    return Err(overtaken());
+                    return Err(Failure::MirrorOvertaken);
                 }
                 self.save_piece(mirror.id, index, bytes);
             }
@@ -49,20 +46,20 @@ impl State {
                 trouble.truncate(trouble.floor_char_boundary(MAX_TROUBLE_BYTES));
                 self.save_mirror(Mirror { trouble, is_stopped: stops, ..mirror });
             }
-            _ => return Err(overtaken()),
+            _ => return Err(Failure::MirrorOvertaken),
         }
         Ok(())
     }
 
     /// The checksum reveals pieces of another attempt.
-    fn assemble(&self, id: u64, pieces: u32, rest: Bytes, checksum: u64) -> Result<Difference, Refusal> {
+    fn assemble(&self, id: u64, pieces: u32, rest: Bytes, checksum: u64) -> Result<Difference, Failure> {
         let pieces: Option<Vec<_>> =
             (0..pieces).map(|index| self.piece(id, index)).chain([Some(rest)]).collect();
-        let encoded = pieces.ok_or_else(overtaken)?.concat();
+        let encoded = pieces.ok_or(Failure::MirrorOvertaken)?.concat();
         if XxHash3_64::oneshot(&encoded) == checksum {
-            Difference::decode(&encoded)
+            Ok(Difference::decode(&encoded)?)
         } else {
-            Err(overtaken())
+            Err(Failure::MirrorOvertaken)
         }
     }
 

@@ -1,5 +1,5 @@
-//! Which principal may send which command, and on which nodes. The match is exhaustive, so a new command does
-//! not compile until it is listed here.
+//! Which principal may send which command, and on which nodes. The matches are exhaustive, so a new command
+//! does not compile until it is listed here.
 
 use super::refusals::NameUse;
 use super::{Permissions, READ, RequiredRight, WRITE};
@@ -8,15 +8,30 @@ use crate::command::{
     CreateDirectory, Delete, DeleteTree, Guard, Increment, OnHandle, OpenNode, ResetCounter, SetAcl,
     SetContents, SetQuota, Verb,
 };
-use crate::{Command, Handle, Identity, Invalid, Path, Refusal, Request, SessionId, State};
+use crate::op::Op;
+use crate::{CellMap, Command, Handle, Identity, Invalid, Path, Refusal, SessionId, State};
 
 /// Refuses commands that this kind of sender may not send.
-pub(crate) fn check_sender(request: &Request) -> Result<(), Refusal> {
-    let from_session = match &request.identity {
+pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
+    match op {
+        Op::Plain(command) => check_sender_of_plain(sender, command),
+        Op::SetCapacity(_) | Op::NameHistory { .. } if *sender != Identity::Anonymous => {
+            Err(Refusal::Invalid(Invalid::LeadersAlone))
+        }
+        Op::WriteMap(_)
+        | Op::Mirror(_)
+        | Op::MalformedMirror
+        | Op::SetCapacity(_)
+        | Op::NameHistory { .. } => Ok(()),
+    }
+}
+
+fn check_sender_of_plain(sender: &Identity, command: &Command) -> Result<(), Refusal> {
+    let from_session = match sender {
         Identity::Session { session, .. } => Some(*session),
         Identity::Anonymous | Identity::Key(_) | Identity::Known { .. } => None,
     };
-    let refused = match &request.command {
+    let refused = match command {
         Command::OpenSession(_) if from_session.is_some() => Invalid::SessionOpensSession,
         Command::EndSession(end) if from_session.is_some_and(|session| session != end.session) => {
             Invalid::EndsAnother
@@ -26,7 +41,7 @@ pub(crate) fn check_sender(request: &Request) -> Result<(), Refusal> {
         | Command::PassTime
         | Command::RaiseVersion(_)
         | Command::ConfirmAnswers(_)
-            if request.identity != Identity::Anonymous =>
+            if *sender != Identity::Anonymous =>
         {
             Invalid::LeadersAlone
         }
@@ -79,6 +94,36 @@ impl State {
 }
 
 impl Permissions<'_> {
+    /// Refuses a principal that does not have the rights for a command.
+    pub(crate) fn permit_op(&self, op: &Op) -> Result<(), Refusal> {
+        match op {
+            Op::Plain(command) => self.permit_command(command),
+            Op::WriteMap(_) => self.permit_administration(),
+            Op::Mirror(command) => match command.managed() {
+                Some(target) => self.state.permit_managing_mirror(self.principal, target),
+                // The leader sends the other actions.
+                None => Ok(()),
+            },
+            // It has no effect.
+            Op::MalformedMirror => Ok(()),
+            // See `check_sender`.
+            Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
+        }
+    }
+
+    /// Refuses to tell a stranger that a node exists, where the conditions of a command expected another one.
+    pub(crate) fn permit_mismatch(&self, op: &Op, path: &Path) -> Result<(), Refusal> {
+        match op {
+            Op::Plain(Command::Txn(_)) => self.permit(path, READ),
+            Op::WriteMap(_) => self.permit(&CellMap::path(), WRITE),
+            Op::Plain(_)
+            | Op::Mirror(_)
+            | Op::MalformedMirror
+            | Op::SetCapacity(_)
+            | Op::NameHistory { .. } => self.permit_op(op),
+        }
+    }
+
     /// Refuses a command if the principal does not have the right to change the node.
     pub(crate) fn permit_command(&self, command: &Command) -> Result<(), Refusal> {
         match command {

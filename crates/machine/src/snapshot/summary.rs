@@ -12,6 +12,7 @@ impl State {
     /// XXH3-64 of the revisions, counts and sizes of the state, and of the keyspace's latest changes. A request that a
     /// replica has skipped or repeated changes it. A wrong value in the tree or in an old key changes only
     /// [`State::digest`].
+    #[doc(hidden)]
     pub fn summary_digest(&self) -> u64 {
         self.summarise().expect("a sink accepts all bytes")
     }

@@ -5,7 +5,8 @@ use crate::acl::Principal;
 use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, Keyspace, SINCE_VERSION, Surroundings, Token,
 };
-use crate::{Answer, Outcome, Path, Refusal};
+use crate::reply::{Renewal, Reply};
+use crate::{Path, Refusal};
 
 impl State {
     /// The keyspace, without a permission check. Front ends call [`State::keyspace_access`] first.
@@ -32,6 +33,7 @@ impl State {
     ///
     /// # Errors
     /// As the step itself would.
+    #[doc(hidden)]
     pub fn permit_import(&self, principal: &Principal, token: Option<&Token>) -> Result<(), Error> {
         Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))?
             .permit_administration()
@@ -51,6 +53,7 @@ impl State {
     }
 
     /// A view of everything else. While it is kept, it holds no memory that the keyspace has freed.
+    #[doc(hidden)]
     pub fn without_keyspace(&self) -> State {
         State { keyspace: Keyspace::default(), ..self.clone() }
     }
@@ -65,14 +68,14 @@ impl State {
         !self.uses_acls() || self.tree.acls.allows(principal, ACL, self.version)
     }
 
-    /// The outcome says only that the call has arrived. Its reply goes into the effects.
+    /// Except for a renewal, the reply says only that the call has arrived. Its result goes into the effects.
     pub(crate) fn call_keyspace(
         &mut self,
         call: Call,
         principal: &Principal,
         is_revoked: bool,
         effects: &mut Effects,
-    ) -> Outcome {
+    ) -> Result<Reply, Refusal> {
         if self.version < SINCE_VERSION {
             return Err(Refusal::invalid("the cell has no keyspace before version 3; upgrade all replicas"));
         }
@@ -89,8 +92,7 @@ impl State {
         };
         let ttl = self.keyspace.apply(call, around, effects);
         self.count_keyspace();
-        // With this, a replica that cannot apply the entry can still answer its client. The state does not keep it.
-        let revision = self.keyspace.store().revision().unsigned_abs();
-        Ok(ttl.map_or(Answer::Done, |value| Answer::Counter { value, revision }))
+        let revision = self.keyspace.store().revision();
+        Ok(ttl.map_or(Reply::DONE, |ttl| Reply::LeaseRenewed(Renewal { ttl, revision })))
     }
 }

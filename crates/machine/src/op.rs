@@ -1,0 +1,26 @@
+//! What a request asks for, however it is encoded.
+
+use crate::map_change::WriteMap;
+use crate::mirror::MirrorCommand;
+use crate::{Command, RaiseVersion};
+
+/// Everything that a request can ask for. Unlike the released [`Command`], this type can get more variants. Code that
+/// decides something about a request matches on it without a wildcard, so the compiler asks about each new variant.
+///
+/// `C` is `Command` where the request is applied, and `&Command` where it is only examined. Neither copies it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Op<C = Command> {
+    /// A command that means what its variant says.
+    Plain(C),
+    WriteMap(WriteMap),
+    Mirror(Box<MirrorCommand>),
+    /// A command for a mirror that cannot be decoded. Its entry is valid, so it must be refused like any other.
+    MalformedMirror,
+    /// Sets or removes the [capacity](crate::State::capacity).
+    SetCapacity(Option<u64>),
+    /// Raises the version, and gives the cell's history this id unless it has one.
+    NameHistory {
+        raise: RaiseVersion,
+        id: u64,
+    },
+}

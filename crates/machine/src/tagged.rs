@@ -1,0 +1,72 @@
+//! The encoding of the commands that cell version 6 and later add (docs/formats.md).
+//!
+//! ```text
+//! identity   as in any request
+//! marker     varint  25, the number after those of `Command`
+//! tag        varint  which command follows
+//! length     varint
+//! arguments  postcard
+//! ```
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::Identity;
+use crate::op::Op;
+
+/// From this cell version on, a request may have a tagged command.
+pub(crate) const TAGGED_VERSION: u32 = 6;
+
+/// It takes the place of the number of a plain command.
+pub(crate) const MARKER: u32 = 25;
+
+/// The arguments of a tagged command.
+pub trait Tagged: Serialize + DeserializeOwned {
+    /// The number of the command in the log. It is never changed, and never used for another command.
+    const TAG: u32;
+}
+
+type Decoder = fn(&[u8]) -> Result<Op, String>;
+
+/// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
+const COMMANDS: &[(u32, Decoder)] = &[
+    #[cfg(test)]
+    (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
+];
+
+fn decoder(tag: u32) -> Result<Decoder, String> {
+    let row = COMMANDS.iter().find(|(known, _)| *known == tag);
+    row.map(|(_, decoder)| *decoder).ok_or_else(|| format!("this binary has no command with the tag {tag}"))
+}
+
+#[cfg_attr(not(test), expect(dead_code, reason = "no command has a tag yet"))]
+fn arguments<T: Tagged>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
+        (arguments, []) => Ok(arguments),
+        (_, rest) => Err(format!("{} bytes follow the arguments of the command {}", rest.len(), T::TAG)),
+    }
+}
+
+/// Refuses a command that is not in [`COMMANDS`], because it would stop every replica.
+pub(crate) fn encode<T: Tagged>(identity: &Identity, command: &T) -> Result<Vec<u8>, String> {
+    decoder(T::TAG)?;
+    let arguments = postcard::to_stdvec(command).map_err(|error| error.to_string())?;
+    postcard::to_stdvec(&(identity, MARKER, T::TAG, arguments)).map_err(|error| error.to_string())
+}
+
+/// The sender of an encoded request and the bytes of its command, if that is tagged.
+pub(crate) fn split(request: &[u8]) -> Option<(Identity, &[u8])> {
+    match postcard::take_from_bytes(request) {
+        Ok(((identity, MARKER), command)) => Some((identity, command)),
+        _ => None,
+    }
+}
+
+/// Decodes a command that [`split`] found, and returns the bytes that follow it.
+pub(crate) fn decode(command: &[u8]) -> Result<(Op, &[u8]), String> {
+    let ((tag, arguments), rest) = postcard::take_from_bytes(command).map_err(|error| error.to_string())?;
+    Ok((decoder(tag)?(arguments)?, rest))
+}
+
+#[cfg(test)]
+mod tests;
