@@ -1,15 +1,23 @@
-//! Data folders that released versions wrote open, and nothing of them is lost: `examples/write_data.rs` says what is in them.
+//! Data folders, backups and archives that released versions wrote open, and nothing of them is lost:
+//! `examples/write_data.rs` says what is in them.
 
+use std::future::ready;
+use std::io;
 use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::backup::{Backup, Replay, Segment, Until};
 use bramah_cell::disk::RealDisk;
-use bramah_cell::{Cell, CellConfig, FolderError, LogOptions, Member, StartError, Tuning, WallClock, World};
-use bramah_machine::{
-    Answer, Command, Identity, Increment, NEWEST_VERSION, OLDEST_VERSION, Request, SessionId, State,
+use bramah_cell::{
+    Cell, CellConfig, Change, FolderError, LogOptions, Member, StartError, Tuning, WallClock, World,
 };
-use bramah_wire::transport::Tcp;
+use bramah_machine::{
+    Answer, Command, HISTORY_VERSION, Identity, Increment, NEWEST_VERSION, Request, SessionId, State,
+};
+use bramah_wire::transport::{Listener, Stream, Tcp, Transport};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::membership::until;
@@ -18,8 +26,32 @@ use crate::trio::{LIMIT, path};
 /// A folder for each release, called by its commit.
 const FOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 
+/// The commit and the cell version of each.
+const RELEASES: [(&str, u32); 2] = [("d9361a8", 1), ("39d52ebc", 5)];
+
 /// How many commands the session of the lock's holder had sent.
 const COMMANDS: u64 = 7;
+
+/// A network without names or other machines. The addresses in the folders belong to nobody now.
+#[derive(Default)]
+struct Unplugged {
+    called: Mutex<Vec<String>>,
+}
+
+impl Transport for Unplugged {
+    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        self.called.lock().push(address.to_owned());
+        Box::pin(ready(Err(io::ErrorKind::NetworkUnreachable.into())))
+    }
+
+    fn resolve(&self, _: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        Box::pin(ready(Err(io::ErrorKind::NetworkUnreachable.into())))
+    }
+
+    fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
+        Tcp.listen(address)
+    }
+}
 
 fn copy(from: &FilePath, to: &FilePath) {
     std::fs::create_dir_all(to).expect("a temporary folder");
@@ -33,7 +65,7 @@ fn copy(from: &FilePath, to: &FilePath) {
 }
 
 /// Alone, and held at this version.
-async fn start(data: &FilePath, newest_version: u32) -> Cell {
+async fn start(data: &FilePath, newest_version: u32, transport: Arc<Unplugged>) -> Cell {
     let member = Member { peer_address: "127.0.0.1:1".to_owned(), client_address: "127.0.0.1:2".to_owned() };
     let config = CellConfig {
         cell: "released".to_owned(),
@@ -51,7 +83,7 @@ async fn start(data: &FilePath, newest_version: u32) -> Cell {
             ..Tuning::default()
         },
     };
-    let world = World { disk: Arc::new(RealDisk), transport: Arc::new(Tcp), clock: WallClock::system() };
+    let world = World { disk: Arc::new(RealDisk), transport, clock: WallClock::system() };
     let deadline = Instant::now() + LIMIT;
     loop {
         match Cell::start(config.clone(), world.clone()).await {
@@ -84,30 +116,60 @@ async fn holds_everything(cell: &Cell) {
     assert!(matches!(add_again(cell, again).await, Answer::Counter { value: 42, .. }));
     let again = Identity::Key(b"once".to_vec());
     assert!(matches!(add_again(cell, again).await, Answer::Counter { value: 41, .. }));
-    cell.read(|state| {
-        assert_eq!(state.get_counter(&path("/app/hits")).expect("it was made").0, 42);
-        let file = state.get_contents(&path("/app/config")).expect("it was written");
-        assert_eq!(&file.contents[..], b"first");
-        assert_eq!(&*state.node(&path("/app/config")).expect("it was written").acl.write, "writers");
-        assert_eq!(state.quota(&path("/app")).expect("it was set").nodes, Some(100));
-        let lock = state.lock(&path("/app/leader")).expect("it is held");
-        let holders: Vec<_> = lock.holders().map(|(session, ..)| session).collect();
-        assert_eq!(holders, [holder]);
-        let waiters: Vec<_> = lock.waiters().map(|waiter| waiter.session).collect();
-        assert_eq!(waiters, [session_of(state, "waiter")]);
-    });
+    cell.read(holds_the_tree);
+}
+
+fn holds_the_tree(state: &State) {
+    assert_eq!(state.get_counter(&path("/app/hits")).expect("it was made").0, 42);
+    let file = state.get_contents(&path("/app/config")).expect("it was written");
+    assert_eq!(&file.contents[..], b"first");
+    assert_eq!(&*state.node(&path("/app/config")).expect("it was written").acl.write, "writers");
+    assert_eq!(state.quota(&path("/app")).expect("it was set").nodes, Some(100));
+    let lock = state.lock(&path("/app/leader")).expect("it is held");
+    let holders: Vec<_> = lock.holders().map(|(session, ..)| session).collect();
+    assert_eq!(holders, [session_of(state, "holder")]);
+    let waiters: Vec<_> = lock.waiters().map(|waiter| waiter.session).collect();
+    assert_eq!(waiters, [session_of(state, "waiter")]);
+}
+
+/// What only the folders of version 5 and later have.
+fn holds_what_version_5_added(state: &State) {
+    assert!(state.history().id != 0 && state.history().began_empty);
+    let keys = state.keyspace().store();
+    assert_eq!(keys.get(b"first").expect("it was put").value, "value");
+    assert!(keys.get(b"second").is_none(), "the ACLs refused it");
+    assert_eq!(
+        state.cell_map().entries(),
+        "cell west 2 west.example:7501\nmount closed released west /far\n"
+    );
+    let mirror = state.mirror(1).expect("it was added");
+    assert_eq!((&*mirror.cell, mirror.revision), ("west", Some(1)));
+    assert_eq!(state.get_contents(&path("/copy/colour")).expect("it was copied").contents, "green");
+    session_of(state, "latecomer");
+}
+
+/// Its host name cannot be looked up, so only the file `addresses` can lead to the learner.
+async fn remembers_its_learner(cell: &Cell, network: &Unplugged, data: &FilePath) {
+    let line = std::fs::read_to_string(data.join("addresses")).expect("it was written");
+    let address = line.split_whitespace().last().expect("it has a line");
+    until("it calls the learner", || network.called.lock().iter().any(|called| called == address)).await;
+    // A member that does not answer would keep the cell at its version.
+    cell.change_members(Change::Remove { ids: [2].into() }, Instant::now() + LIMIT)
+        .await
+        .expect("it leads alone");
 }
 
 /// Guarantee G-10: each opens as it was, goes on to the newest version, and is the same then and after another start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_released_versions_opens() {
-    let mut folders = 0;
-    for released in std::fs::read_dir(FOLDERS).expect("they are part of the source").flatten() {
+    assert_eq!(std::fs::read_dir(FOLDERS).expect("they are part of the source").count(), RELEASES.len());
+    for (commit, version) in RELEASES {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data = folder.path().join("data");
-        copy(&released.path(), &data);
-        for newest_version in [OLDEST_VERSION, NEWEST_VERSION, NEWEST_VERSION] {
-            let cell = start(&data, newest_version).await;
+        copy(&FilePath::new(FOLDERS).join(commit).join("data"), &data);
+        for (round, newest_version) in [version, NEWEST_VERSION, NEWEST_VERSION].into_iter().enumerate() {
+            let network = Arc::new(Unplugged::default());
+            let cell = start(&data, newest_version, network.clone()).await;
             until("it leads", || cell.leadership().borrow().here).await;
             holds_everything(&cell).await;
             assert_eq!(
@@ -115,9 +177,54 @@ async fn data_of_released_versions_opens() {
                 newest_version,
                 "a lone member raises it before any request"
             );
+            if version >= HISTORY_VERSION {
+                cell.read(holds_what_version_5_added);
+                if round == 0 {
+                    remembers_its_learner(&cell, &network, &data).await;
+                }
+            }
             cell.stop().await;
         }
-        folders += 1;
     }
-    assert!(folders > 0);
+}
+
+/// Guarantee G-10: a backup has what it had, and the archive takes it to any later moment.
+#[test]
+fn backups_and_archives_of_released_versions_replay() {
+    for (commit, _) in RELEASES.into_iter().filter(|(_, version)| *version >= HISTORY_VERSION) {
+        let read =
+            |name| std::fs::read(format!("{FOLDERS}/{commit}/backups/{name}")).expect("it was written");
+        let backup = Backup::read(&read("backup")[..]).expect("it is whole");
+        let segments =
+            ["segment-1", "segment-2"].map(|name| Segment::decode(&read(name)).expect("it is whole"));
+        let header = backup.header().clone();
+        assert_eq!(
+            (&*header.cell, header.history, header.keys),
+            ("released", backup.state().history().id, 1)
+        );
+        let replay = |until| {
+            let mut replay = Replay::new(backup.clone(), until);
+            for segment in &segments {
+                if !replay.has_stopped() {
+                    replay.apply(segment, drop).expect("it continues the backup");
+                }
+            }
+            replay.into_backup().state().clone()
+        };
+        let first_ms = segments[0].time_ms().expect("its entries have the time of day");
+        for (until, hits) in [
+            (Until::Entry(header.index), 40),
+            (Until::Revision(header.revision + 1), 41),
+            (Until::Time(first_ms), 41),
+        ] {
+            assert_eq!(
+                replay(until).get_counter(&path("/app/hits")).expect("it was made").0,
+                hits,
+                "{until}"
+            );
+        }
+        let last = replay(Until::End);
+        holds_the_tree(&last);
+        holds_what_version_5_added(&last);
+    }
 }
