@@ -6,3 +6,4 @@
 #![allow(deprecated, reason = "a release may use names that have a replacement now")]
 
 mod r35e534df;
+mod r39d52ebc;

@@ -83,8 +83,8 @@ impl RealCell {
 }
 
 /// Old and new programs apply all entries alike, whichever of them leads: no replica's digest differs, and nothing is lost,
-/// doubled or stale. Until the last one is updated each may go back. Then the cell goes on to the newest version, and the old
-/// program is refused.
+/// doubled or stale. Until the last one is updated each may go back. If the new program has newer rules, the cell then goes on
+/// to them, and the old program is refused. Otherwise all replicas can still go back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_under_load_loses_nothing() {
     say(&match old_program() {
@@ -122,7 +122,12 @@ async fn an_upgrade_under_load_loses_nothing() {
     load.progresses(100).await;
     if newest == old_version {
         assert!(old_program().is_some(), "this program did not hold its version");
-        say("both programs have the same rules, so the old one is not refused afterwards");
+        say("both programs have the same rules, so the cell can go back to the old one");
+        for replica in 1..=cell.count() {
+            cell.restart(replica, true).await;
+            load.progresses(100).await;
+        }
+        assert_eq!(cell.versions().await, [old_version; 3]);
         return cell.finish(load).await;
     }
 
