@@ -16,13 +16,14 @@ mod dashboard;
 mod openapi;
 mod suite;
 mod conformance;
+mod test_programs;
+mod upgrade;
 mod clients;
+mod dependent;
 mod tidy;
 mod storm;
 mod test_output;
-mod test_programs;
 mod test;
-mod upgrade;
 mod package;
 
 use std::process::ExitCode;
@@ -35,7 +36,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
 
   test                 run the checks, and print a summary
                          --quick  only the format, tidy, the alerts, the chart, clippy and the tests in Rust
-                         --full   also all seeds that once failed, each feature of the client, installing the clients, and wider searches
+                         --full   also all seeds that once failed, each feature of the client, installing the clients, `dependent`, and wider searches
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
@@ -50,6 +51,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --only PREFIX   go, python, scenarios, or a name in the summary; may be repeated
                          --only install  install the committed clients from a git URL, and run their examples
                          --program PATH  use an existing `bramah`, instead of building one
+  dependent            check a new crate that gets the last commit from a git URL, without our lock file
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
                          --suite NAME files (the default), locks, http, go for the Go clients, or etcd for its protocol at both
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
@@ -149,6 +151,7 @@ fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         Some("helm") => helm::run(arguments),
         Some("conformance") => conformance::run(arguments),
         Some("clients") => clients::run(arguments),
+        Some("dependent") => dependent::run(arguments),
         Some("bench") => bench::run(arguments),
         Some("soak") => bench::soak::run(arguments),
         Some("storm") => storm::run(arguments),

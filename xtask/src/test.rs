@@ -17,7 +17,9 @@ use crate::suite::stores::Store;
 use crate::suite::tally::Tally;
 use crate::test_output::TestOutput;
 use crate::test_programs::{self, Build, TestProgram, has_component};
-use crate::{clients, conformance, dashboard, features, helm, monitoring, openapi, storm, tidy, workspace};
+use crate::{
+    clients, conformance, dashboard, dependent, features, helm, monitoring, openapi, storm, tidy, workspace,
+};
 
 /// How long a step may print nothing, in case a test hangs.
 const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 60);
@@ -186,6 +188,10 @@ fn computing_steps<'a>(
         }),
         slow_step("licences", extent, || licences(root)),
     ]);
+    if extent == Extent::Full {
+        let check = || problems("dependent", dependent::check(root).map(|()| Vec::new()));
+        steps.push(slow_step("dependent", extent, check));
+    }
     Ok(steps)
 }
 

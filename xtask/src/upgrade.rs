@@ -11,8 +11,9 @@ use lexopt::ValueExt;
 use crate::processes::{self, Process};
 use crate::{test_programs, workspace};
 
-/// The commit of the last release, which must be updated with each release.
-const RELEASED: &str = "35e534df";
+/// The commit of the last release, which must be updated with each release. The APIs of the Go and Python clients are
+/// compared with it too.
+pub(crate) const RELEASED: &str = "39d52ebc";
 
 /// Timeout of a build, and of the test.
 const LIMIT: Duration = Duration::from_secs(60 * 60);

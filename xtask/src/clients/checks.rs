@@ -1,6 +1,6 @@
 //! What the checks of the Go and Python clients share.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
@@ -10,6 +10,8 @@ use anyhow::{Result, ensure};
 use crate::http;
 use crate::suite::programs::{self, Ended, new_folder};
 use crate::suite::setting::{Setting, command};
+use crate::suite::tally::Tally;
+use crate::upgrade::RELEASED;
 
 /// Enough to compile all dependencies on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -30,6 +32,41 @@ pub(super) fn succeed(setting: &Setting, name: &str, tool: Command) -> Result<St
 pub(super) fn last_lines(text: &str) -> String {
     let lines = Vec::from_iter(text.lines());
     lines[lines.len().saturating_sub(60)..].join("\n")
+}
+
+/// Lets `compare` check a client's API against the last release. It gets the folder with the released sources.
+pub(super) fn compare_api(
+    setting: &Setting,
+    tally: &mut Tally,
+    language: &str,
+    compare: impl FnOnce(&Path) -> Result<()>,
+) -> Result<()> {
+    match released_sources(setting, language)? {
+        Some(released) => tally.check(&format!("the API of release {RELEASED}"), compare(&released)),
+        None => tally.left_out.push(format!(
+            "the API: git does not have release {RELEASED}; in a shallow clone, run `git fetch --unshallow`"
+        )),
+    }
+    Ok(())
+}
+
+fn released_sources(setting: &Setting, language: &str) -> Result<Option<PathBuf>> {
+    let git = |arguments: &[&str]| {
+        let mut git = command("git", arguments);
+        git.current_dir(&setting.root);
+        git
+    };
+    if !run(setting, "git", git(&["cat-file", "-e", RELEASED])).is_ok_and(|ended| ended.succeeded) {
+        return Ok(None);
+    }
+    let client = format!("clients/{language}");
+    let mut archive = git(&["archive", RELEASED, &client, "--output"]);
+    archive.arg(setting.folder.join("released.tar"));
+    succeed(setting, "git", archive)?;
+    let mut tar = command("tar", &["-xf", "released.tar"]);
+    tar.current_dir(&setting.folder);
+    succeed(setting, "tar", tar)?;
+    Ok(Some(setting.folder.join(client)))
 }
 
 /// Clones the last commit to `bramah` in a folder outside the checkout. `install` gets that folder, installs a client from

@@ -20,6 +20,12 @@ fn module(setting: &Setting) -> Result<PathBuf> {
     setting.with_go(|root| Ok(root.join("clients/go")))
 }
 
+fn name(setting: &Setting) -> Result<String> {
+    let manifest = fs::read_to_string(module(setting)?.join("go.mod"))?;
+    let name = manifest.lines().find_map(|line| line.strip_prefix("module "));
+    name.map(str::to_owned).context("go.mod names no module")
+}
+
 /// Every tool uses the race detector's build, so that the dependencies are compiled only once. Leaving out debug
 /// information and collecting garbage less often make that cheaper.
 fn tool(setting: &Setting, program: impl AsRef<Path>, arguments: &[&str]) -> Result<Command> {
@@ -44,10 +50,28 @@ pub(super) fn lint(setting: &Setting, tally: &mut Tally) -> Result<()> {
         }),
     );
     tally.check("lint", succeed(setting, "vet", tool(setting, "go", &["vet", "./..."])?).map(drop));
+    checks::compare_api(setting, tally, "go", |released| apidiff(setting, released))?;
     let advice =
         "staticcheck is not on the PATH; `go install honnef.co/go/tools/cmd/staticcheck@latest` installs it";
     let staticcheck = on_path("staticcheck").ok_or_else(|| Missing(advice.to_owned()))?;
     tally.check("lint", succeed(setting, "staticcheck", tool(setting, staticcheck, &["./..."])?).map(drop));
+    Ok(())
+}
+
+fn apidiff(setting: &Setting, released: &Path) -> Result<()> {
+    let (program, api, name) =
+        (setting.folder.join("apidiff"), setting.folder.join("released.api"), name(setting)?);
+    let mut build = tool(setting, "go", &["build", "-C", "tools", "-ldflags=-w", "-o"])?;
+    build.arg(&program).arg("golang.org/x/exp/cmd/apidiff");
+    succeed(setting, "go-build", build)?;
+    let mut export = tool(setting, &program, &["-m", "-w"])?;
+    export.arg(&api).arg(&name).current_dir(released);
+    succeed(setting, "apidiff", export)?;
+    let mut compare = tool(setting, &program, &["-m", "-incompatible"])?;
+    compare.arg(&api).arg(&name);
+    // It also succeeds if it finds something. Its standard output then has the list.
+    let breaks = setting.install(compare)?;
+    ensure!(breaks.trim().is_empty(), "apidiff found:\n{breaks}");
     Ok(())
 }
 
@@ -90,12 +114,10 @@ pub(super) fn driver(setting: &Setting, tags: &str) -> Result<PathBuf> {
 }
 
 pub(super) fn install(setting: &Setting, tally: &mut Tally) -> Result<()> {
-    let manifest = fs::read_to_string(module(setting)?.join("go.mod"))?;
-    let name =
-        manifest.lines().find_map(|line| line.strip_prefix("module ")).context("go.mod names no module")?;
+    let name = name(setting)?;
     tally.check(
         "example",
-        checks::run_installed(setting, "go", |folder| build_example(setting, name, folder)),
+        checks::run_installed(setting, "go", |folder| build_example(setting, &name, folder)),
     );
     Ok(())
 }

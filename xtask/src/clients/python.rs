@@ -30,7 +30,11 @@ pub(super) fn lint(setting: &Setting, tally: &mut Tally) -> Result<()> {
         tool.envs(["RUFF_CACHE_DIR", "MYPY_CACHE_DIR"].map(|variable| (variable, setting.folder.join(name))));
         tally.check("lint", succeed(setting, name, tool).map(drop));
     }
-    Ok(())
+    checks::compare_api(setting, tally, "python", |released| {
+        let mut griffe = command(&python, &["tools/check_api.py"]);
+        griffe.arg(released.join("src")).arg("src").current_dir(package(setting));
+        succeed(setting, "griffe", griffe).map(drop)
+    })
 }
 
 pub(super) fn test(setting: &Setting, tally: &mut Tally) -> Result<()> {
