@@ -8,6 +8,7 @@ import bramah
 from bramah._core import calls as limits
 from bramah._core.addresses import Addresses
 from bramah._core.calls import Call, Calls, Result
+from bramah._core.cells import is_refusal
 from bramah._core.lease import Lease, Silence
 from bramah._core.watches import Watch, Watches
 from bramah._proto import bramah_pb2 as pb
@@ -37,6 +38,25 @@ def error_in(results: list[Result]) -> bramah.Error:
     (error,) = results
     assert isinstance(error, bramah.Error)
     return error
+
+
+@pytest.mark.parametrize(
+    ("reason", "text", "is_routed_again"),
+    [
+        (pb.Failure.WRONG_CELL, "ask somebody else", True),
+        (0, "wrong cell: /n belongs to the cell west", True),
+        (0, "ask somebody else", False),
+        (99, "wrong cell: a reason of a later version", False),
+    ],
+)
+def test_the_text_of_a_failure_counts_only_without_a_reason(
+    reason: "pb.Failure.Reason.ValueType", text: str, is_routed_again: bool
+) -> None:
+    calls = Calls()
+    results = submit(calls)
+    failure = pb.Failure(code=pb.Failure.INVALID_ARGUMENT, reason=reason, message=text)
+    calls.answered(pb.Answer(number=send(calls)[0], outcome=pb.Outcome(failure=failure)), 0)
+    assert is_refusal(error_in(results)) == is_routed_again
 
 
 def test_unanswered_calls_keep_their_numbers_and_hold_up_the_window() -> None:

@@ -3,10 +3,20 @@
 use std::time::Duration;
 
 use bramah_wire::v1;
-use bramah_wire::v1::failure::Code as Wire;
+use bramah_wire::v1::failure::{Code as Wire, Reason};
 
-/// How the message begins if a cell refuses a path that it does not own.
-pub(crate) const WRONG_CELL: &str = "wrong cell: ";
+/// Marks a call that went to the wrong cell. Programs expect an [`Error::InvalidArgument`] for it, which can get no field
+/// for the reason. Only [`Error::in_wrong_cell`] sets this mark, whatever text the cell has sent.
+const WRONG_CELL: &str = "wrong cell: ";
+
+/// The reason of a failure.
+fn reason_of(failure: &v1::Failure) -> Reason {
+    // The fallback for older replicas and session proxies, which send no reason.
+    if failure.reason == 0 && failure.message.starts_with("wrong cell: ") {
+        return Reason::WrongCell;
+    }
+    failure.reason()
+}
 
 /// Why a call failed. The message says what happened, what was affected, and what to do next.
 ///
@@ -348,12 +358,15 @@ impl Error {
             let error = Box::new(Self::from_failure(failure, uncertain));
             return Self::InTransaction { part, error };
         }
-        let code = failure.code();
+        let (code, reason) = (failure.code(), reason_of(&failure));
         let may_have_been_done = failure.may_have_been_done || uncertain;
         let retry_after = Duration::from_millis(failure.retry_after_ms.into());
         let message = failure.message;
         match code {
-            Wire::InvalidArgument => Self::InvalidArgument { message },
+            Wire::InvalidArgument => match (reason, message.trim_start_matches(WRONG_CELL)) {
+                (Reason::WrongCell, why) => Self::in_wrong_cell(why),
+                (_, why) => Self::InvalidArgument { message: why.to_owned() },
+            },
             Wire::NotFound => Self::NotFound { message },
             Wire::AlreadyExists => Self::AlreadyExists { message },
             Wire::WrongKind => Self::WrongKind { message },
@@ -390,7 +403,12 @@ impl Error {
         }
     }
 
-    /// The reason, if the call was refused because it belongs to another cell.
+    /// The call belongs to another cell, or the client's map is out of date.
+    pub(crate) fn in_wrong_cell(why: &str) -> Self {
+        Self::InvalidArgument { message: [WRONG_CELL, why].concat() }
+    }
+
+    /// The explanation, if the call was refused because it belongs to another cell.
     pub(crate) fn wrong_cell(&self) -> Option<&str> {
         match self {
             Self::InvalidArgument { message } => message.strip_prefix(WRONG_CELL),
@@ -401,12 +419,12 @@ impl Error {
 
     /// Names the cell in errors that concern it, and not just a node.
     pub(crate) fn of_cell(mut self, cell: &str) -> Self {
-        if let Self::InvalidArgument { message }
-        | Self::Unavailable { message, .. }
-        | Self::DeadlineExceeded { message, .. }
-        | Self::PermissionDenied { message }
-        | Self::Unauthenticated { message } = &mut self
-            && !message.starts_with(WRONG_CELL)
+        if self.wrong_cell().is_none()
+            && let Self::InvalidArgument { message }
+            | Self::Unavailable { message, .. }
+            | Self::DeadlineExceeded { message, .. }
+            | Self::PermissionDenied { message }
+            | Self::Unauthenticated { message } = &mut self
         {
             *message = format!("cell {cell}: {message}");
         }

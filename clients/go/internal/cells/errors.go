@@ -2,7 +2,6 @@ package cells
 
 import (
 	"context"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -10,17 +9,16 @@ import (
 	"bramah.example/bramah/internal/session"
 )
 
-const wrongCell = "wrong cell: "
-
 // Refused reports whether a call went to the wrong cell. Only such a call may be sent to another.
 func Refused(err error) bool {
 	failure, ok := err.(*session.Error)
-	return ok && failure.Code == pb.Failure_INVALID_ARGUMENT && !failure.MayHaveBeenDone &&
-		strings.HasPrefix(failure.Message, wrongCell)
+	return ok && failure.Reason == pb.Failure_WRONG_CELL && !failure.MayHaveBeenDone
 }
 
 func refusal(why string) error {
-	return session.Errorf(pb.Failure_INVALID_ARGUMENT, "%s%s", wrongCell, why)
+	err := session.Errorf(pb.Failure_INVALID_ARGUMENT, "%s", why)
+	err.Reason = pb.Failure_WRONG_CELL
+	return err
 }
 
 // interrupted is the error of a call that is not under way when its context ends, or is about to.

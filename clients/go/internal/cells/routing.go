@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -137,7 +136,7 @@ func (r *Router) route(ctx context.Context, work func(context.Context, *attempt)
 		}
 		// A last attempt without enough time would leave the outcome unknown.
 		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= 2*pause || !session.Sleep(ctx, pause) {
-			return interrupted(ctx, strings.TrimPrefix(err.Error(), wrongCell))
+			return interrupted(ctx, err.Error())
 		}
 		// At first, a path that names another cell does not depend on the local one.
 		if pause > 0 || len(a.consulted) == 0 {

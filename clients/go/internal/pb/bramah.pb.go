@@ -389,6 +389,58 @@ func (Failure_Code) EnumDescriptor() ([]byte, []int) {
 	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71, 0}
 }
 
+type Failure_Reason int32
+
+const (
+	Failure_REASON_UNSPECIFIED Failure_Reason = 0
+	Failure_WRONG_CELL         Failure_Reason = 1
+	Failure_TOKEN_REVOKED      Failure_Reason = 2
+	Failure_MIRROR_OVERTAKEN   Failure_Reason = 3
+)
+
+// Enum value maps for Failure_Reason.
+var (
+	Failure_Reason_name = map[int32]string{
+		0: "REASON_UNSPECIFIED",
+		1: "WRONG_CELL",
+		2: "TOKEN_REVOKED",
+		3: "MIRROR_OVERTAKEN",
+	}
+	Failure_Reason_value = map[string]int32{
+		"REASON_UNSPECIFIED": 0,
+		"WRONG_CELL":         1,
+		"TOKEN_REVOKED":      2,
+		"MIRROR_OVERTAKEN":   3,
+	}
+)
+
+func (x Failure_Reason) Enum() *Failure_Reason {
+	p := new(Failure_Reason)
+	*p = x
+	return p
+}
+
+func (x Failure_Reason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Failure_Reason) Descriptor() protoreflect.EnumDescriptor {
+	return file_bramah_v1_bramah_proto_enumTypes[5].Descriptor()
+}
+
+func (Failure_Reason) Type() protoreflect.EnumType {
+	return &file_bramah_v1_bramah_proto_enumTypes[5]
+}
+
+func (x Failure_Reason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Failure_Reason.Descriptor instead.
+func (Failure_Reason) EnumDescriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71, 1}
+}
+
 type SessionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Open          *OpenSession           `protobuf:"bytes,1,opt,name=open,proto3" json:"open,omitempty"`
@@ -5886,6 +5938,7 @@ type Failure struct {
 	CurrentValue      *int64                 `protobuf:"zigzag64,5,opt,name=current_value,json=currentValue,proto3,oneof" json:"current_value,omitempty"`
 	RetryAfterMs      uint32                 `protobuf:"varint,6,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	Part              *uint32                `protobuf:"varint,7,opt,name=part,proto3,oneof" json:"part,omitempty"`
+	Reason            Failure_Reason         `protobuf:"varint,8,opt,name=reason,proto3,enum=bramah.v1.Failure_Reason" json:"reason,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -5967,6 +6020,13 @@ func (x *Failure) GetPart() uint32 {
 		return *x.Part
 	}
 	return 0
+}
+
+func (x *Failure) GetReason() Failure_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return Failure_REASON_UNSPECIFIED
 }
 
 type StatusRequest struct {
@@ -7717,7 +7777,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\"I\n" +
 	"\x0eDirectoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\xf8\x06\n" +
+	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\x86\b\n" +
 	"\aFailure\x12+\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x17.bramah.v1.Failure.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12+\n" +
@@ -7725,7 +7785,8 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x12current_generation\x18\x04 \x01(\x04H\x00R\x11currentGeneration\x88\x01\x01\x12(\n" +
 	"\rcurrent_value\x18\x05 \x01(\x12H\x01R\fcurrentValue\x88\x01\x01\x12$\n" +
 	"\x0eretry_after_ms\x18\x06 \x01(\rR\fretryAfterMs\x12\x17\n" +
-	"\x04part\x18\a \x01(\rH\x02R\x04part\x88\x01\x01\"\xa9\x04\n" +
+	"\x04part\x18\a \x01(\rH\x02R\x04part\x88\x01\x01\x121\n" +
+	"\x06reason\x18\b \x01(\x0e2\x19.bramah.v1.Failure.ReasonR\x06reason\"\xa9\x04\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10INVALID_ARGUMENT\x10\x01\x12\r\n" +
@@ -7758,7 +7819,13 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x11SEQUENCER_INVALID\x10\x19\x12\f\n" +
 	"\bTOO_MANY\x10\x1a\x12\x12\n" +
 	"\x0eQUOTA_EXCEEDED\x10\x1b\x12\x11\n" +
-	"\rREVISION_GONE\x10\x1cB\x15\n" +
+	"\rREVISION_GONE\x10\x1c\"Y\n" +
+	"\x06Reason\x12\x16\n" +
+	"\x12REASON_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"WRONG_CELL\x10\x01\x12\x11\n" +
+	"\rTOKEN_REVOKED\x10\x02\x12\x14\n" +
+	"\x10MIRROR_OVERTAKEN\x10\x03B\x15\n" +
 	"\x13_current_generationB\x10\n" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
@@ -7907,7 +7974,7 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 	return file_bramah_v1_bramah_proto_rawDescData
 }
 
-var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
@@ -7915,232 +7982,234 @@ var file_bramah_v1_bramah_proto_goTypes = []any{
 	(HandleState_Place)(0),          // 2: bramah.v1.HandleState.Place
 	(CounterCompares_Comparison)(0), // 3: bramah.v1.CounterCompares.Comparison
 	(Failure_Code)(0),               // 4: bramah.v1.Failure.Code
-	(*SessionRequest)(nil),          // 5: bramah.v1.SessionRequest
-	(*CacheRequest)(nil),            // 6: bramah.v1.CacheRequest
-	(*CacheReply)(nil),              // 7: bramah.v1.CacheReply
-	(*Watch)(nil),                   // 8: bramah.v1.Watch
-	(*Event)(nil),                   // 9: bramah.v1.Event
-	(*WatchState)(nil),              // 10: bramah.v1.WatchState
-	(*HandleState)(nil),             // 11: bramah.v1.HandleState
-	(*OpenSession)(nil),             // 12: bramah.v1.OpenSession
-	(*SessionCall)(nil),             // 13: bramah.v1.SessionCall
-	(*SessionReply)(nil),            // 14: bramah.v1.SessionReply
-	(*Opened)(nil),                  // 15: bramah.v1.Opened
-	(*Leader)(nil),                  // 16: bramah.v1.Leader
-	(*Member)(nil),                  // 17: bramah.v1.Member
-	(*Answer)(nil),                  // 18: bramah.v1.Answer
-	(*CallRequest)(nil),             // 19: bramah.v1.CallRequest
-	(*CallReply)(nil),               // 20: bramah.v1.CallReply
-	(*Operation)(nil),               // 21: bramah.v1.Operation
-	(*SetContents)(nil),             // 22: bramah.v1.SetContents
-	(*CreateDirectory)(nil),         // 23: bramah.v1.CreateDirectory
-	(*Delete)(nil),                  // 24: bramah.v1.Delete
-	(*Increment)(nil),               // 25: bramah.v1.Increment
-	(*ResetCounter)(nil),            // 26: bramah.v1.ResetCounter
-	(*GetContents)(nil),             // 27: bramah.v1.GetContents
-	(*GetStat)(nil),                 // 28: bramah.v1.GetStat
-	(*GetCounter)(nil),              // 29: bramah.v1.GetCounter
-	(*ReadDirectory)(nil),           // 30: bramah.v1.ReadDirectory
-	(*Mode)(nil),                    // 31: bramah.v1.Mode
-	(*AclNames)(nil),                // 32: bramah.v1.AclNames
-	(*OpenNode)(nil),                // 33: bramah.v1.OpenNode
-	(*Creation)(nil),                // 34: bramah.v1.Creation
-	(*CloseHandles)(nil),            // 35: bramah.v1.CloseHandles
-	(*Acquire)(nil),                 // 36: bramah.v1.Acquire
-	(*CancelAcquire)(nil),           // 37: bramah.v1.CancelAcquire
-	(*Release)(nil),                 // 38: bramah.v1.Release
-	(*Sequencer)(nil),               // 39: bramah.v1.Sequencer
-	(*SetSequencer)(nil),            // 40: bramah.v1.SetSequencer
-	(*CheckSequencer)(nil),          // 41: bramah.v1.CheckSequencer
-	(*OnHandle)(nil),                // 42: bramah.v1.OnHandle
-	(*ReadOnHandle)(nil),            // 43: bramah.v1.ReadOnHandle
-	(*GetSequencer)(nil),            // 44: bramah.v1.GetSequencer
-	(*SetAcl)(nil),                  // 45: bramah.v1.SetAcl
-	(*SetQuota)(nil),                // 46: bramah.v1.SetQuota
-	(*GetQuota)(nil),                // 47: bramah.v1.GetQuota
-	(*DeclareCache)(nil),            // 48: bramah.v1.DeclareCache
-	(*DeleteTree)(nil),              // 49: bramah.v1.DeleteTree
-	(*Txn)(nil),                     // 50: bramah.v1.Txn
-	(*Guard)(nil),                   // 51: bramah.v1.Guard
-	(*GenerationIs)(nil),            // 52: bramah.v1.GenerationIs
-	(*CounterCompares)(nil),         // 53: bramah.v1.CounterCompares
-	(*TxnOperation)(nil),            // 54: bramah.v1.TxnOperation
-	(*ListLocks)(nil),               // 55: bramah.v1.ListLocks
-	(*ListSessions)(nil),            // 56: bramah.v1.ListSessions
-	(*Outcome)(nil),                 // 57: bramah.v1.Outcome
-	(*Done)(nil),                    // 58: bramah.v1.Done
-	(*NodeOpened)(nil),              // 59: bramah.v1.NodeOpened
-	(*LockState)(nil),               // 60: bramah.v1.LockState
-	(*TxnDone)(nil),                 // 61: bramah.v1.TxnDone
-	(*AclSet)(nil),                  // 62: bramah.v1.AclSet
-	(*LockPage)(nil),                // 63: bramah.v1.LockPage
-	(*LockInfo)(nil),                // 64: bramah.v1.LockInfo
-	(*LockParty)(nil),               // 65: bramah.v1.LockParty
-	(*SessionPage)(nil),             // 66: bramah.v1.SessionPage
-	(*SessionInfo)(nil),             // 67: bramah.v1.SessionInfo
-	(*QuotaState)(nil),              // 68: bramah.v1.QuotaState
-	(*Written)(nil),                 // 69: bramah.v1.Written
-	(*Deleted)(nil),                 // 70: bramah.v1.Deleted
-	(*CounterValue)(nil),            // 71: bramah.v1.CounterValue
-	(*FileContents)(nil),            // 72: bramah.v1.FileContents
-	(*Stat)(nil),                    // 73: bramah.v1.Stat
-	(*DirectoryPage)(nil),           // 74: bramah.v1.DirectoryPage
-	(*DirectoryEntry)(nil),          // 75: bramah.v1.DirectoryEntry
-	(*Failure)(nil),                 // 76: bramah.v1.Failure
-	(*StatusRequest)(nil),           // 77: bramah.v1.StatusRequest
-	(*StatusReply)(nil),             // 78: bramah.v1.StatusReply
-	(*PeerLink)(nil),                // 79: bramah.v1.PeerLink
-	(*KeyspaceStatus)(nil),          // 80: bramah.v1.KeyspaceStatus
-	(*Warning)(nil),                 // 81: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 82: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 83: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 84: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 85: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 86: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 87: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 88: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 89: bramah.v1.ChangeMembersReply
+	(Failure_Reason)(0),             // 5: bramah.v1.Failure.Reason
+	(*SessionRequest)(nil),          // 6: bramah.v1.SessionRequest
+	(*CacheRequest)(nil),            // 7: bramah.v1.CacheRequest
+	(*CacheReply)(nil),              // 8: bramah.v1.CacheReply
+	(*Watch)(nil),                   // 9: bramah.v1.Watch
+	(*Event)(nil),                   // 10: bramah.v1.Event
+	(*WatchState)(nil),              // 11: bramah.v1.WatchState
+	(*HandleState)(nil),             // 12: bramah.v1.HandleState
+	(*OpenSession)(nil),             // 13: bramah.v1.OpenSession
+	(*SessionCall)(nil),             // 14: bramah.v1.SessionCall
+	(*SessionReply)(nil),            // 15: bramah.v1.SessionReply
+	(*Opened)(nil),                  // 16: bramah.v1.Opened
+	(*Leader)(nil),                  // 17: bramah.v1.Leader
+	(*Member)(nil),                  // 18: bramah.v1.Member
+	(*Answer)(nil),                  // 19: bramah.v1.Answer
+	(*CallRequest)(nil),             // 20: bramah.v1.CallRequest
+	(*CallReply)(nil),               // 21: bramah.v1.CallReply
+	(*Operation)(nil),               // 22: bramah.v1.Operation
+	(*SetContents)(nil),             // 23: bramah.v1.SetContents
+	(*CreateDirectory)(nil),         // 24: bramah.v1.CreateDirectory
+	(*Delete)(nil),                  // 25: bramah.v1.Delete
+	(*Increment)(nil),               // 26: bramah.v1.Increment
+	(*ResetCounter)(nil),            // 27: bramah.v1.ResetCounter
+	(*GetContents)(nil),             // 28: bramah.v1.GetContents
+	(*GetStat)(nil),                 // 29: bramah.v1.GetStat
+	(*GetCounter)(nil),              // 30: bramah.v1.GetCounter
+	(*ReadDirectory)(nil),           // 31: bramah.v1.ReadDirectory
+	(*Mode)(nil),                    // 32: bramah.v1.Mode
+	(*AclNames)(nil),                // 33: bramah.v1.AclNames
+	(*OpenNode)(nil),                // 34: bramah.v1.OpenNode
+	(*Creation)(nil),                // 35: bramah.v1.Creation
+	(*CloseHandles)(nil),            // 36: bramah.v1.CloseHandles
+	(*Acquire)(nil),                 // 37: bramah.v1.Acquire
+	(*CancelAcquire)(nil),           // 38: bramah.v1.CancelAcquire
+	(*Release)(nil),                 // 39: bramah.v1.Release
+	(*Sequencer)(nil),               // 40: bramah.v1.Sequencer
+	(*SetSequencer)(nil),            // 41: bramah.v1.SetSequencer
+	(*CheckSequencer)(nil),          // 42: bramah.v1.CheckSequencer
+	(*OnHandle)(nil),                // 43: bramah.v1.OnHandle
+	(*ReadOnHandle)(nil),            // 44: bramah.v1.ReadOnHandle
+	(*GetSequencer)(nil),            // 45: bramah.v1.GetSequencer
+	(*SetAcl)(nil),                  // 46: bramah.v1.SetAcl
+	(*SetQuota)(nil),                // 47: bramah.v1.SetQuota
+	(*GetQuota)(nil),                // 48: bramah.v1.GetQuota
+	(*DeclareCache)(nil),            // 49: bramah.v1.DeclareCache
+	(*DeleteTree)(nil),              // 50: bramah.v1.DeleteTree
+	(*Txn)(nil),                     // 51: bramah.v1.Txn
+	(*Guard)(nil),                   // 52: bramah.v1.Guard
+	(*GenerationIs)(nil),            // 53: bramah.v1.GenerationIs
+	(*CounterCompares)(nil),         // 54: bramah.v1.CounterCompares
+	(*TxnOperation)(nil),            // 55: bramah.v1.TxnOperation
+	(*ListLocks)(nil),               // 56: bramah.v1.ListLocks
+	(*ListSessions)(nil),            // 57: bramah.v1.ListSessions
+	(*Outcome)(nil),                 // 58: bramah.v1.Outcome
+	(*Done)(nil),                    // 59: bramah.v1.Done
+	(*NodeOpened)(nil),              // 60: bramah.v1.NodeOpened
+	(*LockState)(nil),               // 61: bramah.v1.LockState
+	(*TxnDone)(nil),                 // 62: bramah.v1.TxnDone
+	(*AclSet)(nil),                  // 63: bramah.v1.AclSet
+	(*LockPage)(nil),                // 64: bramah.v1.LockPage
+	(*LockInfo)(nil),                // 65: bramah.v1.LockInfo
+	(*LockParty)(nil),               // 66: bramah.v1.LockParty
+	(*SessionPage)(nil),             // 67: bramah.v1.SessionPage
+	(*SessionInfo)(nil),             // 68: bramah.v1.SessionInfo
+	(*QuotaState)(nil),              // 69: bramah.v1.QuotaState
+	(*Written)(nil),                 // 70: bramah.v1.Written
+	(*Deleted)(nil),                 // 71: bramah.v1.Deleted
+	(*CounterValue)(nil),            // 72: bramah.v1.CounterValue
+	(*FileContents)(nil),            // 73: bramah.v1.FileContents
+	(*Stat)(nil),                    // 74: bramah.v1.Stat
+	(*DirectoryPage)(nil),           // 75: bramah.v1.DirectoryPage
+	(*DirectoryEntry)(nil),          // 76: bramah.v1.DirectoryEntry
+	(*Failure)(nil),                 // 77: bramah.v1.Failure
+	(*StatusRequest)(nil),           // 78: bramah.v1.StatusRequest
+	(*StatusReply)(nil),             // 79: bramah.v1.StatusReply
+	(*PeerLink)(nil),                // 80: bramah.v1.PeerLink
+	(*KeyspaceStatus)(nil),          // 81: bramah.v1.KeyspaceStatus
+	(*Warning)(nil),                 // 82: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 83: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 84: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 85: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 86: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 87: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 88: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 89: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 90: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
-	12,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
-	13,  // 1: bramah.v1.SessionRequest.calls:type_name -> bramah.v1.SessionCall
-	8,   // 2: bramah.v1.SessionRequest.watches:type_name -> bramah.v1.Watch
-	6,   // 3: bramah.v1.SessionRequest.cache:type_name -> bramah.v1.CacheRequest
+	13,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
+	14,  // 1: bramah.v1.SessionRequest.calls:type_name -> bramah.v1.SessionCall
+	9,   // 2: bramah.v1.SessionRequest.watches:type_name -> bramah.v1.Watch
+	7,   // 3: bramah.v1.SessionRequest.cache:type_name -> bramah.v1.CacheRequest
 	1,   // 4: bramah.v1.Watch.kinds:type_name -> bramah.v1.Event.Kind
 	1,   // 5: bramah.v1.Event.kind:type_name -> bramah.v1.Event.Kind
 	0,   // 6: bramah.v1.Event.node:type_name -> bramah.v1.Kind
-	76,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
+	77,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
 	2,   // 8: bramah.v1.HandleState.place:type_name -> bramah.v1.HandleState.Place
-	21,  // 9: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
-	15,  // 10: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
-	18,  // 11: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
-	76,  // 12: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
-	16,  // 13: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
-	17,  // 14: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
-	9,   // 15: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
-	10,  // 16: bramah.v1.SessionReply.watches:type_name -> bramah.v1.WatchState
-	11,  // 17: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
-	7,   // 18: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
-	17,  // 19: bramah.v1.Opened.members:type_name -> bramah.v1.Member
-	57,  // 20: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
-	21,  // 21: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
-	57,  // 22: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
-	22,  // 23: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
-	23,  // 24: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
-	24,  // 25: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
-	25,  // 26: bramah.v1.Operation.increment:type_name -> bramah.v1.Increment
-	26,  // 27: bramah.v1.Operation.reset_counter:type_name -> bramah.v1.ResetCounter
-	33,  // 28: bramah.v1.Operation.open_node:type_name -> bramah.v1.OpenNode
-	35,  // 29: bramah.v1.Operation.close_handles:type_name -> bramah.v1.CloseHandles
-	36,  // 30: bramah.v1.Operation.acquire:type_name -> bramah.v1.Acquire
-	37,  // 31: bramah.v1.Operation.cancel_acquire:type_name -> bramah.v1.CancelAcquire
-	38,  // 32: bramah.v1.Operation.release:type_name -> bramah.v1.Release
-	40,  // 33: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
-	42,  // 34: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
-	45,  // 35: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
-	46,  // 36: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
-	49,  // 37: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
-	27,  // 38: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
-	28,  // 39: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
-	30,  // 40: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
-	29,  // 41: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
-	50,  // 42: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
-	43,  // 43: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
-	41,  // 44: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
-	55,  // 45: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
-	56,  // 46: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
-	47,  // 47: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
-	48,  // 48: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
-	31,  // 49: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
-	34,  // 50: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
+	22,  // 9: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
+	16,  // 10: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
+	19,  // 11: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
+	77,  // 12: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
+	17,  // 13: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
+	18,  // 14: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
+	10,  // 15: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
+	11,  // 16: bramah.v1.SessionReply.watches:type_name -> bramah.v1.WatchState
+	12,  // 17: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
+	8,   // 18: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
+	18,  // 19: bramah.v1.Opened.members:type_name -> bramah.v1.Member
+	58,  // 20: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
+	22,  // 21: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
+	58,  // 22: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
+	23,  // 23: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
+	24,  // 24: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
+	25,  // 25: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
+	26,  // 26: bramah.v1.Operation.increment:type_name -> bramah.v1.Increment
+	27,  // 27: bramah.v1.Operation.reset_counter:type_name -> bramah.v1.ResetCounter
+	34,  // 28: bramah.v1.Operation.open_node:type_name -> bramah.v1.OpenNode
+	36,  // 29: bramah.v1.Operation.close_handles:type_name -> bramah.v1.CloseHandles
+	37,  // 30: bramah.v1.Operation.acquire:type_name -> bramah.v1.Acquire
+	38,  // 31: bramah.v1.Operation.cancel_acquire:type_name -> bramah.v1.CancelAcquire
+	39,  // 32: bramah.v1.Operation.release:type_name -> bramah.v1.Release
+	41,  // 33: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
+	43,  // 34: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
+	46,  // 35: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
+	47,  // 36: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
+	50,  // 37: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
+	28,  // 38: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
+	29,  // 39: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
+	31,  // 40: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
+	30,  // 41: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
+	51,  // 42: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
+	44,  // 43: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
+	42,  // 44: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
+	56,  // 45: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
+	57,  // 46: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
+	48,  // 47: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
+	49,  // 48: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
+	32,  // 49: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
+	35,  // 50: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
 	0,   // 51: bramah.v1.Creation.kind:type_name -> bramah.v1.Kind
-	32,  // 52: bramah.v1.Creation.acl:type_name -> bramah.v1.AclNames
-	39,  // 53: bramah.v1.SetSequencer.sequencer:type_name -> bramah.v1.Sequencer
-	39,  // 54: bramah.v1.CheckSequencer.sequencer:type_name -> bramah.v1.Sequencer
-	22,  // 55: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
-	25,  // 56: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
-	26,  // 57: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
-	45,  // 58: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
-	24,  // 59: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
-	27,  // 60: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
-	28,  // 61: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
-	29,  // 62: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
-	30,  // 63: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
-	44,  // 64: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
-	32,  // 65: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
-	51,  // 66: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
-	54,  // 67: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
-	54,  // 68: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
-	52,  // 69: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
-	39,  // 70: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
-	53,  // 71: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
+	33,  // 52: bramah.v1.Creation.acl:type_name -> bramah.v1.AclNames
+	40,  // 53: bramah.v1.SetSequencer.sequencer:type_name -> bramah.v1.Sequencer
+	40,  // 54: bramah.v1.CheckSequencer.sequencer:type_name -> bramah.v1.Sequencer
+	23,  // 55: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
+	26,  // 56: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
+	27,  // 57: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
+	46,  // 58: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
+	25,  // 59: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
+	28,  // 60: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
+	29,  // 61: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
+	30,  // 62: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
+	31,  // 63: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
+	45,  // 64: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
+	33,  // 65: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
+	52,  // 66: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
+	55,  // 67: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
+	55,  // 68: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
+	53,  // 69: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
+	40,  // 70: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
+	54,  // 71: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
 	3,   // 72: bramah.v1.CounterCompares.comparison:type_name -> bramah.v1.CounterCompares.Comparison
-	22,  // 73: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
-	23,  // 74: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
-	24,  // 75: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
-	49,  // 76: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
-	25,  // 77: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
-	26,  // 78: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
-	45,  // 79: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
-	76,  // 80: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
-	69,  // 81: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
-	70,  // 82: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
-	71,  // 83: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
-	72,  // 84: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
-	73,  // 85: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
-	74,  // 86: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
-	58,  // 87: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
-	59,  // 88: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
-	60,  // 89: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
-	61,  // 90: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
-	62,  // 91: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
-	39,  // 92: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
-	63,  // 93: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
-	66,  // 94: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
-	68,  // 95: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
-	11,  // 96: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
-	57,  // 97: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
-	64,  // 98: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
-	65,  // 99: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
-	65,  // 100: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
-	67,  // 101: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
-	73,  // 102: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
+	23,  // 73: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
+	24,  // 74: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
+	25,  // 75: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
+	50,  // 76: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
+	26,  // 77: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
+	27,  // 78: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
+	46,  // 79: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
+	77,  // 80: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
+	70,  // 81: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
+	71,  // 82: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
+	72,  // 83: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
+	73,  // 84: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
+	74,  // 85: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
+	75,  // 86: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
+	59,  // 87: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
+	60,  // 88: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
+	61,  // 89: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
+	62,  // 90: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
+	63,  // 91: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
+	40,  // 92: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
+	64,  // 93: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
+	67,  // 94: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
+	69,  // 95: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
+	12,  // 96: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
+	58,  // 97: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
+	65,  // 98: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
+	66,  // 99: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
+	66,  // 100: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
+	68,  // 101: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
+	74,  // 102: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
 	0,   // 103: bramah.v1.Stat.kind:type_name -> bramah.v1.Kind
-	32,  // 104: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
-	75,  // 105: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
-	73,  // 106: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
+	33,  // 104: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
+	76,  // 105: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
+	74,  // 106: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
 	4,   // 107: bramah.v1.Failure.code:type_name -> bramah.v1.Failure.Code
-	16,  // 108: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
-	17,  // 109: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	81,  // 110: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	82,  // 111: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	83,  // 112: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	84,  // 113: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
-	80,  // 114: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
-	79,  // 115: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	86,  // 116: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	87,  // 117: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	87,  // 118: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	87,  // 119: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	88,  // 120: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	86,  // 121: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	87,  // 122: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	86,  // 123: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	76,  // 124: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	17,  // 125: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	5,   // 126: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	19,  // 127: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	77,  // 128: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	85,  // 129: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	14,  // 130: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	20,  // 131: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	78,  // 132: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	89,  // 133: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	130, // [130:134] is the sub-list for method output_type
-	126, // [126:130] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	5,   // 108: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
+	17,  // 109: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
+	18,  // 110: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
+	82,  // 111: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	83,  // 112: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	84,  // 113: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	85,  // 114: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	81,  // 115: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
+	80,  // 116: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
+	87,  // 117: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	88,  // 118: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	88,  // 119: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	88,  // 120: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	89,  // 121: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	87,  // 122: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	88,  // 123: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	87,  // 124: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	77,  // 125: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	18,  // 126: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	6,   // 127: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	20,  // 128: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	78,  // 129: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	86,  // 130: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	15,  // 131: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	21,  // 132: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	79,  // 133: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	90,  // 134: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	131, // [131:135] is the sub-list for method output_type
+	127, // [127:131] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -8250,7 +8319,7 @@ func file_bramah_v1_bramah_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
-			NumEnums:      5,
+			NumEnums:      6,
 			NumMessages:   85,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -38,6 +38,21 @@ func TestOverloadIsRetriedAfterTheRequestedPause(t *testing.T) {
 	})
 }
 
+func TestTheTextOfAFailureCountsOnlyWithoutAReason(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		for fields, want := range map[string]pb.Failure_Reason{
+			`reason: WRONG_CELL message: "ask somebody else"`:  pb.Failure_WRONG_CELL,
+			`message: "wrong cell: /n belongs to west"`:        pb.Failure_WRONG_CELL,
+			`message: "ask somebody else"`:                     pb.Failure_REASON_UNSPECIFIED,
+			`reason: 99 message: "wrong cell: a later reason"`: 99,
+		} {
+			result := s.start(&pb.Increment{})
+			s.answer("failure {code: INVALID_ARGUMENT " + fields + "}")
+			Equal(t, Err(result()).(*Error).Reason, want)
+		}
+	})
+}
+
 func TestRetriesStopWhenTheBudgetIsSpent(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		s.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"bramah.example/bramah/internal/pb"
 )
@@ -60,6 +61,11 @@ func describe(err error) string {
 func reported(failure *pb.Failure) *Error {
 	if _, known := pb.Failure_Code_name[int32(failure.Code)]; !known || failure.Code == 0 {
 		failure.Code = pb.Failure_INTERNAL
+	}
+	// The fallback for older replicas and session proxies, which send no reason.
+	if failure.Reason == pb.Failure_REASON_UNSPECIFIED && failure.Code == pb.Failure_INVALID_ARGUMENT &&
+		strings.HasPrefix(failure.Message, "wrong cell: ") {
+		failure.Reason = pb.Failure_WRONG_CELL
 	}
 	if failure.Code == pb.Failure_DEADLINE_EXCEEDED {
 		return &Error{failure, context.DeadlineExceeded}

@@ -16,6 +16,7 @@ class Error(Exception):
         self.current: int | None = None
         self.part: int | None = None
         self.retry_after = 0.0
+        self._reason = pb.Failure.REASON_UNSPECIFIED
 
     def __str__(self) -> str:
         doubt = "; the call may have taken effect, so check before you repeat it"
@@ -170,6 +171,10 @@ TRANSIENT_CODES = frozenset(
 def from_failure(failure: pb.Failure, *, may_have_been_done: bool = False) -> Error:
     error = _BY_CODE.get(failure.code, Internal)(failure.message, may_have_been_done=may_have_been_done)
     error.retry_after = failure.retry_after_ms / 1000
+    error._reason = failure.reason
+    # The fallback for older replicas and session proxies, which send no reason.
+    if not failure.reason and failure.message.startswith("wrong cell: "):
+        error._reason = pb.Failure.WRONG_CELL
     if failure.HasField("current_generation"):
         error.current = failure.current_generation
     if failure.HasField("current_value"):

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::client::Client;
 use super::client::cells::{LOCAL, Maps, look_up, time_left, unavailable, unknown_cell};
 use crate::cell_map::{CellMap, Mount, MountState, in_cell, split_cell};
-use crate::error::{Error, WRONG_CELL};
+use crate::error::Error;
 
 /// How many removed mounts may refer to each other in a row.
 const MAX_REFERRALS: usize = 8;
@@ -87,7 +87,7 @@ impl Attempt {
     /// An error that follows from the maps. It is final only if they are fresh.
     pub(crate) fn refuse(&self, why: &str) -> Error {
         let is_final = self.fresh.contains(LOCAL) && self.consulted.lock().is_subset(&self.fresh);
-        Error::InvalidArgument { message: [if is_final { "" } else { WRONG_CELL }, why].concat() }
+        if is_final { Error::InvalidArgument { message: why.to_owned() } } else { Error::in_wrong_cell(why) }
     }
 
     /// The cell that a path names, whatever the mounts say.

@@ -12,6 +12,7 @@ mod locks;
 mod network;
 mod outside;
 mod places;
+mod reasons;
 mod silent_leader;
 mod spreading;
 mod watches;

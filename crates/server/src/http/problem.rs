@@ -2,7 +2,7 @@
 
 use bramah_machine::Refusal;
 use bramah_wire::v1;
-use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::failure::{Code, Reason};
 use http::StatusCode;
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use schemars::JsonSchema;
@@ -32,6 +32,9 @@ pub(super) struct ProblemDetails {
     detail: String,
     /// A machine-readable error code, such as `not_found`. The command line and gRPC use the same codes.
     code: String,
+    /// Distinguishes errors with the same code: `wrong_cell`, `token_revoked` or `mirror_overtaken`. More may follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     /// Whether the request may have taken effect. If false, it certainly did not.
     may_have_been_done: bool,
     /// With `generation_mismatch`; 0 if the node does not exist.
@@ -81,7 +84,7 @@ impl Problem {
     }
 
     pub(super) fn is_wrong_cell(&self) -> bool {
-        self.failure.message.starts_with(bramah_machine::WRONG_CELL) && !self.failure.may_have_been_done
+        self.failure.reason() == Reason::WrongCell && !self.failure.may_have_been_done
     }
 
     pub(super) fn code(&self) -> Code {
@@ -90,10 +93,12 @@ impl Problem {
 
     pub(super) fn details(self) -> ProblemDetails {
         let Self { status, failure } = self;
+        let reason = failure.reason();
         ProblemDetails {
             status: status.as_u16(),
             title: status.canonical_reason().unwrap_or_default(),
             code: failure.code().as_str_name().to_ascii_lowercase(),
+            reason: (reason != Reason::Unspecified).then(|| reason.as_str_name().to_ascii_lowercase()),
             detail: failure.message,
             may_have_been_done: failure.may_have_been_done,
             current_generation: failure.current_generation,
@@ -160,5 +165,20 @@ fn status_of(code: Code) -> StatusCode {
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         Code::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_decides_on_a_redirect_and_is_shown() {
+        let reason_of = |problem: Problem| {
+            (problem.is_wrong_cell(), serde_json::json!(problem.details()).get("reason").cloned())
+        };
+        let reworded = v1::Failure { message: "ask somebody else".into(), ..translate::wrong_cell("") };
+        assert_eq!(reason_of(reworded.into()), (true, Some("wrong_cell".into())));
+        assert_eq!(reason_of(Problem::invalid("wrong cell: only the text")), (false, None));
     }
 }

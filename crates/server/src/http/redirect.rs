@@ -1,6 +1,6 @@
 //! Sends a request for a node of another cell there, with `307 Temporary Redirect`.
 
-use bramah_machine::{InvalidPath, KnownCell, MountState, Path, WRONG_CELL};
+use bramah_machine::{InvalidPath, KnownCell, MountState, Path};
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
 use http::StatusCode;
@@ -13,7 +13,7 @@ use super::problem::{Problem, Result};
 use super::response::{Response, with_header};
 use super::route::Route;
 use crate::front::connection::Connection;
-use crate::front::translate::{THROUGH_MOUNT, without_mount};
+use crate::front::translate::{THROUGH_MOUNT, without_mount, wrong_cell};
 use crate::identity::authenticator::same_secret;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
@@ -48,9 +48,11 @@ fn redirect(route: &Route, call: &Call, was_refused: bool) -> Result<Option<Resp
     // A client that cannot reach one replica is sent to another on its next connection.
     let port = Connection::of(&call.head.extensions).remote.port();
     let address = &addresses[usize::from(port / 2) % addresses.len()];
-    let why = format!("{WRONG_CELL}{path} belongs to the cell {name} at {address}");
+    let refusal = |advice| {
+        Problem::from(wrong_cell(&format!("{path} belongs to the cell {name} at {address}; {advice}")))
+    };
     if let Some(advice) = obstacle(call) {
-        return Err(Problem::invalid(format!("{why}; {advice}")));
+        return Err(refusal(advice));
     }
     let scheme = if address.starts_with("https://") { "" } else { "http://" };
     let query = call.head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -58,8 +60,7 @@ fn redirect(route: &Route, call: &Call, was_refused: bool) -> Result<Option<Resp
         "{scheme}{address}{prefix}{start}{name}{}{query}",
         utf8_percent_encode(path.as_str(), ESCAPED)
     );
-    let problem =
-        Problem::invalid(format!("{why}; follow the redirect")).with_status(StatusCode::TEMPORARY_REDIRECT);
+    let problem = refusal("follow the redirect").with_status(StatusCode::TEMPORARY_REDIRECT);
     Ok(Some(with_header(problem.into_response(), LOCATION, &location)))
 }
 

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, OVERTAKEN, Scope, SourceError};
+use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, Scope, SourceError};
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
 use bramah_wire::v1::Failure;
@@ -65,10 +65,6 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
 }
 
 pub(super) fn refused(refusal: &Refusal) -> Failure {
-    // A new leader may begin a step before it has applied the last one of its predecessor.
-    if matches!(refusal, Refusal::InvalidArgument { why } if why == OVERTAKEN) {
-        return unavailable(OVERTAKEN);
-    }
     let Refusal::QuotaExceeded { path, directory, what, allowed, .. } = refusal else {
         return translate::refused(refusal);
     };
@@ -131,7 +127,16 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
+    use bramah_machine::mirror::OVERTAKEN;
+    use bramah_wire::v1::failure::Reason;
+
     use super::*;
+
+    #[test]
+    fn a_status_keeps_the_reason() {
+        let overtaken = refused(&Refusal::InvalidArgument { why: OVERTAKEN.into() });
+        assert_eq!(from_status(to_status(overtaken)).reason(), Reason::MirrorOvertaken);
+    }
 
     /// A lasting refusal would stop the mirror for up to a minute after a fail-over.
     #[test]

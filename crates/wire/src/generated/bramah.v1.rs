@@ -1152,7 +1152,7 @@ pub struct DirectoryEntry {
 pub struct Failure {
     #[prost(enumeration = "failure::Code", tag = "1")]
     pub code: i32,
-    /// What happened, with the names of the objects, and what to do next.
+    /// What happened, with the names of the objects, and what to do next. It is for people, and can change.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
     /// False: certainly nothing was done. True: it may have been done.
@@ -1170,6 +1170,8 @@ pub struct Failure {
     /// In a transaction: the index of the refused operation, from 0.
     #[prost(uint32, optional, tag = "7")]
     pub part: ::core::option::Option<u32>,
+    #[prost(enumeration = "failure::Reason", tag = "8")]
+    pub reason: i32,
 }
 /// Nested message and enum types in `Failure`.
 pub mod failure {
@@ -1295,6 +1297,53 @@ pub mod failure {
                 "TOO_MANY" => Some(Self::TooMany),
                 "QUOTA_EXCEEDED" => Some(Self::QuotaExceeded),
                 "REVISION_GONE" => Some(Self::RevisionGone),
+                _ => None,
+            }
+        }
+    }
+    /// Distinguishes failures that have the same code. A client treats a reason that it does not know like the code alone.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        /// The code says it all, or the sender's program does not know reasons.
+        Unspecified = 0,
+        /// With `INVALID_ARGUMENT`: this cell does not own the path. The call may be sent to another cell.
+        WrongCell = 1,
+        /// With `UNAUTHENTICATED`: the caller's token was revoked.
+        TokenRevoked = 2,
+        /// With `UNAVAILABLE`: the mirror was changed in the meantime.
+        MirrorOvertaken = 3,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REASON_UNSPECIFIED",
+                Self::WrongCell => "WRONG_CELL",
+                Self::TokenRevoked => "TOKEN_REVOKED",
+                Self::MirrorOvertaken => "MIRROR_OVERTAKEN",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "WRONG_CELL" => Some(Self::WrongCell),
+                "TOKEN_REVOKED" => Some(Self::TokenRevoked),
+                "MIRROR_OVERTAKEN" => Some(Self::MirrorOvertaken),
                 _ => None,
             }
         }

@@ -14,14 +14,20 @@ from .cell_map import MAP_PATH, CellMap, KnownCell, parse_map
 from .inbox import Changes
 from .session import Session
 
-WRONG_CELL = "wrong cell: "
 MAX_PAUSE = 0.5
 _CHECK_EVERY = 2.0
 
 
 def is_refusal(error: Error) -> bool:
     """Whether a call went to the wrong cell. Only such a call may be sent to another."""
-    return isinstance(error, InvalidArgument) and str(error).startswith(WRONG_CELL)
+    return isinstance(error, InvalidArgument) and error._reason == pb.Failure.WRONG_CELL
+
+
+def refusal(why: str) -> Error:
+    """Returns an error after which a call is routed again."""
+    error = InvalidArgument(why)
+    error._reason = pb.Failure.WRONG_CELL
+    return error
 
 
 class Deadline:
@@ -116,7 +122,7 @@ class Cells:
         while True:
             await asyncio.sleep(_CHECK_EVERY)
             if self.find(cell.name) != cell:
-                session.end_watches(InvalidArgument(f"{WRONG_CELL}the list of cells has changed"))
+                session.end_watches(refusal("the list of cells has changed"))
                 if session.is_idle:
                     return
             elif not session.is_connected:

@@ -8,7 +8,7 @@ from typing import TypeVar
 from .._values import in_cell, split_cell
 from ..errors import Error, InvalidArgument, TransientError, Unavailable
 from .cell_map import CellMap, KnownCell, Mount
-from .cells import MAX_PAUSE, WRONG_CELL, Cells, Deadline, Link, is_refusal
+from .cells import MAX_PAUSE, Cells, Deadline, Link, is_refusal, refusal
 
 T = TypeVar("T")
 _MAX_REFERRALS = 8
@@ -58,7 +58,7 @@ class Route:
                     raise
                 # A last attempt without enough time would leave the outcome unknown.
                 if self.deadline.left <= max(2 * pause, _MIN_PAUSE):
-                    raise Unavailable(str(error).removeprefix(WRONG_CELL)) from None
+                    raise Unavailable(str(error)) from None
             await asyncio.sleep(pause)
             # At first, a path that names another cell does not depend on the local one.
             if pause or not self._consulted:
@@ -83,7 +83,7 @@ class Route:
     def refuse(self, why: str) -> Error:
         """Returns an error that follows from the maps. It is final only if they are fresh."""
         self._consulted.add(self._local)
-        return InvalidArgument(why if self._consulted <= self._fresh else WRONG_CELL + why)
+        return InvalidArgument(why) if self._consulted <= self._fresh else refusal(why)
 
     def _resolve(self, name: str, origin: CellMap | None = None) -> KnownCell:
         cell = self._cells.find(name)

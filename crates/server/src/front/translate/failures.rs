@@ -1,9 +1,10 @@
 //! Errors as gRPC messages. No other code translates refusals to codes.
 
 use bramah_cell::ProposeError;
+use bramah_machine::internal::Failure;
 use bramah_machine::{BatchError, Refusal};
 use bramah_wire::v1;
-use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::failure::{Code, Reason};
 use bramah_wire::v1::outcome::Outcome as Reply;
 
 /// When the client should retry after a refusal for lack of space, in milliseconds.
@@ -17,6 +18,11 @@ pub(crate) fn failed(failure: v1::Failure) -> v1::Outcome {
 /// A failure because of an invalid argument.
 pub(crate) fn invalid(message: &str) -> v1::Failure {
     failure(Code::InvalidArgument, message.to_owned())
+}
+
+/// A failure because this cell does not own a path, or the client's map is out of date.
+pub(crate) fn wrong_cell(why: &str) -> v1::Failure {
+    refused(&Failure::WrongCell { why: why.to_owned() }.into())
 }
 
 /// A failure because the request does not fit into a log entry.
@@ -35,14 +41,23 @@ pub(crate) fn failure(code: Code, message: String) -> v1::Failure {
 
 /// A refusal of the state machine: the command was not done.
 pub(crate) fn refused(refusal: &Refusal) -> v1::Failure {
-    let failure = failure(code(refusal), refusal.to_string());
-    detailed(refusal, failure)
+    let (code, reason) = classify(refusal);
+    detailed(refusal, v1::Failure { reason: reason.into(), ..failure(code, refusal.to_string()) })
 }
 
-/// The code of each refusal.
+fn classify(refusal: &Refusal) -> (Code, Reason) {
+    match Failure::from(refusal) {
+        Failure::WrongCell { .. } => (Code::InvalidArgument, Reason::WrongCell),
+        Failure::TokenRevoked => (Code::Unauthenticated, Reason::TokenRevoked),
+        // A new leader may begin a step before it has applied the last one of its predecessor.
+        Failure::MirrorOvertaken => (Code::Unavailable, Reason::MirrorOvertaken),
+        Failure::Plain(refusal) => (code(&refusal), Reason::Unspecified),
+    }
+}
+
+/// The code of a refusal that means what its variant says.
 fn code(refusal: &Refusal) -> Code {
     match refusal {
-        Refusal::InvalidArgument { why } if why == bramah_machine::TOKEN_REVOKED => Code::Unauthenticated,
         Refusal::InvalidArgument { .. } | Refusal::Invalid(_) | Refusal::RootImmutable => {
             Code::InvalidArgument
         }
@@ -118,4 +133,29 @@ pub(crate) fn propose_failure(error: &ProposeError) -> v1::Failure {
     };
     let may_have_been_done = error.may_have_been_done();
     v1::Failure { may_have_been_done, retry_after_ms, ..failure(code, error.to_string()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Older clients go by these codes and texts.
+    #[test]
+    fn a_reason_comes_with_the_released_code_and_text() {
+        for (text, code, reason) in [
+            ("wrong cell: /a belongs to the cell west", Code::InvalidArgument, Reason::WrongCell),
+            ("the token was revoked; ask for a new one", Code::Unauthenticated, Reason::TokenRevoked),
+            ("the mirror was changed in the meantime; try again", Code::Unavailable, Reason::MirrorOvertaken),
+            ("the data for the mirror is malformed", Code::InvalidArgument, Reason::Unspecified),
+        ] {
+            let sent = refused(&Refusal::InvalidArgument { why: text.into() });
+            assert_eq!((sent.code(), sent.reason(), &*sent.message), (code, reason, text));
+        }
+    }
+
+    #[test]
+    fn a_name_in_another_cell_has_the_reason_and_the_released_text() {
+        let sent = crate::front::translate::parse_name("/ls/west/a", "east").unwrap_err();
+        assert!(sent.reason() == Reason::WrongCell && sent.message.starts_with("wrong cell: "), "{sent:?}");
+    }
 }

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 pub(crate) use events::{changed_handle, event, handle_states, interest};
-pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused};
+pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused, wrong_cell};
 pub(crate) use names::{THROUGH_MOUNT, parse_name, without_mount};
 pub(crate) use operations::{Read, Work, work};
 pub(crate) use outcomes::{named_sequencer, outcome, sequencer, stat};

@@ -1,9 +1,9 @@
 //! Names as clients write them: within this cell, in another one, or for this cell's part of a mount.
 
-use bramah_machine::{Extent, InvalidPath, Path, WRONG_CELL};
+use bramah_machine::{Extent, InvalidPath, Path};
 use bramah_wire::v1;
 
-use super::failures::invalid;
+use super::failures::{invalid, wrong_cell};
 
 /// Precedes the name of a cell if a mount of another cell has led the client there.
 pub(crate) const THROUGH_MOUNT: &str = "/ls/_mount.";
@@ -22,8 +22,8 @@ pub(crate) fn parse_name(text: &str, cell: &str) -> Result<(Path, Option<Extent>
         Err(ref error @ InvalidPath::OtherCell { ref cell, .. }) => {
             let digest = cell.strip_prefix("_part.").and_then(|digest| u64::from_str_radix(digest, 16).ok());
             if digest.is_none() && cell != "_part" {
-                let prefix = if cell.starts_with('_') { "" } else { WRONG_CELL };
-                return Err(invalid(&format!("{prefix}{error}")));
+                let why = error.to_string();
+                return Err(if cell.starts_with('_') { invalid(&why) } else { wrong_cell(&why) });
             }
             Path::parse_in_cell(text, cell).map(|path| (path, Some(Extent::Part(digest))))
         }
