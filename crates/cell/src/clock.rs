@@ -2,6 +2,8 @@
 //! advances the cell's own time, so a wall clock that jumps can't make the cell forget an idempotency key
 //! early.
 
+pub(crate) mod retries;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -91,6 +91,11 @@ fn never_sent<'de, D: serde::Deserializer<'de>>(_: D) -> Result<Box<ProposeError
 }
 
 impl ProposeError {
+    /// The error of a replica that was asked to stop.
+    pub(crate) fn stopping(under_way: bool) -> Self {
+        Self::Stopping { why: "it was asked to stop".to_owned(), under_way }
+    }
+
     /// The same error, for a request that an earlier attempt may have carried out.
     pub(crate) fn uncertain(self) -> Self {
         if self.may_have_been_done() { self } else { ProposeError::Uncertain(Box::new(self)) }

@@ -1,1 +1,40 @@
 //! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
+
+use std::time::Duration;
+
+use bramah_machine::State;
+use tokio::sync::watch;
+
+use crate::cell::Cell;
+pub use crate::clock::retries::{Backoff, Reminder};
+pub use crate::leader::while_leading;
+
+/// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
+pub const VERSION_LIMIT: Duration = Duration::from_secs(3);
+
+/// Says that a client of this replica waits for log entries. While it exists, the leader tells this replica of commits
+/// at once.
+#[derive(Debug)]
+pub struct AwaitedEntries(watch::Receiver<u64>);
+
+impl AwaitedEntries {
+    /// Awaits the entries that this replica applies from now on.
+    pub fn of(cell: &Cell) -> Self {
+        Self(cell.applied_index())
+    }
+
+    /// Waits until an entry was applied since the last call. Cancel-safe.
+    pub async fn next(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Waits until the state of this replica meets a condition, which is checked after each log entry.
+pub async fn until_state(cell: &Cell, condition: impl Fn(&State) -> bool) {
+    let mut entries = AwaitedEntries::of(cell);
+    while !cell.read(&condition) {
+        entries.next().await;
+    }
+}

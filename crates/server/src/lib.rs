@@ -18,10 +18,13 @@ mod mirrors;
 mod grpc;
 mod overview;
 mod etcd;
+mod upkeep;
 mod http;
 mod port;
 mod relay;
 mod replica;
+#[doc(hidden)]
+pub mod internal;
 
 pub use audit::AuditOptions;
 #[cfg(feature = "s3")]

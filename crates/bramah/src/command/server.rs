@@ -240,13 +240,16 @@ mod tests {
         let text = "cell = \"a\"\nreplica = 1\ndata = \"d\"\nmembers = \"1=a:2/a:1\"";
         let mut values = source::Values::default();
         values.override_with(file::parse(text, "test").expect("TOML")).expect("values of their kinds");
-        let config = server_config(Settings::from_values(values).expect("valid settings"));
-        let (ours, library) = (config.tuning, Tuning::default());
-        assert_eq!(ours.heartbeat, library.heartbeat);
-        assert_eq!((ours.election_min, ours.election_max), (library.election_min, library.election_max));
-        assert_eq!((ours.slow_disk, ours.digest_interval), (library.slow_disk, library.digest_interval));
-        assert_eq!(ours.snapshot_log_bytes, library.snapshot_log_bytes);
-        assert_eq!(ours.newest_version, library.newest_version);
-        assert_eq!(ours.log.segment_bytes, library.log.segment_bytes);
+        let settings = Settings::from_values(values).expect("valid settings");
+        // The library documents these values as the meaning of `None`.
+        let mut library = bramah_server::ServerOptions::default();
+        assert_eq!(
+            (library.http_client_rate.replace(1_000), library.leader_priority.replace(1)),
+            (None, None)
+        );
+        assert!(library.memory_limit.is_some() && library.client_threads.is_some());
+        // As text, so that a new field is compared, too.
+        assert_eq!(format!("{:?}", settings.options), format!("{library:?}"));
+        assert_eq!(format!("{:?}", server_config(settings).tuning), format!("{:?}", Tuning::default()));
     }
 }

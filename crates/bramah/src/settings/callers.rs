@@ -9,9 +9,6 @@ use super::source::{SettingError, Values, describe};
 use super::value;
 use crate::input;
 
-/// More front-end threads than this would only wait for the consensus thread.
-const MAX_DEFAULT_THREADS: usize = 8;
-
 /// A larger number is a mistake, and could exhaust the threads of the machine.
 const MAX_THREADS: u64 = 1_024;
 
@@ -19,10 +16,9 @@ const MAX_THREADS: u64 = 1_024;
 pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(), SettingError> {
     options.http_client_rate =
         Some(values.parse("http.client_rate", value::number)?.try_into().unwrap_or(u32::MAX));
-    options.client_threads = Some(match values.get("clients.threads") {
-        Some(_) => values.parse("clients.threads", threads)?,
-        None => default_threads(std::thread::available_parallelism().map_or(1, usize::from)),
-    });
+    if values.get("clients.threads").is_some() {
+        options.client_threads = Some(values.parse("clients.threads", threads)?);
+    }
     options.require_identity = values.parse("require_identity", value::switch)?;
     if values.get("principal_rates").is_some() {
         options.principal_rates = values.parse("principal_rates", rates)?;
@@ -37,11 +33,6 @@ pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(),
         return Err(describe(&values.require("require_identity")?, why));
     }
     Ok(())
-}
-
-/// The other cores are left to consensus, the log writer and the kernel.
-fn default_threads(cores: usize) -> NonZeroUsize {
-    NonZeroUsize::new((cores / 2).min(MAX_DEFAULT_THREADS)).unwrap_or(NonZeroUsize::MIN)
 }
 
 fn threads(text: &str) -> Result<NonZeroUsize, String> {
@@ -82,8 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_threads_follow_the_cores_unless_they_are_set() {
-        assert_eq!([1, 2, 3, 4, 8, 64].map(|cores| default_threads(cores).get()), [1, 1, 1, 2, 4, 8]);
+    fn the_threads_are_a_sensible_number() {
         assert_eq!(threads("32").map(usize::from), Ok(32));
         for text in ["0", "-1", "auto", "1.5", "100000"] {
             assert!(threads(text).is_err(), "{text}");

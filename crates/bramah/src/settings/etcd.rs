@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bramah_server::EtcdOptions;
+use bramah_server::internal::limit_history;
 
 use super::source::{SettingError, Values, describe};
 use super::value;
@@ -22,9 +23,8 @@ pub(super) fn options(values: &Values) -> Result<EtcdOptions, SettingError> {
     })?;
     options.max_txn_ops =
         values.parse("etcd.max_txn_ops", |text| within(value::number(text)?, 1..=65_536, "1 to 65536"))?;
-    match values.get("etcd.history_bytes") {
-        Some(_) => options.history_bytes = values.parse("etcd.history_bytes", value::bytes)?,
-        None => options.keeps_recent_history = true,
+    if values.get("etcd.history_bytes").is_some() {
+        limit_history(&mut options, values.parse("etcd.history_bytes", value::bytes)?);
     }
     options.lease_rate = values.parse("etcd.lease_rate", value::number)?.try_into().unwrap_or(u32::MAX);
     options.progress_interval = values.parse("etcd.progress_interval", progress_interval)?;
@@ -85,12 +85,10 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_those_of_the_library_with_the_recent_history() {
-        assert!(of("").unwrap().keeps_recent_history);
-        assert_eq!(
-            format!("{:?}", of("[etcd]\nhistory_bytes = '512MiB'").unwrap()),
-            format!("{:?}", EtcdOptions::default())
-        );
+    fn a_size_of_the_history_is_a_hard_limit_even_if_it_is_the_default() {
+        let mut limited = EtcdOptions::default();
+        limit_history(&mut limited, 512 << 20);
+        assert_eq!(format!("{:?}", of("[etcd]\nhistory_bytes = '512MiB'").unwrap()), format!("{limited:?}"));
     }
 
     #[test]

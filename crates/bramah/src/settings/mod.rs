@@ -121,10 +121,9 @@ impl Settings {
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
         options.etcd = etcd::options(&values)?;
-        options.memory_limit = match values.get("memory_limit") {
-            Some(_) => Some(values.parse("memory_limit", value::memory_limit)?),
-            None => crate::memory_limit::of_process("/proc/self"),
-        };
+        if values.get("memory_limit").is_some() {
+            options.memory_limit = Some(values.parse("memory_limit", value::memory_limit)?);
+        }
         options.leader_priority = Some(values.parse("leader_priority", value::priority)?);
         callers::add_to(&mut options, &values)?;
         let settings = Settings {

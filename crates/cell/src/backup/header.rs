@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 
 use bramah_machine::State;
+use chrono::{DateTime, Utc};
 
 use super::error::BackupError;
 use super::head::Head;
@@ -118,19 +119,8 @@ impl BackupHeader {
 
 /// A time in milliseconds since 1970 as text: `2026-12-22 10:00:00 UTC`.
 pub fn utc_text(time_ms: u64) -> String {
-    let seconds = time_ms / 1_000;
-    let (mut days, time) = (seconds / 86_400, seconds % 86_400);
-    // A cycle of 400 years has 146,097 days. It begins in March, so that a leap day ends a year. 1970 began
-    // 719,468 days after the year 0 of this calendar.
-    days += 719_468;
-    let (cycle, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (cycle * 400 + year + month / 10, (month + 2) % 12 + 1);
-    let (hour, minute, second) = (time / 3_600, time / 60 % 60, time % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+    let time = i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis);
+    time.unwrap_or(DateTime::<Utc>::MAX_UTC).format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 #[cfg(test)]
@@ -150,5 +140,6 @@ mod tests {
         ] {
             assert_eq!(utc_text(seconds * 1_000 + 999), text);
         }
+        assert!(utc_text(u64::MAX).ends_with("-12-31 23:59:59 UTC"), "a file may contain any number");
     }
 }

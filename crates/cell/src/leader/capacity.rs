@@ -6,11 +6,12 @@ use std::time::Duration;
 use bramah_machine::{HISTORY_VERSION, Request, State};
 use tokio::time::{Instant, sleep};
 
+use super::duty::while_leading;
 use crate::memory::Memory;
 use crate::replica::Replica;
+use crate::requests::leases::CHECK_INTERVAL;
 
-const TICK: Duration = Duration::from_millis(500);
-/// The tick while the leader itself is near its limit.
+/// The time between two checks while the leader itself is near its limit.
 const FAST_TICK: Duration = Duration::from_millis(50);
 
 /// The growth that remains possible while a voter is short of memory. Even overwriting a key needs some room.
@@ -18,9 +19,12 @@ const MARGIN_PERCENT: u64 = 3;
 
 /// Runs for as long as it is polled.
 pub(crate) async fn set_capacity(replica: Arc<Replica>) {
-    let mut leadership = replica.leadership.clone();
-    while leadership.wait_for(|now| now.here).await.is_ok() {
-        let voters = memory_of_voters(&replica);
+    while_leading(replica.leadership.clone(), |_| follow_voters(&replica)).await;
+}
+
+async fn follow_voters(replica: &Replica) {
+    loop {
+        let voters = memory_of_voters(replica);
         let knows_all = replica.network.links.to_voters().iter().all(|(_, link)| link.condition().is_known);
         let change = replica.machine.read(|state| {
             // A voter that has never answered this replica may be the one that set the capacity.
@@ -30,11 +34,11 @@ pub(crate) async fn set_capacity(replica: Arc<Replica>) {
         });
         if let Some(capacity) = change
             && let Err(error) =
-                replica.propose_detached(&Request::set_capacity(capacity), Instant::now() + TICK)
+                replica.propose_detached(&Request::set_capacity(capacity), Instant::now() + CHECK_INTERVAL)
         {
             tracing::error!(%error, "cannot encode the capacity");
         }
-        sleep(if replica.machine.pressure.is_tight() { FAST_TICK } else { TICK }).await;
+        sleep(if replica.machine.pressure.is_tight() { FAST_TICK } else { CHECK_INTERVAL }).await;
     }
 }
 

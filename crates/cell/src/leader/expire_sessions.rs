@@ -3,36 +3,39 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Command, ExpireSession, Identity, MAX_LEASE_MS, OpenSession, Principal, Request};
 use openraft::vote::leader_id_adv::LeaderId;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 
+use super::duty::while_leading;
 use crate::replica::Replica;
-use crate::requests::leases::{ANNOUNCER, CHECK_INTERVAL, ExpiryStep, Leases, PROPOSAL_LIMIT, Tenure};
+use crate::requests::leases::{ANNOUNCER, CHECK_INTERVAL, Leases, PROPOSAL_LIMIT, Tenure};
 
 /// Runs for as long as it is polled.
 pub(crate) async fn expire_sessions(replica: Arc<Replica>, leases: Arc<Leases>) {
-    let (mut leadership, mut long_entries) = (replica.leadership.clone(), replica.machine.long_entries());
-    let mut tick = tokio::time::interval(CHECK_INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while planted::is(Bug::ExpiryByDeposedLeader) {
+        sleep(CHECK_INTERVAL).await;
+        let term = replica.leadership.borrow().term;
+        end_overdue(&replica, &leases, term, Duration::ZERO);
+    }
+    while_leading(replica.leadership.clone(), |term| watch_leases(&replica, &leases, term)).await;
+}
+
+async fn watch_leases(replica: &Replica, leases: &Leases, term: u64) {
+    leases.begin_anew();
+    let mut long_entries = replica.machine.long_entries();
+    // The first leases depend on everything that earlier leaders committed.
+    while replica.read_barrier(Instant::now() + PROPOSAL_LIMIT).await.is_err() {
+        sleep(CHECK_INTERVAL).await;
+    }
+    let mut stood_still = Duration::ZERO;
     loop {
-        let due = tick.tick().await;
-        if !long_entries.wait().await.is_zero() {
-            tick.reset();
-        }
-        let stood_still = due.elapsed();
-        match leases.next_step(&mut leadership) {
-            ExpiryStep::NotLeading => {}
-            ExpiryStep::Expire(term) => end_overdue(&replica, &leases, term, stood_still),
-            ExpiryStep::Restart(term) => {
-                let passed = replica.read_barrier(Instant::now() + CHECK_INTERVAL * 4).await;
-                tick.reset();
-                // If leadership changed meanwhile, the next tick decides anew.
-                if passed.is_ok() && leases.next_step(&mut leadership) == ExpiryStep::Restart(term) {
-                    end_overdue(&replica, &leases, term, Duration::ZERO);
-                }
-            }
-        }
+        let due = Instant::now() + CHECK_INTERVAL;
+        end_overdue(replica, leases, term, stood_still);
+        sleep_until(due).await;
+        long_entries.wait().await;
+        stood_still = due.elapsed();
     }
 }
 

@@ -6,37 +6,27 @@ use std::time::Duration;
 
 use bramah_machine::{Command, HandleId, Identity, Request, RevokeHandle, SessionId};
 use futures_util::future::join_all;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::raft::Leadership;
+use super::duty::while_leading;
 use crate::replica::Replica;
 use crate::requests::Requests;
+use crate::requests::leases::PROPOSAL_LIMIT;
 use crate::storage::disk;
 
-/// How often the leader checks whether a lock-delay has begun. A shorter lock-delay may last this long.
+/// How often the leader checks whether a lock-delay has begun. A shorter lock-delay may last this long. It is also
+/// the pause after a proposal that failed or changed nothing.
 const TICK: Duration = Duration::from_millis(100);
 
 /// How far the time in the state may be behind while a lock-delay runs. A change of leader may prolong the
 /// delay by this much.
 const LONGEST_QUIET: Duration = Duration::from_secs(1);
 
-/// How long the leader waits after a proposal that failed or changed nothing.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// How long a proposal may take before it is made again.
-const LIMIT: Duration = Duration::from_secs(2);
-
 /// How many handles one log entry closes.
 const HANDLES_AN_ENTRY: usize = 1_000;
 
 /// The longest pause between two checks of all handles, however many ACLs change meanwhile.
 const LONGEST_REST: Duration = Duration::from_secs(2);
-
-/// Waits until this replica leads, and returns the term.
-async fn wait_to_lead(leadership: &mut watch::Receiver<Leadership>) -> Option<u64> {
-    leadership.wait_for(|leadership| leadership.here).await.ok().map(|leadership| leadership.term)
-}
 
 fn push(requests: &mut Requests, command: Command) {
     let request = Request { identity: Identity::Anonymous, command };
@@ -49,9 +39,12 @@ fn push(requests: &mut Requests, command: Command) {
 /// lock-delay runs, proposes it once in a while, too: a new leader goes on from the time in the state, and
 /// would otherwise begin the delay anew.
 pub(crate) async fn end_lock_delays(replica: Arc<Replica>) {
-    let mut leadership = replica.leadership.clone();
+    while_leading(replica.leadership.clone(), |term| watch_lock_delays(&replica, term)).await;
+}
+
+async fn watch_lock_delays(replica: &Replica, term: u64) {
     let mut last = None;
-    while let Some(term) = wait_to_lead(&mut leadership).await {
+    loop {
         let (end_ms, said_ms) = replica.machine.read(|state| (state.next_lock_delay_ms(), state.time_ms()));
         let Some(end_ms) = end_ms else {
             tokio::time::sleep(TICK).await;
@@ -66,8 +59,8 @@ pub(crate) async fn end_lock_delays(replica: Arc<Replica>) {
         }
         // Many delays may end at the same time, and one command ends only some of them.
         let ended = last.replace(end_ms) == Some(end_ms);
-        if !pass_time(&replica).await || ended {
-            tokio::time::sleep(PAUSE).await;
+        if !pass_time(replica).await || ended {
+            tokio::time::sleep(TICK).await;
         }
     }
 }
@@ -75,23 +68,24 @@ pub(crate) async fn end_lock_delays(replica: Arc<Replica>) {
 async fn pass_time(replica: &Replica) -> bool {
     let mut requests = Requests::default();
     push(&mut requests, Command::PassTime);
-    replica.propose_as_leader(requests, Instant::now() + LIMIT).await.is_ok()
+    replica.propose_as_leader(requests, Instant::now() + PROPOSAL_LIMIT).await.is_ok()
 }
 
 /// Closes the handles that are not allowed any more, after each change of an ACL and when this replica begins
 /// to lead.
 pub(crate) async fn close_handles(replica: Arc<Replica>) {
-    let (mut leadership, mut acls) = (replica.leadership.clone(), replica.machine.acl_changes());
-    while let Some(term) = wait_to_lead(&mut leadership).await {
+    while_leading(replica.leadership.clone(), |_| watch_acls(&replica)).await;
+}
+
+async fn watch_acls(replica: &Replica) {
+    let mut acls = replica.machine.acl_changes();
+    loop {
         acls.mark_unchanged();
         let began = Instant::now();
-        let done = close_those_not_allowed(&replica).await;
-        tokio::time::sleep((began.elapsed() * 3).clamp(PAUSE, LONGEST_REST)).await;
-        if done {
-            tokio::select! {
-                changed = acls.changed() => if changed.is_err() { return },
-                other = leadership.wait_for(|now| !now.here || now.term != term) => if other.is_err() { return },
-            }
+        let done = close_those_not_allowed(replica).await;
+        tokio::time::sleep((began.elapsed() * 3).clamp(TICK, LONGEST_REST)).await;
+        if done && acls.changed().await.is_err() {
+            return;
         }
     }
 }
@@ -110,7 +104,7 @@ async fn close_those_not_allowed(replica: &Replica) -> bool {
             for &(session, handle) in of_session {
                 push(&mut requests, Command::RevokeHandle(RevokeHandle { session, handle }));
             }
-            replica.propose_as_leader(requests, Instant::now() + LIMIT)
+            replica.propose_as_leader(requests, Instant::now() + PROPOSAL_LIMIT)
         });
         // A refusal says that the handle or its session has ended meanwhile.
         if join_all(revoking).await.iter().any(Result::is_err) {

@@ -8,12 +8,13 @@ use std::time::Duration;
 use bramah_wire::v1::IntroduceRequest;
 use bramah_wire::v1::introduce_reply::Standing;
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use crate::clock::retries::Backoff;
 use crate::config::{CellConfig, World};
 use crate::error::StartError;
 use crate::peers::{self, UNLINKED_LIMIT, is_wrong_port};
-use crate::storage::data_folder::{DataFolder, Entrance, FolderError, Owner};
+use crate::storage::data_folder::{DataFolder, Entrance, Owner};
 use crate::storage::disk;
 
 /// How long a replica that joins, or is replaced, looks for a member of its cell.
@@ -21,8 +22,6 @@ const JOIN_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long the start of a founder waits for a member to say that the cell exists.
 const FOUNDER_LIMIT: Duration = Duration::from_secs(1);
-
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns to whom the data folder belongs or will belong, and how a replica with an empty one comes to take
 /// part.
@@ -80,7 +79,7 @@ async fn stored(config: &CellConfig, world: &World) -> Result<Option<Owner>, Sta
     let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
     let read = disk::run(&world.disk, move || Ok(DataFolder::owner_of(&*shared, &path)));
     let found = read.await.map_err(|error| StartError::Engine(error.to_string()))?;
-    Ok(found.map_err(|error: FolderError| error)?)
+    Ok(found?)
 }
 
 /// Asks the others which cell they belong to, until one says so.
@@ -91,7 +90,7 @@ async fn learn(config: &CellConfig, world: &World, joins: bool) -> Result<u64, S
     let others = config.members.iter().filter(|(id, _)| *id != config.replica);
     let addresses: Vec<&String> =
         others.map(|(_, member)| &member.peer_address).chain(&config.join).collect();
-    let began = Instant::now();
+    let (began, mut backoff) = (Instant::now(), Backoff::default());
     loop {
         let mut wrong = Vec::new();
         for address in &addresses {
@@ -116,7 +115,7 @@ async fn learn(config: &CellConfig, world: &World, joins: bool) -> Result<u64, S
             let asked: Vec<&str> = silent.chain(wrong.iter().map(String::as_str)).collect();
             return Err(StartError::NobodyToJoin { asked: asked.join(", "), waited: JOIN_LIMIT });
         }
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 

@@ -43,7 +43,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bramah_wire::v1::introduce_reply::Standing as WireStanding;
 use bramah_wire::v1::readmit_request::Phase;
@@ -56,17 +55,12 @@ use tonic::{Code, Status};
 use super::participation::{Part, Participation};
 use super::reconfigure::{CATCH_UP_LIMIT, CHANGE_LIMIT};
 use super::versions::supported;
+use crate::clock::retries::{Backoff, REMIND_EVERY, Reminder};
 use crate::consensus::ReplicaId;
 use crate::peers::{PeerNetwork, is_wrong_port, who_is_at};
 use crate::replica::Replica;
 use crate::storage::data_folder::Entrance;
 use crate::storage::disk;
-
-/// The pause after all members were asked in vain.
-const PAUSE: Duration = Duration::from_millis(200);
-
-/// The pause before the other members are asked again whether they are new.
-const ESTABLISH_PAUSE: Duration = Duration::from_millis(50);
 
 /// How many election timeouts a replica that is to be the whole cell listens for other members.
 const ELECTIONS_OF_SILENCE: u32 = 3;
@@ -74,9 +68,6 @@ const ELECTIONS_OF_SILENCE: u32 = 3;
 /// How many times as long a new cell waits for its member with the lowest number. A backup is restored into that one,
 /// and it needs longer to start then.
 const FIRST_MEMBER_WAITS: u32 = 6;
-
-/// How often the log says that the other members don't help.
-const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// Why no member lets this replica in.
 enum Refused {
@@ -101,7 +92,7 @@ pub(crate) async fn enter_cell(replica: Arc<Replica>, participation: Arc<Partici
     }
     while let Err(error) = remove_marker(&replica).await {
         tracing::error!(%error, "this replica has joined its cell but cannot record that on its disk; it continues without voting");
-        sleep(LOG_EVERY).await;
+        sleep(REMIND_EVERY).await;
     }
     participation.set(Part::Full);
     replica.elections.allow(true);
@@ -124,7 +115,7 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
     if others.is_empty() {
         return is_alone(replica, participation).await;
     }
-    let mut logged = None;
+    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
     loop {
         // A leader let it in before it was started again.
         if participation.has_taken_part(&replica.raft) {
@@ -139,7 +130,7 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
         }
         let new = participation.new.lock().clone();
         let exists = |(id, answer): &(ReplicaId, Result<IntroduceReply, Status>)| {
-            !new.contains(id) && says_that_cell_exists(answer)
+            !new.contains(id) && answer.as_ref().is_ok_and(|reply| !reply.new && !reply.knows_nothing)
         };
         if let Some((id, _)) = answers.iter().find(|answer| exists(answer)) {
             tracing::warn!(
@@ -149,13 +140,12 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
             return false;
         }
         if let Some((waits_for, what_to_do)) = answers.iter().find_map(obstacle) {
-            if logged.is_none_or(|at: Instant| at.elapsed() >= LOG_EVERY) {
-                logged = Some(Instant::now());
+            if reminder.is_due() {
                 tracing::error!("the cell cannot be started: {waits_for}. {what_to_do}");
             }
             participation.set_waits_for(format!(" ({waits_for})"));
             since = None;
-            sleep(ESTABLISH_PAUSE).await;
+            backoff.wait().await;
             continue;
         }
         if new.len() == others.len() {
@@ -177,7 +167,7 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
                 return true;
             }
         }
-        let _ = timeout(ESTABLISH_PAUSE, participation.new_member_asked.notified()).await;
+        let _ = timeout(backoff.fail(), participation.new_member_asked.notified()).await;
     }
 }
 
@@ -214,13 +204,6 @@ fn obstacle((id, answer): &(ReplicaId, Result<IntroduceReply, Status>)) -> Optio
              this replica away and start it with --replace; otherwise correct the list",
         )
     })
-}
-
-fn says_that_cell_exists(answer: &Result<IntroduceReply, Status>) -> bool {
-    match answer {
-        Ok(reply) => !reply.new && !reply.knows_nothing,
-        Err(_) => false,
-    }
 }
 
 /// Checks that the replica at `address` has the number `id` and waits for this very request. The request may
@@ -303,7 +286,7 @@ async fn join(replica: &Replica, participation: &Participation) -> Result<(), Re
         };
         let asked = async {
             if begun.is_some() {
-                sleep(LOG_EVERY).await;
+                sleep(REMIND_EVERY).await;
             }
             // Ask again, because that leader may have died since, and this replica may have been removed. Or
             // the leader reaches this replica late and makes it a voter: then every leader refuses the
@@ -341,7 +324,7 @@ async fn ask_members(
     participation: &Participation,
     phase: Phase,
 ) -> Result<ReadmitReply, Refused> {
-    let mut logged = Instant::now();
+    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::later());
     loop {
         let mut answers = Vec::new();
         for address in replica.network.addresses.others(replica.id()) {
@@ -359,11 +342,10 @@ async fn ask_members(
         learn_addresses(replica, participation).await;
         let answers = answers.join("; ");
         participation.set_waits_for(format!(" ({answers})"));
-        if logged.elapsed() >= LOG_EVERY {
-            logged = Instant::now();
+        if reminder.is_due() {
             tracing::warn!(?phase, answers, "no member has been able to help this replica yet");
         }
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::change::ChangeError;
 use super::copied_folder::stand_aside_for_original;
 use super::join::is_removed;
 use super::participation::Participation;
 use super::reconfigure::Reconfiguration;
+use crate::leader::while_leading;
 use crate::replica::Replica;
 
 /// How often this replica checks whether there is something to do.
@@ -28,47 +28,51 @@ pub(crate) async fn reconcile(
     participation: Arc<Participation>,
     reconfiguration: Arc<Reconfiguration>,
 ) {
-    let mut metrics = replica.raft.server_metrics();
-    let mut lonely_since = None;
-    // In a task of its own, because it may take long, and the members must be kept up to date meanwhile.
-    let mut finishing = JoinSet::new();
     // `enter_cell` lets the others stand for election.
     if participation.is_full() {
         stand_aside_for_original(&replica, &participation).await;
     }
+    tokio::select! {
+        biased;
+        () = follow_members(&replica, &participation) => {}
+        () = while_leading(replica.leadership.clone(), |_| finish_changes(&reconfiguration)) => {}
+    }
+}
+
+async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
+    let mut metrics = replica.raft.server_metrics();
+    let mut lonely_since = None;
     loop {
         replica.publish_members();
         if let Ok(Err(_)) = timeout(TICK, metrics.changed()).await {
             return;
         }
-        let leadership = replica.leadership.borrow().clone();
-        if leadership.leader.is_some() {
-            while finishing.try_join_next().is_some() {}
-            if leadership.here && finishing.is_empty() && reconfiguration.has_unfinished() {
-                finishing.spawn(finish(Arc::clone(&reconfiguration)));
-            }
-            // The leader may be one that only the copied log names.
-            if !participation.stands_aside() {
-                lonely_since = None;
-                continue;
-            }
+        // The leader may be one that only the copied log names.
+        if replica.leadership.borrow().leader.is_some() && !participation.stands_aside() {
+            lonely_since = None;
+            continue;
         }
         let since = *lonely_since.get_or_insert_with(Instant::now);
         if since.elapsed() >= LONELY && participation.is_full() {
             lonely_since = Some(Instant::now());
-            if is_removed(&replica, &participation).await {
+            if is_removed(replica, participation).await {
                 let (id, name) = (replica.id(), &replica.config.cell);
                 return replica
                     .end_as_removed(format!("replica {id} was removed from the cell {name} permanently"));
             }
-            stand_aside_for_original(&replica, &participation).await;
+            stand_aside_for_original(replica, participation).await;
         }
     }
 }
 
-async fn finish(reconfiguration: Arc<Reconfiguration>) {
-    match reconfiguration.finish_change().await {
-        Ok(()) | Err(ChangeError::UnderWay | ChangeError::NotLeader) => {}
-        Err(error) => tracing::warn!(%error, "a membership change remains incomplete for now"),
+async fn finish_changes(reconfiguration: &Reconfiguration) {
+    loop {
+        if reconfiguration.has_unfinished() {
+            match reconfiguration.finish_change().await {
+                Ok(()) | Err(ChangeError::UnderWay | ChangeError::NotLeader) => {}
+                Err(error) => tracing::warn!(%error, "a membership change remains incomplete for now"),
+            }
+        }
+        sleep(TICK).await;
     }
 }

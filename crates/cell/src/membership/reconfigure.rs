@@ -279,15 +279,10 @@ impl Reconfiguration {
         }
         let proof = timeout(CHANGE_LIMIT, self.leader_transfer.network.confirmations.read_index(&self.raft));
         let index = proof.await.ok().flatten().ok_or(ChangeError::NotLeader)?;
-        let mut applied = self.machine.applied_index();
-        let applied = applied.wait_for(|applied| *applied >= index);
-        match timeout(CHANGE_LIMIT, applied).await.map(|applied| applied.map(drop)) {
-            Ok(Ok(())) => self.wait_for_committed_membership().await,
-            Ok(Err(_)) => Err(ChangeError::Stopping),
-            Err(_) => Err(ChangeError::Refused {
-                why: format!("the leader did not apply the committed entry {index} within {CHANGE_LIMIT:?}"),
-            }),
-        }
+        timeout(CHANGE_LIMIT, self.machine.until_applied(index)).await.map_err(|_| ChangeError::Refused {
+            why: format!("the leader did not apply the committed entry {index} within {CHANGE_LIMIT:?}"),
+        })?;
+        self.wait_for_committed_membership().await
     }
 
     /// Waits until openraft's metrics show the committed membership, which takes a moment.

@@ -4,17 +4,15 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use bramah_wire::v1::{ChangeReply, ChangeRequest};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::change::{Change, ChangeError};
 use super::reconfigure::{Reconfiguration, TURN_LIMIT};
+use crate::clock::retries::Backoff;
 use crate::consensus::ReplicaId;
 use crate::peers::Lane;
 use crate::replica::Replica;
-
-/// The pause before the next try.
-const PAUSE: Duration = Duration::from_millis(25);
 
 /// A replica that has known no leader for this long gives up, because another replica may know one.
 const LEADERLESS: Duration = Duration::from_secs(2);
@@ -26,7 +24,7 @@ pub(crate) async fn change_members(
     change: Change,
     deadline: Instant,
 ) -> Result<(), ChangeError> {
-    let asked = Instant::now();
+    let (asked, mut backoff) = (Instant::now(), Backoff::default());
     let (mut begun, mut leader_known) = (false, asked);
     while Instant::now() < deadline && leader_known.elapsed() < LEADERLESS {
         let has_leader = replica.leadership.borrow().leader.is_some();
@@ -43,7 +41,7 @@ pub(crate) async fn change_members(
             Ok(Err(error)) => return Err(if begun { error.in_part() } else { error }),
             Err(_) => return Err(ChangeError::Deadline { waited: asked.elapsed() }),
         }
-        sleep(PAUSE).await;
+        let _ = timeout_at(deadline, backoff.wait()).await;
     }
     let members = replica.network.addresses.describe();
     let none = ChangeError::NoLeader { waited: asked.elapsed(), members };

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -85,6 +85,8 @@ impl AppliedState {
 pub(crate) struct StateMachine {
     applied: RwLock<AppliedState>,
     index: watch::Sender<u64>,
+    /// The same index for clients. It is separate, so that other tasks can follow the log without counting as one.
+    awaited_index: watch::Sender<u64>,
     hub: Arc<Hub>,
     /// The last index with events that somebody follows, once the answers of that entry are on their way.
     events_ready: watch::Sender<u64>,
@@ -103,8 +105,6 @@ pub(crate) struct StateMachine {
     is_applying_long: watch::Sender<bool>,
     /// When a client last called this replica as a follower.
     last_call: LastTime,
-    /// How many receivers of `index` belong to the checks of a simulation.
-    observers: AtomicUsize,
     /// Each scan of the whole state holds a clone.
     pub(super) scans: Arc<()>,
     has_begun_transfer: AtomicBool,
@@ -138,23 +138,26 @@ impl StateMachine {
         self.applied.read().clone()
     }
 
-    /// Follows the index of the last applied entry. Entries are [awaited](Self::is_awaited) while the receiver exists.
-    pub(crate) fn applied_index(&self) -> watch::Receiver<u64> {
+    /// Follows the index of the last applied entry, without any effect on replication.
+    pub(crate) fn observe_index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 
-    /// The same, but entries never count as awaited because of it.
-    #[cfg(feature = "simulation")]
-    pub(crate) fn observe_index(&self) -> watch::Receiver<u64> {
-        self.observers.fetch_add(1, Ordering::Relaxed);
-        self.index.subscribe()
+    /// The same for a client: entries are [awaited](Self::is_awaited) while the receiver exists, as
+    /// [`Cell::applied_index`](crate::Cell::applied_index) promises.
+    pub(crate) fn applied_index(&self) -> watch::Receiver<u64> {
+        self.awaited_index.subscribe()
+    }
+
+    /// Waits until an entry is applied. Entries are [awaited](Self::is_awaited) meanwhile.
+    pub(crate) async fn until_applied(&self, index: u64) {
+        // The sender is a part of `self`, so this cannot fail.
+        let _ = self.applied_index().wait_for(|applied| *applied >= index).await;
     }
 
     /// Whether a client of this replica may be waiting for the next entry to be applied.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.index.receiver_count() > self.observers.load(Ordering::Relaxed)
-            || self.last_call.ago() < CLIENTS_STAY
-            || self.hub.has_followers()
+        !self.awaited_index.is_closed() || self.last_call.ago() < CLIENTS_STAY || self.hub.has_followers()
     }
 
     pub(crate) fn note_call(&self) {
@@ -218,6 +221,7 @@ impl StateMachine {
         Self {
             applied: RwLock::new(applied),
             index: watch::Sender::new(index),
+            awaited_index: watch::Sender::new(index),
             hub,
             events_ready: watch::Sender::new(index),
             acl_changes: watch::Sender::new(0),
@@ -230,7 +234,6 @@ impl StateMachine {
             time_advanced: LastTime::default(),
             is_applying_long: watch::Sender::new(false),
             last_call: LastTime::default(),
-            observers: AtomicUsize::new(0),
             scans: Arc::default(),
             has_begun_transfer: AtomicBool::new(false),
             preloaded: Mutex::default(),
@@ -344,6 +347,7 @@ impl StateMachine {
     /// Tells those who follow the index that the entry is applied.
     pub(super) fn publish_index(&self, index: u64) {
         self.index.send_replace(index);
+        self.awaited_index.send_replace(index);
     }
 
     /// Has the events up to this entry handed out.
@@ -375,6 +379,7 @@ impl StateMachine {
     /// Wakes all who follow the index or the events, though nothing was applied.
     pub(super) fn wake_followers(&self) {
         self.index.send_modify(|_| ());
+        self.awaited_index.send_modify(|_| ());
         self.events_ready.send_modify(|_| ());
     }
 }

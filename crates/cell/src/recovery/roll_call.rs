@@ -4,7 +4,6 @@
 //! the cell.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bramah_machine::HISTORY_VERSION;
 use bramah_wire::transport::{self, Transport};
@@ -13,18 +12,14 @@ use bramah_wire::v1::peer_restore_server::{PeerRestore, PeerRestoreServer};
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
+use crate::clock::retries::{Backoff, Reminder};
 use crate::config::CellConfig;
 use crate::consensus::ReplicaId;
 use crate::error::StartError;
 use crate::peers::{UNLINKED_LIMIT, introduce, unlinked};
-
-const PAUSE: Duration = Duration::from_millis(250);
-
-/// How often the log says for whom this replica waits.
-const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// What a replica with an empty folder does in a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +67,7 @@ pub async fn roll_call(
 
 async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RestorePart {
     let others: Vec<_> = config.members.iter().filter(|(id, _)| *id != config.replica).collect();
-    let mut log_at = Instant::now();
+    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
     loop {
         let asked = others.iter().map(|(id, member)| ask(config, transport, *id, &member.peer_address));
         let mut missing = Vec::new();
@@ -87,8 +82,7 @@ async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RestoreP
         if missing.is_empty() && config.replica == first {
             return RestorePart::Restore;
         }
-        if log_at <= Instant::now() {
-            log_at += LOG_EVERY;
+        if reminder.is_due() {
             let missing = missing.join("; ");
             tracing::warn!(
                 missing,
@@ -96,7 +90,7 @@ async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RestoreP
                  backup"
             );
         }
-        sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 

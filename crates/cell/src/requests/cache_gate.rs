@@ -15,8 +15,10 @@ use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use super::deadline_timer::DEADLINE_GRAIN;
 use super::held::HeldSubmissions;
 use super::intake::{BarrierRequest, Intake};
+use super::leases::PROPOSAL_LIMIT;
 use super::submission::Submission;
 use crate::caches::{CacheLinks, CachingSessions, Incoming, Receiver, Renewal};
 use crate::consensus::{ReplicaId, TypeConfig};
@@ -25,10 +27,6 @@ use crate::raft::{Leadership, StateMachine};
 
 /// Requests for leases wait this long after the previous round, so that many share a round of heartbeats.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(100);
-/// How long a round may take.
-const RENEWAL_LIMIT: Duration = Duration::from_secs(2);
-/// How late a held submission may be told that its deadline has passed.
-const DEADLINE_GRAIN: Duration = Duration::from_millis(25);
 
 /// Held requests may take this fraction of the intake. The rest is for the writes that need not wait.
 const INTAKE_DIVISOR: usize = 4;
@@ -62,8 +60,7 @@ struct Term {
 pub(crate) struct CacheGate {
     replica: ReplicaId,
     machine: Arc<StateMachine>,
-    /// Only a leader holds this, because it makes a follower ask for prompt news of commits.
-    applied: Option<watch::Receiver<u64>>,
+    applied: watch::Receiver<u64>,
     intake: Intake,
     links: Arc<CacheLinks>,
     incoming: Receiver<Incoming>,
@@ -80,7 +77,16 @@ impl CacheGate {
         links: Arc<CacheLinks>,
         incoming: Receiver<Incoming>,
     ) -> Self {
-        Self { replica, machine, applied: None, intake, links, incoming, leads_in: None, term: None }
+        Self {
+            replica,
+            applied: machine.observe_index(),
+            machine,
+            intake,
+            links,
+            incoming,
+            leads_in: None,
+            term: None,
+        }
     }
 
     /// Notes who leads. Returns the held submissions if they must go to another leader.
@@ -95,8 +101,8 @@ impl CacheGate {
             let mut counts = self.links.counts.lock();
             (counts.paths, counts.held_requests) = (0, 0);
         }
-        self.applied = leadership.here.then(|| self.machine.applied_index());
         if leadership.here {
+            self.applied.mark_unchanged();
             self.begin_term(leadership.term);
         }
         returned
@@ -147,10 +153,8 @@ impl CacheGate {
                 self.tidy();
             }
             // The messages of caches wait until the term begins.
-            _ => match &mut self.applied {
-                Some(applied) => drop(applied.changed().await),
-                None => self.incoming.next_batch().await.iter().flatten().for_each(Incoming::reset),
-            },
+            _ if self.leads_in.is_some() => drop(self.applied.changed().await),
+            _ => self.incoming.next_batch().await.iter().flatten().for_each(Incoming::reset),
         }
     }
 
@@ -299,7 +303,7 @@ impl Term {
         self.next_renewal = asked + RENEWAL_WINDOW;
         let renewals = self.sessions.take_renewals();
         let sessions_alive = renewals.iter().map(|(session, _)| *session).collect();
-        let ((done, confirmed), deadline) = (oneshot::channel(), asked + RENEWAL_LIMIT);
+        let ((done, confirmed), deadline) = (oneshot::channel(), asked + PROPOSAL_LIMIT);
         intake.barrier(BarrierRequest {
             sessions_alive,
             only_if_leading: true,

@@ -1,6 +1,11 @@
 //! Wakes a task when one of its requests may be overdue. Most are answered long before that, so a quiet replica seldom wakes.
 
+use std::time::Duration;
+
 use tokio::time::{Instant, sleep_until};
+
+/// The shortest time between two searches for overdue requests, and so how late a caller may learn of its deadline.
+pub(super) const DEADLINE_GRAIN: Duration = Duration::from_millis(25);
 
 /// A timer that only ever moves to an earlier time.
 #[derive(Default)]
@@ -24,8 +29,6 @@ impl DeadlineTimer {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::time::timeout;
 
     use super::*;

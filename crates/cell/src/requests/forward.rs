@@ -2,31 +2,23 @@
 //! lists both ways. `peer_service::forwarded` is the leader's end.
 
 use std::collections::HashMap;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bramah_machine::{Outcome, SessionId, decode_outcomes};
 use bramah_wire::v1::{self, ForwardReply, ForwardRequest, ForwardedBatch, ForwardedOutcomes};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::barrier::Barrier;
-use super::deadline_timer::DeadlineTimer;
+use super::deadline_timer::{DEADLINE_GRAIN, DeadlineTimer};
 use super::submission::Submission;
 use crate::consensus::ReplicaId;
 use crate::error::ProposeError;
 use crate::peers::codec::decode;
 use crate::peers::{Body, Lane, PeerAddresses, PeerNetwork};
 use crate::spans::{OpenSpan, SpanRecorder};
-
-/// How often a stream that the leader has not accepted yet checks whether the requests should go elsewhere.
-const LEAVE_CHECK: Duration = Duration::from_millis(10);
-
-/// The shortest time between two searches for overdue requests.
-const TICK: Duration = Duration::from_millis(100);
 
 /// Bytes gathered into one message to the leader, above which the next message begins.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -64,8 +56,9 @@ impl Forwarders {
             return forwarder.clone();
         }
         let (outbox, inbox) = mpsc::unbounded_channel();
-        let forwarder = Forwarder { outbox };
-        tokio::spawn(self.clone().run(leader, lane, inbox));
+        let (wanted, left) = oneshot::channel();
+        let forwarder = Forwarder { outbox, _wanted: Arc::new(wanted) };
+        tokio::spawn(self.clone().run(leader, lane, inbox, left));
         streams.push((leader, lane, forwarder.clone()));
         forwarder
     }
@@ -92,13 +85,19 @@ impl Forwarders {
         self.streams.lock().retain(|(id, ..)| Some(*id) == leader);
     }
 
-    async fn run(self, leader: ReplicaId, lane: Lane, mut inbox: mpsc::UnboundedReceiver<Forwarded>) {
+    async fn run(
+        self,
+        leader: ReplicaId,
+        lane: Lane,
+        mut inbox: mpsc::UnboundedReceiver<Forwarded>,
+        left: oneshot::Receiver<()>,
+    ) {
         let mut stream = Unanswered {
             addresses: self.network.addresses.clone(),
             spans: self.spans.clone(),
             ..Unanswered::default()
         };
-        if let Err(status) = self.carry(leader, lane, &mut inbox, &mut stream).await {
+        if let Err(status) = self.carry(leader, lane, &mut inbox, left, &mut stream).await {
             tracing::info!(leader, code = ?status.code(), status = status.message(), "the stream to the leader ended");
         }
         // From here on nobody can add anything, and what is in the channel goes back.
@@ -111,8 +110,7 @@ impl Forwarders {
             }
         }
         if let Err(mpsc::error::SendError(again)) = self.returned.send(again) {
-            let why = || ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way: true };
-            again.into_iter().for_each(|submission| submission.fail(why()));
+            again.into_iter().for_each(|submission| submission.fail(ProposeError::stopping(true)));
         }
     }
 
@@ -121,18 +119,16 @@ impl Forwarders {
         leader: ReplicaId,
         lane: Lane,
         inbox: &mut mpsc::UnboundedReceiver<Forwarded>,
+        left: oneshot::Receiver<()>,
         stream: &mut Unanswered,
     ) -> Result<(), Status> {
         let (messages, outbound) = mpsc::channel(16);
         let outbound = tokio_stream::wrappers::ReceiverStream::new(outbound);
         let opening = async { self.network.client(leader, lane).await?.forward(outbound).await };
-        let mut opening = pin!(self.network.answer_of(leader, opening));
-        let mut replies = loop {
-            match timeout(LEAVE_CHECK, &mut opening).await {
-                Ok(opened) => break opened?.into_inner(),
-                Err(_) if inbox.is_closed() => return Ok(()),
-                Err(_) => {}
-            }
+        let mut replies = tokio::select! {
+            biased;
+            _ = left => return Ok(()),
+            opened = self.network.answer_of(leader, opening) => opened?.into_inner(),
         };
         let mut gathered = Vec::new();
         loop {
@@ -176,6 +172,8 @@ impl Forwarders {
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     outbox: mpsc::UnboundedSender<Forwarded>,
+    /// Dropping the last clone also ends a stream that the leader has not accepted yet.
+    _wanted: Arc<oneshot::Sender<()>>,
 }
 
 impl Forwarder {
@@ -327,7 +325,7 @@ impl Unanswered {
             submission.fail(ProposeError::Deadline { waited, members });
         }
         if let Some(next) = self.batches.values().map(|sent| sent.submission.deadline).min() {
-            self.timer.set(next.max(now + TICK));
+            self.timer.set(next.max(now + DEADLINE_GRAIN));
         }
     }
 
@@ -349,6 +347,8 @@ impl Unanswered {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bramah_machine::{Answer, Identity, Principal, encode_outcomes};
 
     use super::super::submission::{Outcomes, Requests};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bramah_machine::{SessionId, max_batch_bytes};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
@@ -25,9 +25,6 @@ const INTERNAL_BYTES: usize = 1 << 20;
 const LARGE_BYTES: usize = 64 << 10;
 const TIGHT_PART: u64 = 16;
 
-/// How often a replica that stops checks whether all requests have ended.
-const FINISH_TICK: Duration = Duration::from_millis(5);
-
 /// Accepts requests and reads. Clones share the limits.
 #[derive(Clone)]
 pub(crate) struct Intake {
@@ -43,6 +40,8 @@ struct Load {
     barriers: AtomicUsize,
     /// The replica stops, and accepts nothing more.
     closed: AtomicBool,
+    /// Notified when the last request ends after that.
+    finished: Notify,
     max_requests: usize,
     max_bytes: usize,
     /// Large submissions are refused while more bytes than this wait.
@@ -84,7 +83,7 @@ impl Load {
 
     fn admit(&self, submission: &Submission) -> Result<(), ProposeError> {
         if self.closed.load(Ordering::Relaxed) {
-            return Err(ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way: false });
+            return Err(ProposeError::stopping(false));
         }
         let (count, bytes) = (submission.count as usize, submission.requests.len());
         let waiting = self.requests.fetch_add(count, Ordering::Relaxed);
@@ -104,8 +103,10 @@ impl Load {
     }
 
     fn release(&self, count: usize, bytes: usize) {
-        self.requests.fetch_sub(count, Ordering::Relaxed);
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if self.requests.fetch_sub(count, Ordering::SeqCst) == count && self.closed.load(Ordering::SeqCst) {
+            self.finished.notify_one();
+        }
     }
 }
 
@@ -122,6 +123,7 @@ impl Intake {
             bytes: AtomicUsize::new(0),
             barriers: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
+            finished: Notify::new(),
             max_requests: tuning.queue_requests,
             max_bytes: tuning.queue_bytes,
             max_bytes_for_large: AtomicUsize::new(usize::MAX),
@@ -162,17 +164,15 @@ impl Intake {
             done(outcomes);
         });
         if let Err(mpsc::error::SendError(submission)) = self.submissions.send(submission) {
-            submission
-                .fail(ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way: false });
+            submission.fail(ProposeError::stopping(false));
         }
     }
 
     /// Accepts no more requests, and waits until all accepted ones have ended, but no longer than `limit`.
     pub(crate) async fn finish(&self, limit: Duration) {
-        self.load.closed.store(true, Ordering::Relaxed);
-        let until = Instant::now() + limit;
-        while self.load.requests.load(Ordering::Relaxed) > 0 && Instant::now() < until {
-            tokio::time::sleep(FINISH_TICK).await;
+        self.load.closed.store(true, Ordering::SeqCst);
+        if self.load.requests.load(Ordering::SeqCst) > 0 {
+            let _ = tokio::time::timeout(limit, self.load.finished.notified()).await;
         }
     }
 
@@ -217,6 +217,24 @@ mod tests {
             submission.succeed(Vec::new());
         }
         assert!(submit(false) && submit(true), "there is room again");
+    }
+
+    /// Guarantee G-12.
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_stops_waits_just_until_its_last_request_ends() {
+        let (intake, mut submitted, _asked) = Intake::new(&Tuning::default());
+        let (began, second) = (Instant::now(), Duration::from_secs(1));
+        for _ in 0..2 {
+            intake.submit(Submission { count: 1, ..Requests::default().submission(began, Box::new(drop)) });
+        }
+        let answering = async {
+            while let Ok(submission) = submitted.try_recv() {
+                tokio::time::sleep(second).await;
+                submission.succeed(Vec::new());
+            }
+        };
+        let finishing = async { (intake.finish(9 * second).await, began.elapsed()).1 };
+        assert_eq!(tokio::join!(finishing, answering).0, 2 * second);
     }
 
     #[tokio::test]

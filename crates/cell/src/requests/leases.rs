@@ -10,25 +10,20 @@ use std::time::Duration;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{SessionId, State};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use self::announcement::is_announcement;
 pub(crate) use self::announcement::{ANNOUNCER, Tenure};
 use self::announcement::{Announcement, LONGEST_LEASE};
-use crate::raft::Leadership;
 
-/// How often the leader checks whether leases ran out.
+/// How often the leader checks whether leases ran out, or the capacity has to change.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a proposal may take before it is made again.
+/// How long a proposal or a read barrier of the leader may take before it is tried again.
 pub(crate) const PROPOSAL_LIMIT: Duration = Duration::from_secs(2);
 
 /// How many sessions end in one step, so that a mass expiry does not fill the queue.
 const EXPIRIES_A_TICK: usize = 1_000;
-
-/// How often the log says that the lease of one session is over.
-const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Leases grow when KeepAlives are answered at least this late.
 const LATE: Duration = Duration::from_secs(1);
@@ -207,7 +202,7 @@ impl Table {
                 Lease::Running { end, .. } if *end > now => false,
                 Lease::Running { began, .. } => !is_congested || *began + LONGEST_LEASE <= now,
                 // The proposal was lost, so propose it again.
-                Lease::Ending { proposed, .. } => *proposed + PROPOSAL_LIMIT <= now,
+                Lease::Ending { proposed } => *proposed + PROPOSAL_LIMIT <= now,
             };
             let has_ended = is_over && state.session(*id).is_none();
             over.extend((is_over && !has_ended).then_some(*id));
@@ -268,24 +263,12 @@ enum Lease {
     /// a lease that it has lost.
     Ending {
         proposed: Instant,
-        logged: Instant,
     },
 }
 
 impl Lease {
     fn of(now: Instant, length: Duration) -> Lease {
         Lease::Running { began: now, end: now + length }
-    }
-
-    /// Notes that the end of the session is proposed now. Returns whether to log it: while the disk is full,
-    /// the same end is proposed in vain again and again.
-    fn end(&mut self, now: Instant) -> bool {
-        let before = match self {
-            Lease::Ending { logged, .. } => Some(*logged).filter(|logged| now < *logged + LOG_EVERY),
-            Lease::Running { .. } => None,
-        };
-        *self = Lease::Ending { proposed: now, logged: before.unwrap_or(now) };
-        before.is_none()
     }
 }
 
@@ -370,30 +353,14 @@ impl Leases {
         extended
     }
 
-    /// What the leader has to do now. A leader that lost its majority heard no client meanwhile. If it leads
+    /// Notes that this replica begins to lead. A leader that lost its majority heard no client meanwhile. If it leads
     /// again, even in the same term, all leases begin anew, as at a new leader.
-    pub(crate) fn next_step(&self, leadership: &mut watch::Receiver<Leadership>) -> ExpiryStep {
-        let changed = leadership.has_changed().unwrap_or(true);
-        let (here, term) = {
-            let leadership = leadership.borrow_and_update();
-            (leadership.here, leadership.term)
-        };
+    pub(crate) fn begin_anew(&self) {
         let mut table = self.table.lock();
-        if planted::is(Bug::ExpiryByDeposedLeader) {
-            if !here || (table.term == term && table.restarted) {
-                return ExpiryStep::Expire(term);
-            }
-        } else if !here || changed {
-            (table.restarted, table.began) = (false, Instant::now());
-        }
-        match here {
-            false => ExpiryStep::NotLeading,
-            true if table.term == term && table.restarted => ExpiryStep::Expire(term),
-            true => ExpiryStep::Restart(term),
-        }
+        (table.restarted, table.began) = (false, Instant::now());
     }
 
-    /// The sessions whose lease is over. After [`ExpiryStep::Restart`], all leases begin anew instead, with
+    /// The sessions whose lease is over. After [`Leases::begin_anew`], all leases begin anew instead, with
     /// the greatest length that they may have had. `state` must then contain everything that previous leaders
     /// committed. For the time `stood_still` this replica could hear no client, so the leases are longer by
     /// that.
@@ -413,7 +380,8 @@ impl Leases {
         let mut overdue = table.over(state, now);
         overdue.truncate(if planted::is(Bug::SessionNeverEnds) { 0 } else { EXPIRIES_A_TICK });
         for id in &overdue {
-            if table.ends.get_mut(id).is_some_and(|lease| lease.end(now)) {
+            // While the disk is full, the same end is proposed in vain again and again.
+            if let Some(Lease::Running { .. }) = table.ends.insert(*id, Lease::Ending { proposed: now }) {
                 tracing::info!(session = id.0, term, "a session lease expired");
             }
         }
@@ -436,18 +404,6 @@ impl Leases {
         table.announcing = Some(until);
         Some(Announcement::name(tenure.leader, needed))
     }
-}
-
-/// What a replica does about leases when it checks them.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ExpiryStep {
-    /// This replica does not lead.
-    NotLeading,
-    /// It has begun to lead in this term, or leads again. Once it has applied all that was committed before,
-    /// all leases begin anew.
-    Restart(u64),
-    /// It leads in this term, and ends the sessions whose lease is over.
-    Expire(u64),
 }
 
 #[cfg(test)]

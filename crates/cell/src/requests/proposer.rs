@@ -4,7 +4,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 
 use super::batch_scheduler::{BatchScheduler, InFlight};
 use super::cache_gate::{CacheGate, LeaderId, Passed};
-use super::deadline_timer::DeadlineTimer;
+use super::deadline_timer::{DEADLINE_GRAIN, DeadlineTimer};
 use super::forward::Forwarders;
 use super::submission::Submission;
 use super::traced::EntrySpans;
@@ -31,10 +30,6 @@ use crate::peers::{Lane, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
 use crate::storage::log::{Log, Space};
-
-/// How often the proposer looks again at requests that wait or may be overdue, and how long it pauses after openraft or
-/// the leader refused some.
-const TICK: Duration = Duration::from_millis(25);
 
 /// Why a proposed batch has no outcomes.
 enum BatchFailure {
@@ -154,7 +149,7 @@ impl Proposer {
                 () = timer.due() => {
                     self.expire();
                     if !self.proposed.batches.is_empty() {
-                        timer.set(Instant::now() + TICK);
+                        timer.set(Instant::now() + DEADLINE_GRAIN);
                     }
                 }
             }
@@ -166,7 +161,7 @@ impl Proposer {
                 timer.set(deadline);
             }
             if self.has_waiting() {
-                timer.set(Instant::now() + TICK);
+                timer.set(Instant::now() + DEADLINE_GRAIN);
             }
         }
     }
@@ -357,9 +352,9 @@ impl Proposer {
         }
     }
 
-    /// Puts submissions back at the head of the queue, in their order.
+    /// Puts submissions back at the head of the queue, in their order. They wait until the timer is next due.
     fn requeue(&mut self, submissions: Vec<Submission>) {
-        self.pause_until = Instant::now() + TICK;
+        self.pause_until = Instant::now() + DEADLINE_GRAIN;
         for submission in submissions.into_iter().rev() {
             self.waiting.push_front(submission);
         }
@@ -392,15 +387,13 @@ impl Proposer {
     /// Tells all callers that this replica stops. Closing the channel tells those who come later.
     fn end(&mut self) {
         self.submitted.close();
-        let stopping =
-            |under_way| ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way };
         while let Ok(submission) = self.submitted.try_recv() {
             self.waiting.push_back(submission);
         }
         let unproposed = self.gate.take_all().into_iter().chain(self.waiting.take());
-        unproposed.for_each(|submission| submission.fail(stopping(false)));
+        unproposed.for_each(|submission| submission.fail(ProposeError::stopping(false)));
         for (_, batch) in self.proposed.batches.drain() {
-            unexpired(batch).for_each(|submission| submission.fail(stopping(true)));
+            unexpired(batch).for_each(|submission| submission.fail(ProposeError::stopping(true)));
         }
     }
 }

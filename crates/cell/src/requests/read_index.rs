@@ -14,6 +14,7 @@ use super::barrier::Barrier;
 use super::forward::Forwarders;
 use super::intake::BarrierRequest;
 use super::leases::{Extended, Leases};
+use crate::clock::retries::FIRST_PAUSE;
 use crate::error::ProposeError;
 use crate::peers::{Confirmations, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
@@ -23,9 +24,6 @@ const IN_FLIGHT: usize = 2;
 
 /// How long one try may take before this replica checks again who leads.
 const TRY_LIMIT: Duration = Duration::from_secs(2);
-
-/// The pause after a try that failed.
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// The one task that answers requests for barriers.
 #[derive(Clone)]
@@ -70,7 +68,8 @@ impl ReadIndexes {
             if let Ok(barrier) = self.try_once(&requests, leadership).await {
                 return answer(requests, &barrier);
             }
-            tokio::time::sleep(PAUSE).await;
+            // The pause does not grow, because it would add to each fail-over.
+            tokio::time::sleep(FIRST_PAUSE).await;
         }
     }
 
@@ -94,7 +93,7 @@ impl ReadIndexes {
             } else if let Some((id, _)) = leadership.leader {
                 self.machine.note_call();
                 let barrier = self.forwarders.barrier(id, sessions).await?;
-                self.wait_applied(barrier.index).await;
+                self.machine.until_applied(barrier.index).await;
                 Ok(barrier)
             } else {
                 Err(ProposeError::NotLeader)
@@ -118,17 +117,12 @@ impl ReadIndexes {
             true => 0,
             false => self.confirmations.read_index(&self.raft).await.ok_or(ProposeError::NotLeader)?,
         };
-        self.wait_applied(index).await;
+        self.machine.until_applied(index).await;
         let extended = match oldest {
             None => Extended::default(),
             Some(asked) => self.machine.read(|state| self.leases.extend(term, &sessions, asked, state)),
         };
         Ok(Barrier { index, lapsed: extended.lapsed, granted_ms: extended.granted_ms })
-    }
-
-    async fn wait_applied(&self, index: u64) {
-        // An error means that the state machine is gone, and this task ends with it.
-        let _ = self.machine.applied_index().wait_for(|applied| *applied >= index).await;
     }
 
     /// Answers the requests that can wait no longer, and those that only a leader may answer if this replica

@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bramah_wire::v1;
@@ -73,6 +72,8 @@ struct Account {
     budget: Arc<Budget>,
     id: u64,
     evict: Arc<Notify>,
+    /// Wakes the streams that wait for responses to be sent.
+    drained: Notify,
     usage: Mutex<Usage>,
 }
 
@@ -85,15 +86,6 @@ struct Usage {
     lasting: usize,
     /// The part of `held` that is in responses.
     unsent: usize,
-    /// The streams that wait for responses to be sent, and how many have waited so far.
-    paused: BTreeMap<u64, Waker>,
-    pauses: u64,
-}
-
-/// Lets a stream wait for the responses of its connection to be sent.
-pub(crate) struct Pause {
-    share: Share,
-    place: Option<u64>,
 }
 
 /// How far a charge may grow.
@@ -137,7 +129,13 @@ impl Budget {
     /// The share of a new connection.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         let (budget, id) = (Arc::clone(self), self.shares.fetch_add(1, Relaxed));
-        Share(Arc::new(Account { budget, id, evict: Arc::default(), usage: Mutex::default() }))
+        Share(Arc::new(Account {
+            budget,
+            id,
+            evict: Arc::default(),
+            drained: Notify::new(),
+            usage: Mutex::default(),
+        }))
     }
 
     /// Limits further growth to half of what the process has free, but leaves clients a quarter of the budget.
@@ -255,35 +253,25 @@ impl Share {
         self.0.usage.lock().unsent > 0
     }
 
-    pub(crate) fn pause(&self) -> Pause {
-        Pause { share: self.clone(), place: None }
+    /// Whether the streams of the connection have to wait for responses to be sent.
+    pub(super) fn is_backed_up(&self) -> bool {
+        self.0.usage.lock().unsent >= self.0.budget.limit / UNSENT_PART
+    }
+
+    /// Waits until they may go on.
+    pub(super) async fn until_drained(&self) {
+        loop {
+            let drained = self.0.drained.notified();
+            if !self.is_backed_up() {
+                return;
+            }
+            drained.await;
+        }
     }
 
     /// Completes when the connection has to close.
     pub(crate) async fn evicted(&self) {
         self.0.evict.notified().await;
-    }
-}
-
-impl Pause {
-    /// Ready when the stream may produce its next response.
-    pub(crate) fn poll_may_send(&mut self, context: &Context<'_>) -> Poll<()> {
-        let account = &self.share.0;
-        let usage = &mut *account.usage.lock();
-        if usage.unsent < account.budget.limit / UNSENT_PART {
-            return Poll::Ready(());
-        }
-        usage.pauses += 1;
-        usage.paused.insert(*self.place.get_or_insert(usage.pauses), context.waker().clone());
-        Poll::Pending
-    }
-}
-
-impl Drop for Pause {
-    fn drop(&mut self) {
-        // The waker is dropped after the lock, because it may be the last owner of a task.
-        let waker = self.place.and_then(|place| self.share.0.usage.lock().paused.remove(&place));
-        drop(waker);
     }
 }
 
@@ -372,11 +360,13 @@ impl Drop for Unsent {
     fn drop(&mut self) {
         let account = &self.charge.share.0;
         let mut usage = account.usage.lock();
+        // Below the limit, so that the streams do not wake for each response.
+        let low = account.budget.limit / UNSENT_PART / 8 * 7;
+        let has_drained = usage.unsent >= low && usage.unsent - self.charge.bytes < low;
         usage.unsent -= self.charge.bytes;
-        if !usage.paused.is_empty() && usage.unsent < account.budget.limit / UNSENT_PART / 8 * 7 {
-            let paused = std::mem::take(&mut usage.paused);
-            drop(usage);
-            paused.into_values().for_each(Waker::wake);
+        drop(usage);
+        if has_drained {
+            account.drained.notify_waiters();
         }
     }
 }
@@ -465,21 +455,5 @@ mod tests {
         }
         assert_eq!(watches.bytes(), 30 * MIB);
         assert!(share.take(MIB).is_ok());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn streams_pause_until_responses_are_sent() {
-        let share = Budget::new(8 * MIB).share();
-        let response = share.until_sent(vec![0; MIB].into()).expect("there is room");
-        let mut pause = share.pause();
-        let stream = tokio::spawn(std::future::poll_fn(move |context| pause.poll_may_send(context)));
-        tokio::time::sleep(GRACE).await;
-        assert!(!stream.is_finished());
-        drop(response);
-        stream.await.expect("it is woken");
-
-        let _response = share.until_sent(vec![0; MIB].into()).expect("there is room");
-        assert!(share.pause().poll_may_send(&Context::from_waker(Waker::noop())).is_pending());
-        assert!(share.0.usage.lock().paused.is_empty(), "a cancelled stream leaves nothing behind");
     }
 }

@@ -3,16 +3,16 @@
 pub(crate) mod recent_clients;
 mod rate_limiter;
 mod principal_rates;
-mod fairness;
 mod congestion;
 mod pool;
 mod memory;
+mod brake;
 mod revocable;
 mod submission;
 
+pub(crate) use brake::{Brake, give_way};
 pub(crate) use congestion::Congestion;
-pub(crate) use fairness::give_way;
-pub(crate) use memory::{Budget, Charge, NoMemory, Pause, Share};
+pub(crate) use memory::{Budget, Charge, NoMemory, Share};
 pub(crate) use pool::{Pool, PoolError};
 pub(crate) use principal_rates::PrincipalRates;
 pub(crate) use rate_limiter::RateLimiter;
@@ -20,6 +20,7 @@ pub(crate) use revocable::Revocable;
 pub(crate) use submission::Submission;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_cell::Cell;
 use bramah_machine::State;
@@ -28,6 +29,12 @@ use tokio::time::Instant;
 /// All clients together may make a replica hold a sixth of its memory limit, within these bounds. The lower one
 /// admits the largest request.
 const MEMORY_BYTES: (u64, u64) = (96 << 20, 384 << 20);
+
+/// How long a client of any protocol may take to begin its connection, to send a request, or to take data that waits for it.
+pub(crate) const SLOW_CLIENT_LIMIT: Duration = Duration::from_secs(30);
+
+/// How long work without a deadline waits for its turn, where only a few pieces may run at a time.
+pub(crate) const TURN_LIMIT: Duration = Duration::from_secs(10);
 
 /// A request takes this many times its size: as it arrives, decoded, and encoded for the log.
 pub(crate) const REQUEST_COPIES: usize = 3;

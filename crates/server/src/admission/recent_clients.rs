@@ -7,6 +7,9 @@ use tokio::time::Instant;
 /// A client counts as a user of the replica for this long after a request.
 pub(crate) const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
+/// While others use the replica too, a client that has paused may make the requests of this time at once.
+pub(crate) const BURST: Duration = Duration::from_millis(100);
+
 /// The newest request, and the newest one of any other client.
 pub(crate) struct RecentClients<Id> {
     last: Option<(Id, Instant)>,

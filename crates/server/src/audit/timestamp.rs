@@ -1,11 +1,11 @@
 //! Times as text, in UTC (RFC 3339).
 
-use bramah_cell::backup::utc_text;
+use chrono::{DateTime, SecondsFormat};
 
 /// The time that is this many milliseconds after the beginning of 1970, such as `2026-01-31T09:05:00.250Z`.
 pub(super) fn rfc_3339(unix_ms: u64) -> String {
-    let text = utc_text(unix_ms).replacen(' ', "T", 1);
-    format!("{}.{:03}Z", text.trim_end_matches(" UTC"), unix_ms % 1_000)
+    let time = DateTime::from_timestamp_millis(unix_ms.cast_signed()).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 #[cfg(test)]

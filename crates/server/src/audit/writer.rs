@@ -1,7 +1,9 @@
 //! The thread that writes the audit log.
 
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+use bramah_cell::WallClock;
 
 use super::record::encode_lost;
 use super::{Origin, Record, Shared};
@@ -63,7 +65,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             if !write(shared, &mut sink, &lines, &mut was_failing) {
                 return;
             }
-            release(shared, bytes);
+            shared.queue.lock().bytes -= bytes;
         }
         if lost > 0 {
             tracing::error!(
@@ -72,7 +74,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             );
             shared.health.lock().note_lost(lost);
             lines.clear();
-            encode_lost(unix_ms(), lost, origin, &mut lines);
+            encode_lost(WallClock::system().now_ms(), lost, origin, &mut lines);
             if !write(shared, &mut sink, &lines, &mut was_failing) {
                 return;
             }
@@ -96,10 +98,6 @@ fn next_lines(
         record.encode(origin, lines);
     }
     Some(bytes)
-}
-
-fn release(shared: &Shared, bytes: usize) {
-    shared.queue.lock().bytes -= bytes;
 }
 
 /// Writes the lines, and tries until it succeeds. After an error it continues where it stopped, so that no line
@@ -138,8 +136,4 @@ fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8], was_failing: &mut 
         }
     }
     true
-}
-
-fn unix_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }

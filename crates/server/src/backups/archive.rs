@@ -7,9 +7,10 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use bramah_cell::internal::Backoff;
 use bramah_cell::{Cell, WallClock};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::name::{StoredBackup, StoredSegment};
 use super::report::BackupReports;
@@ -17,9 +18,6 @@ use super::target::BackupTarget;
 
 /// The time from one segment to the next. It leaves as much for an upload and an election (guarantee B-8).
 const INTERVAL: Duration = Duration::from_secs(5);
-
-/// The pause after a failure doubles from this up to [`INTERVAL`].
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) struct Archiver<'a> {
     pub(super) cell: &'a Cell,
@@ -35,17 +33,16 @@ pub(super) struct Archiver<'a> {
 /// Waits until it is certain that the cell continues its archive. It does not if its data folders were put back from a disk
 /// snapshot: it then has the same history, and a restore would mix the entries from before and after.
 pub(super) async fn until_continued(cell: &Cell, target: &BackupTarget, reports: &BackupReports) {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::up_to(INTERVAL);
     while let Err(error) = check_continued(cell, target).await {
-        if pause == FIRST_PAUSE {
+        if !backoff.is_failing() {
             tracing::error!(%error, "no backups are made");
         }
         reports.change(|report| {
             report.failure = error.to_string();
             report.archive_failure = error.to_string();
         });
-        sleep(pause).await;
-        pause = (pause * 2).min(INTERVAL);
+        backoff.wait().await;
     }
 }
 
@@ -91,27 +88,26 @@ impl Archiver<'_> {
     /// Runs for as long as it is polled.
     pub(super) async fn run(&self) -> Infallible {
         let mut archived = None;
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::up_to(INTERVAL);
         loop {
             let began = Instant::now();
             match self.step(&mut archived).await {
                 Ok(is_up_to_date) => {
-                    if pause != FIRST_PAUSE {
+                    if backoff.is_failing() {
                         tracing::info!("the log is being archived again");
                     }
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                     self.reports.change(|report| report.archive_failure.clear());
                     if is_up_to_date {
                         sleep_until(began + INTERVAL).await;
                     }
                 }
                 Err(error) => {
-                    if pause == FIRST_PAUSE {
+                    if !backoff.is_failing() {
                         tracing::error!(%error, "the log cannot be archived; retrying until it succeeds");
                     }
                     self.reports.change(|report| report.archive_failure = error.to_string());
-                    sleep(pause).await;
-                    pause = (pause * 2).min(INTERVAL);
+                    backoff.wait().await;
                 }
             }
         }

@@ -86,19 +86,12 @@ impl Folder {
         self.aside(tidy).await
     }
 
-    pub(super) async fn store(
-        &self,
-        name: &str,
-        mut pieces: Pieces,
-        check: &(dyn Fn() -> io::Result<()> + Sync),
-    ) -> io::Result<()> {
+    pub(super) async fn store(&self, name: &str, mut pieces: Pieces) -> io::Result<()> {
         let name = name.to_owned();
         let mut file = self.aside(move |path| BackupFile::create(&path.join(name))).await?;
         while let Some(piece) = pieces.next().await {
-            check()?;
             file = self.aside(move |_| file.write_all(&piece?).map(|()| file)).await?;
         }
-        check()?;
         // This reads the whole file again, which has no fixed duration.
         tokio::task::spawn_blocking(move || file.finish().map(drop)).await.map_err(io::Error::other)?
     }

@@ -1,6 +1,7 @@
 //! The names of scheduled backups and of the segments of the archive (docs/formats.md).
 
-use bramah_cell::backup::{BackupHeader, Segment, utc_text};
+use bramah_cell::backup::{BackupHeader, Segment};
+use chrono::{DateTime, NaiveDateTime};
 
 /// A complete backup in a target, as described by its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,21 +136,16 @@ impl StoredSegment {
 }
 
 /// `20261222T100000Z`.
+const STAMP: &str = "%Y%m%dT%H%M%SZ";
+
 fn stamp(time_ms: u64) -> String {
-    let text = utc_text(time_ms).replace(['-', ':'], "").replacen(' ', "T", 1);
-    text.replace(" UTC", "Z")
+    DateTime::from_timestamp_millis(time_ms.cast_signed()).unwrap_or_default().format(STAMP).to_string()
 }
 
 /// The time of a stamp, in milliseconds since 1970.
 fn time_of(text: &str) -> Option<u64> {
-    let number = |from: usize, to: usize| text.get(from..to)?.parse::<u64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(4, 6)?, number(6, 8)?);
-    let time = number(9, 11)? * 3_600 + number(11, 13)? * 60 + number(13, 15)?;
-    // As in `utc_text`, a year begins in March.
-    let (year, month) = if month < 3 { (year.checked_sub(1)?, month + 9) } else { (year, month - 3) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let time_ms = (days.checked_sub(719_469)? * 86_400 + time) * 1_000;
-    (stamp(time_ms) == text).then_some(time_ms)
+    let time_ms = NaiveDateTime::parse_from_str(text, STAMP).ok()?.and_utc().timestamp_millis();
+    time_ms.try_into().ok().filter(|time_ms| stamp(*time_ms) == text)
 }
 
 #[cfg(test)]

@@ -126,6 +126,16 @@ impl Write for PieceWriter {
 mod tests {
     use super::*;
 
+    impl Pieces {
+        /// One piece, and then the error `damaged`.
+        pub(in crate::backups) fn broken_off() -> Self {
+            Pieces::written_by((), ViewPermit::default(), STALL_LIMIT, |output| {
+                output.write_all(&vec![0; PIECE_BYTES + 1])?;
+                Err(io::Error::other("damaged"))
+            })
+        }
+    }
+
     async fn all(mut pieces: Pieces) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while let Some(piece) = pieces.next().await {
@@ -142,11 +152,7 @@ mod tests {
             output.write_all(&written)
         });
         assert_eq!(all(whole).await.expect("it is whole"), bytes);
-        let failing = Pieces::written_by((), ViewPermit::default(), STALL_LIMIT, |output| {
-            output.write_all(b"half")?;
-            Err(io::Error::other("damaged"))
-        });
-        assert_eq!(all(failing).await.expect_err("it fails").to_string(), "damaged");
+        assert_eq!(all(Pieces::broken_off()).await.expect_err("it fails").to_string(), "damaged");
     }
 
     /// A reader that stands still keeps neither the thread nor the permit, and does not take a part for all.

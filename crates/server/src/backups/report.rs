@@ -39,7 +39,20 @@ pub(super) struct LeaderReport {
     pub(super) lost_cell: String,
 }
 
+/// Clears the leader's part of the report when it is dropped.
+pub(super) struct LeaderPart<'a>(&'a BackupReports);
+
+impl Drop for LeaderPart<'_> {
+    fn drop(&mut self) {
+        self.0.change(|report| *report = LeaderReport::default());
+    }
+}
+
 impl BackupReports {
+    pub(super) fn of_leader(&self) -> LeaderPart<'_> {
+        LeaderPart(self)
+    }
+
     pub(super) fn begin(&self, every: Duration, clock: WallClock) {
         *self.0.lock() =
             Some(Report { started_ms: clock.now_ms(), clock, every, of_leader: LeaderReport::default() });

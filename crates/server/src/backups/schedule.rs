@@ -7,15 +7,16 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use bramah_cell::backup::{BackupHeader, utc_text};
+use bramah_cell::internal::{Backoff, VERSION_LIMIT, until_state, while_leading};
 use bramah_cell::{Cell, WallClock};
-use bramah_machine::HISTORY_VERSION;
+use bramah_machine::{HISTORY_VERSION, State};
 use futures_util::{FutureExt, TryStreamExt, stream};
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::archive::{Archiver, until_continued};
 use super::name::{StoredBackup, StoredSegment};
-use super::report::{BackupReports, LeaderReport};
+use super::report::BackupReports;
 use super::target::BackupTarget;
 
 /// How long to wait after a failure. The pause doubles with each further one, up to [`LONGEST_PAUSE`].
@@ -29,8 +30,6 @@ const BARRIER_LIMIT: Duration = Duration::from_secs(30);
 /// does not delay the next one.
 const CLOCK_DIFFERENCE_MS: u64 = 3_600_000;
 
-/// How long a new leader waits for the cell to get its history, before it makes a backup without one.
-const HISTORY_LIMIT: Duration = Duration::from_secs(3);
 /// How many segments are removed at the same time.
 const REMOVALS_AT_ONCE: usize = 8;
 
@@ -64,28 +63,18 @@ pub(crate) fn follow(
     cell.report_backups(|_| {});
     reports.begin(schedule.every, clock.clone());
     async move {
-        let mut leadership = cell.leadership();
-        let mut backups = Backups {
-            cell: &cell,
-            schedule: &schedule,
-            reports: &reports,
+        let (cell, schedule, reports) = (&cell, &schedule, &reports);
+        // What this process has made stays known from one term to the next.
+        let backups = Mutex::new(Backups {
+            cell,
+            schedule,
+            reports,
             made: Vec::new(),
             extra_at: None,
             pruned_for: String::new(),
-        };
-        while leadership.wait_for(|leadership| leadership.here).await.is_ok() {
-            let has_panicked = tokio::select! {
-                biased;
-                _ = leadership.wait_for(|leadership| !leadership.here).map(drop) => false,
-                _ = AssertUnwindSafe(backups.lead(&clock)).catch_unwind() => true,
-            };
-            reports.change(|report| *report = LeaderReport::default());
-            if has_panicked {
-                tracing::error!(again_in = ?FIRST_PAUSE, "the backup task has panicked");
-                reports.change(|report| report.failure = "the backup task has panicked".to_owned());
-                sleep(FIRST_PAUSE).await;
-            }
-        }
+        });
+        while_leading(cell.leadership(), |_| async { backups.lock().await.survive_panics(&clock).await })
+            .await;
     }
 }
 
@@ -102,18 +91,28 @@ struct Backups<'a> {
 }
 
 impl Backups<'_> {
-    /// Runs for as long as it is polled.
+    /// Runs for as long as it is polled. Dropping it abandons an unfinished backup, which never becomes visible.
+    async fn survive_panics(&mut self, clock: &WallClock) {
+        loop {
+            let _report = self.reports.of_leader();
+            let _ = AssertUnwindSafe(self.lead(clock)).catch_unwind().await;
+            tracing::error!(again_in = ?FIRST_PAUSE, "the backup task has panicked");
+            self.reports.change(|report| report.failure = "the backup task has panicked".to_owned());
+            sleep(FIRST_PAUSE).await;
+        }
+    }
+
     async fn lead(&mut self, clock: &WallClock) -> Infallible {
         let Self { cell, schedule, reports, .. } = *self;
         if cell.tuning().newest_version >= HISTORY_VERSION {
-            let _ = timeout(HISTORY_LIMIT, history_known(cell)).await;
+            let _ = timeout(VERSION_LIMIT, until_state(cell, has_history)).await;
         }
-        if has_history(cell) {
+        if cell.read(has_history) {
             until_continued(cell, &schedule.target, reports).await;
         }
         let resumed = Notify::new();
         let archive = async {
-            history_known(cell).await;
+            until_state(cell, has_history).await;
             let start = StoredBackup::of(cell.backup().header());
             Archiver { cell, target: &schedule.target, reports, clock, start, resumed: &resumed }.run().await
         };
@@ -125,18 +124,17 @@ impl Backups<'_> {
     }
 
     async fn make_on_schedule(&mut self, archive_resumed: &Notify) -> Infallible {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::between(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
-            let had_history = has_history(self.cell);
+            let had_history = self.cell.read(has_history);
             let wait = match self.make_if_due().await {
                 Ok(wait) => {
                     self.reports.change(|report| report.failure.clear());
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                     wait
                 }
                 Err(error) => {
-                    let wait = pause.min(self.schedule.every);
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    let wait = backoff.fail().min(self.schedule.every);
                     tracing::error!(%error, again_in = ?wait, "a scheduled backup failed");
                     self.reports.change(|report| report.failure = error.to_string());
                     wait
@@ -145,7 +143,7 @@ impl Backups<'_> {
             tokio::select! {
                 biased;
                 () = archive_resumed.notified() => {}
-                () = history_known(self.cell), if !had_history => {}
+                () = until_state(self.cell, has_history), if !had_history => {}
                 () = sleep(wait) => {}
             }
         }
@@ -224,12 +222,7 @@ impl Backups<'_> {
     async fn make(&mut self) -> io::Result<StoredBackup> {
         let backup = self.cell.backup();
         let made = StoredBackup::of(backup.header());
-        let leadership = self.cell.leadership();
-        let check = || match leadership.borrow().here {
-            true => Ok(()),
-            false => Err(io::Error::other("another replica is now the leader and makes the backups")),
-        };
-        self.schedule.target.store(&made.name, backup, &check).await?;
+        self.schedule.target.write(&made.name, backup).await?;
         tracing::info!(name = %made.name, revision = made.revision, "made a scheduled backup");
         self.made.extend(made.index.is_none().then(|| made.name.clone()));
         Ok(made)
@@ -262,17 +255,9 @@ impl Backups<'_> {
     }
 }
 
-fn has_history(cell: &Cell) -> bool {
-    cell.read(|state| state.history().id != 0)
-}
-
-/// Returns when the cell has reached the version at which it has a history.
-async fn history_known(cell: &Cell) {
-    let mut pause = Duration::from_millis(20);
-    while !has_history(cell) {
-        sleep(pause).await;
-        pause = (pause * 2).min(Duration::from_secs(1));
-    }
+/// Whether the cell has reached the version at which it has a history.
+fn has_history(state: &State) -> bool {
+    state.history().id != 0
 }
 
 /// The warning for a cell that began empty beside the backups of an earlier one. That happens when all data folders are

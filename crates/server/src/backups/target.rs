@@ -99,20 +99,10 @@ impl BackupTarget {
     /// # Errors
     /// If writing to the folder or the store fails.
     pub async fn write(&self, name: &str, backup: Backup) -> io::Result<()> {
-        self.store(name, backup, &|| Ok(())).await
-    }
-
-    /// The same. `check` can end this early.
-    pub(super) async fn store(
-        &self,
-        name: &str,
-        backup: Backup,
-        check: &(dyn Fn() -> io::Result<()> + Sync),
-    ) -> io::Result<()> {
         match &self.0 {
-            Place::Folder(folder) => folder.store(name, Pieces::of(backup, ()), check).await,
+            Place::Folder(folder) => folder.store(name, Pieces::of(backup, ())).await,
             #[cfg(feature = "s3")]
-            Place::Bucket(bucket) => bucket.store(name, backup, check).await,
+            Place::Bucket(bucket) => bucket.store(name, backup).await,
             Place::Other(store) => {
                 let mut bytes = Vec::new();
                 backup.write(&mut bytes)?;

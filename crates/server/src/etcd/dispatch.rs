@@ -48,9 +48,7 @@ impl Etcd {
             arrival.count_now(kind, answer.as_ref().err().map_or(RequestOutcome::Ok, failures::outcome));
         }
         match answer {
-            Ok(Answer::Pieces(pieces)) => {
-                Ok(Answer::Pieces(counted_at_end(self.front.admission.congestion.pace(pieces), counted)))
-            }
+            Ok(Answer::Pieces(pieces)) => Ok(Answer::Pieces(counted_at_end(pieces, counted))),
             answer => {
                 counted.end(answer.as_ref().err().map_or(Code::Ok, |status| status.code));
                 answer

@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bramah_cell::{ViewPermit, ViewRevoked};
 use bramah_etcd::framing::{Deframer, decode, frame};
@@ -16,15 +15,13 @@ use prost::Message;
 use tonic::body::Body;
 
 use crate::admission::Revocable;
+use crate::admission::SLOW_CLIENT_LIMIT;
 
 /// gRPC accepts this much more than the largest request, so that the error is that of etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 /// Maximum size of a request on a stream.
 const STREAMED_REQUEST_BYTES: usize = 16 << 10;
-
-/// How long a client may take to send the request of a call that has only one.
-const READ_LIMIT: Duration = Duration::from_secs(30);
 
 /// Streams put responses together until they have this size.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
@@ -84,7 +81,7 @@ impl Requests {
     }
 
     async fn first(&mut self) -> Result<Bytes, Status> {
-        let request = tokio::time::timeout(READ_LIMIT, self.next()).await;
+        let request = tokio::time::timeout(SLOW_CLIENT_LIMIT, self.next()).await;
         let request = request
             .map_err(|_| Status::of(Code::DeadlineExceeded, "the request did not arrive within 30 s"))?;
         request.unwrap_or(Err(Status::of(Code::Internal, "grpc: the call has no request")))

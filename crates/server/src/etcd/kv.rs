@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::Cell;
+use bramah_cell::internal::until_state;
 use bramah_etcd::framing::frame;
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
 use prost::encoding::message;
-use tokio::time::{Instant, sleep};
+use tokio::time::timeout;
 
 use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES};
@@ -134,12 +135,9 @@ impl Etcd {
         request: pb::CompactionRequest,
     ) -> Result<pb::Done, Status> {
         let response = self.write_plain(caller, Operation::Compact(request.revision)).await?;
-        let deadline = Instant::now() + SWEEP_LIMIT;
-        while request.physical && self.front.cell.read(|state| state.keyspace().store().needs_sweeping()) {
-            if Instant::now() > deadline {
-                return Err(Status::TIMED_OUT);
-            }
-            sleep(Duration::from_millis(20)).await;
+        if request.physical {
+            let swept = until_state(&self.front.cell, |state| !state.keyspace().store().needs_sweeping());
+            timeout(SWEEP_LIMIT, swept).await.map_err(|_| Status::TIMED_OUT)?;
         }
         Ok(response)
     }

@@ -11,9 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::admission::RateLimiter;
-
-/// A connection that has paused may make the calls of this time at once.
-const BURST: Duration = Duration::from_millis(100);
+use crate::admission::recent_clients::BURST;
 
 /// Delayed calls go on at multiples of this.
 const STEP_MS: u64 = 10;

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::Outage;
+use bramah_cell::internal::Backoff;
 use bramah_etcd::framing;
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::caller::Caller;
 use super::exchange::{Answer, Requests};
@@ -19,9 +20,6 @@ use super::keep_alives::Turn;
 use super::lease_pacing::LeasePacing;
 use super::service::Etcd;
 use super::writer::CALL_LIMIT;
-
-/// The pause of a keep-alive for which there is no room.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a stalled replica waits for the leader's outcome of a renewal. A leader of an older version sends none.
 const STALLED_RENEWAL_LIMIT: Duration = Duration::from_millis(1_500);
@@ -108,7 +106,7 @@ impl Etcd {
 
     /// A lease that does not exist is no error: it has no time to live.
     async fn renew(&self, caller: &Caller, id: i64) -> Result<pb::LeaseResponse, Status> {
-        let deadline = Instant::now() + CALL_LIMIT;
+        let (deadline, mut backoff) = (Instant::now() + CALL_LIMIT, Backoff::default());
         loop {
             match self.write(caller, Operation::Renew(id)).await {
                 Ok(applied) => return Ok(self.lease_response(id, &applied)),
@@ -117,7 +115,7 @@ impl Etcd {
                 }
                 // An error would end the stream, with the keep-alives of all other leases of this client.
                 Err(status) if status == Error::TooManyRequests.into() && Instant::now() < deadline => {
-                    sleep(PAUSE).await
+                    backoff.wait().await;
                 }
                 Err(status) => return Err(status),
             }

@@ -98,6 +98,7 @@ async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() 
     let front = front(alone(folder.path()).await);
     let options = EtcdOptions { history_bytes: 1_000, ..EtcdOptions::default() };
     let etcd = Etcd::start(Arc::clone(&front), Arc::new(Overview::new(Arc::clone(&front))), options, false);
+    tokio::spawn(crate::upkeep::keep_up(Arc::clone(&etcd)));
     // The first of these reads take all threads of the pool, and hold them until the senders are dropped.
     let mut senders = Vec::new();
     for _ in 0..8 {
@@ -122,6 +123,7 @@ async fn with_many_keys() -> (TempDir, Arc<Etcd>) {
     let front = front(alone(folder.path()).await);
     let overview = Arc::new(Overview::new(Arc::clone(&front)));
     let etcd = Etcd::start(front, overview, EtcdOptions::default(), false);
+    tokio::spawn(crate::upkeep::keep_up(Arc::clone(&etcd)));
     let puts = (0..12_000).map(|number| {
         let put = Put {
             key: format!("k{number}").into(),

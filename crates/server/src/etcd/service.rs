@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
+use bramah_cell::internal::{Backoff, VERSION_LIMIT, until_state};
 use bramah_cell::{KeyspaceFeed, KeyspaceNews, Leadership, Outage};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
@@ -14,14 +15,14 @@ use bramah_machine::keyspace::{
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::caller::Caller;
 use super::exchange::Answer;
 use super::failures;
-use super::history::{Fit, fit};
 use super::keep_alives::KeepAlives;
 use super::lease_pacing::LeasePacing;
+use super::room::{Fit, fit};
 use super::watch::Hub;
 use super::write_delay::WriteDelay;
 use super::writer::{CALL_LIMIT, Sent, Writer};
@@ -41,23 +42,16 @@ const LEADER_LIMIT: Duration = Duration::from_secs(1);
 /// A stream that begins during an outage lasts this long, so that a client with one endpoint does not retry in a tight loop.
 const SHORTEST_STREAM: Duration = Duration::from_millis(500);
 
-/// How long a write waits for the version of a new cell.
-const VERSION_LIMIT: Duration = Duration::from_secs(3);
-
-/// How long a write waits for a compaction to make room, and how often it checks.
+/// How long a write waits for a compaction to make room.
 const ROOM_LIMIT: Duration = Duration::from_secs(3);
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
 /// How many of those writes are sent again at once. All together would fill the log only to be refused again.
 const REPEATED_WRITES: usize = 32;
 
-/// The pause after a replica that has just started could not pass a barrier.
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
-
 /// The front for etcd's protocol.
 pub(crate) struct Etcd {
-    pub(super) front: Arc<Front>,
-    pub(super) options: EtcdOptions,
+    pub(crate) front: Arc<Front>,
+    pub(crate) options: EtcdOptions,
     /// Whether the port for clients speaks TLS.
     pub(super) tls: bool,
     pub(super) writer: Arc<Writer>,
@@ -115,7 +109,7 @@ impl Etcd {
         }
     }
 
-    pub(super) fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Relaxed)
     }
 
@@ -187,6 +181,11 @@ impl Etcd {
         }
     }
 
+    /// Writes what no client has asked for.
+    pub(crate) async fn write_as_replica(&self, operation: Operation) -> Result<Applied, Status> {
+        self.write(&Caller::internal(self.front.admission.memory.share()), operation).await
+    }
+
     /// A refusal changes nothing, so an operation that lacked room can be sent as a new call.
     async fn write_after_compaction(
         &self,
@@ -211,13 +210,13 @@ impl Etcd {
 
     /// Waits for the leader to compact the history, if only that takes the room for an operation.
     async fn await_room(&self, operation: &Operation, deadline: Instant) -> Result<(), Error> {
-        loop {
-            match self.front.cell.read(|state| fit(state, operation)) {
-                Fit::Never => return Err(Error::NoSpace),
-                _ if Instant::now() >= deadline => return Err(Error::TooManyRequests),
-                Fit::Now => return Ok(()),
-                Fit::AfterCompaction => sleep(ROOM_PAUSE).await,
-            }
+        let is_decided = |state: &State| !matches!(fit(state, operation), Fit::AfterCompaction);
+        let _ = timeout_at(deadline, until_state(&self.front.cell, is_decided)).await;
+        match self.front.cell.read(|state| fit(state, operation)) {
+            Fit::Never => Err(Error::NoSpace),
+            _ if Instant::now() >= deadline => Err(Error::TooManyRequests),
+            // If other writes have taken the room again, the state refuses this one once more.
+            Fit::Now | Fit::AfterCompaction => Ok(()),
         }
     }
 
@@ -246,19 +245,14 @@ impl Etcd {
 
     /// An older program would stop at a call, so none is sent before the cell has the version for it.
     pub(super) async fn await_keyspace(&self) -> Result<(), Status> {
-        let has_version = || self.front.cell.read(State::version) >= SINCE_VERSION;
-        if !has_version() {
+        let has_version = |state: &State| state.version() >= SINCE_VERSION;
+        if !self.front.cell.read(has_version) {
             self.barrier().await?;
         }
-        let deadline = Instant::now() + VERSION_LIMIT;
-        while !has_version() {
-            if Instant::now() > deadline {
-                let why = "the cell has no keyspace before cell version 3: upgrade all replicas, and remove \
-                     `hold_version`";
-                return Err(Status::of(Code::FailedPrecondition, why));
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
+        timeout(VERSION_LIMIT, until_state(&self.front.cell, has_version)).await.map_err(|_| {
+            let why = "the cell has no keyspace before cell version 3: upgrade all replicas, and remove `hold_version`";
+            Status::of(Code::FailedPrecondition, why)
+        })?;
         self.has_keyspace.store(true, Relaxed);
         Ok(())
     }
@@ -289,11 +283,11 @@ impl Etcd {
 
     /// Passes the first barrier as soon as there is a leader, so that serializable reads need none later.
     pub(super) async fn catch_up(self: Arc<Self>) {
-        let mut leadership = self.leadership.clone();
+        let (mut leadership, mut backoff) = (self.leadership.clone(), Backoff::default());
         while leadership.wait_for(|now| now.leader.is_some()).await.is_ok()
             && self.prepare_read(true).await.is_err()
         {
-            sleep(CATCH_UP_PAUSE).await;
+            backoff.wait().await;
         }
     }
 

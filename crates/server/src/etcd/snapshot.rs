@@ -19,12 +19,12 @@ use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES, cut_off};
 use super::service::Etcd;
 use super::writer::CALL_LIMIT;
+use crate::admission::SLOW_CLIENT_LIMIT;
 
 /// How many snapshots a process sends at a time. Each takes a thread, and keeps an old state of the keyspace in memory.
 static PLACES: Semaphore = Semaphore::const_new(2);
 
-/// How long a client may take for one piece, and for all of them.
-const PIECE_LIMIT: Duration = Duration::from_secs(30);
+/// How long a client may take for all pieces.
 const TOTAL_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// How many pieces wait in each of the two queues between the thread and the client.
@@ -66,7 +66,7 @@ impl Etcd {
 async fn relay(mut pieces: mpsc::Receiver<Bytes>, client: mpsc::Sender<Bytes>) -> bool {
     let all = async {
         while let Some(piece) = pieces.recv().await {
-            if client.send_timeout(piece, PIECE_LIMIT).await.is_err() {
+            if client.send_timeout(piece, SLOW_CLIENT_LIMIT).await.is_err() {
                 return false;
             }
         }
@@ -124,7 +124,7 @@ mod tests {
         let relayed = tokio::spawn(relay(pieces, client));
         let began = tokio::time::Instant::now();
         while writer.send(Bytes::new()).await.is_ok() {}
-        assert_eq!(began.elapsed().as_secs(), PIECE_LIMIT.as_secs());
+        assert_eq!(began.elapsed().as_secs(), SLOW_CLIENT_LIMIT.as_secs());
         assert!(!relayed.await.expect("it does not panic"));
     }
 }

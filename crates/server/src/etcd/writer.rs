@@ -138,7 +138,7 @@ impl Writer {
         let is_upkeep = matches!(operation, Operation::Upkeep { .. });
         let limit = match operation {
             Operation::Renew(_) => MAX_RENEWALS,
-            // There is one at a time, and it ends leases however busy the replica is.
+            // There are only a few at a time, and they end leases however busy the replica is.
             Operation::Upkeep { .. } => usize::MAX,
             _ => MAX_WRITES,
         };

@@ -1,7 +1,7 @@
 //! Executes single calls of clients, in whichever protocol they arrive.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bramah_cell::{Cell, Outage};
 use bramah_machine::{Conditions, Request, SessionId};
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use super::LOOK_EVERY;
 use super::batcher::{Batcher, Write};
 use super::members;
 use super::observer::{Observer, describe_members};
@@ -94,6 +95,14 @@ impl Front {
             sources,
             stop,
         }
+    }
+
+    /// Sets [`Front::has_map`] once the cell has one.
+    pub(crate) async fn notice_map(self: Arc<Self>) {
+        while self.cell.read(|state| state.cell_map().name.is_empty()) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        self.has_map.store(true, Ordering::Relaxed);
     }
 
     /// The conditions of every write by this caller.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::Cell;
+use bramah_cell::internal::Backoff;
 use bramah_dns::{Instance, Service, View};
 use bramah_machine::{Event, NodeKind, Path, State};
 use bramah_wire::registry::{self, ROOT};
@@ -24,7 +25,6 @@ const INSTANCE_DEPTH: usize = 3;
 /// A replica that has just started may know an old state. It tries for this long to get the newest one before
 /// it provides its own.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
 /// Sends a view after each change, until the replica stops. The first one contains the newest state of the
 /// cell; if that cannot be reached, the state of this replica.
@@ -46,13 +46,13 @@ pub(crate) async fn follow(cell: Cell, views: watch::Sender<View>) {
 }
 
 async fn catch_up(cell: &Cell) {
-    let deadline = Instant::now() + CATCH_UP_LIMIT;
+    let (deadline, mut backoff) = (Instant::now() + CATCH_UP_LIMIT, Backoff::default());
     while let Err(error) = cell.read_barrier(deadline).await {
         if Instant::now() >= deadline {
             tracing::warn!(%error, "DNS is answering from this replica's local state, which may be out of date");
             return;
         }
-        tokio::time::sleep(CATCH_UP_PAUSE).await;
+        backoff.wait().await;
     }
 }
 

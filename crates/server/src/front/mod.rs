@@ -19,3 +19,8 @@ pub(crate) mod other_sessions;
 pub(crate) mod testing;
 #[cfg(test)]
 mod fuzz;
+
+use std::time::Duration;
+
+/// How often background tasks look for something to do. Following the log instead would cost every write something.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -2,8 +2,8 @@
 
 use bramah_cell::Cell;
 use bramah_machine::{
-    Answer, Command, EndSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Principal, Refusal,
-    Request, SECRET_BYTES, Session, SessionId,
+    Answer, Command, EndSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Outcome, Principal,
+    Refusal, Request, SECRET_BYTES, Session, SessionId,
 };
 use bramah_wire::limits::{MAX_LEASE, MIN_LEASE};
 use bramah_wire::v1;
@@ -136,13 +136,21 @@ pub(crate) async fn verify(
 
 /// Ends a session at the request of its client.
 pub(crate) async fn end(cell: &Cell, session: SessionId, deadline: Instant) -> Result<(), v1::Failure> {
-    let request =
-        Request { identity: Identity::Anonymous, command: Command::EndSession(EndSession { session }) };
+    let ended = propose_ending(cell, Command::EndSession(EndSession { session }), deadline).await?;
+    ended.map(drop).map_err(|refusal| translate::refused(&refusal))
+}
+
+/// Proposes the end of a session, until a log entry has room for all that this does.
+pub(super) async fn propose_ending(
+    cell: &Cell,
+    command: Command,
+    deadline: Instant,
+) -> Result<Outcome, v1::Failure> {
+    let request = Request { identity: Identity::Anonymous, command };
     loop {
         match cell.propose(&request, deadline).await.map_err(|error| translate::propose_failure(&error))? {
-            // The log entry had too much to do, so the command goes into the next one.
             Err(Refusal::EntryFull) => {}
-            ended => return ended.map(drop).map_err(|refusal| translate::refused(&refusal)),
+            ended => return Ok(ended),
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use bramah_machine::{Command, ExpireSession, Place, Principal, Refusal, Request, SessionId, State};
+use bramah_machine::{Command, ExpireSession, Place, Principal, Refusal, SessionId, State};
 use bramah_wire::sessions::{OpenHandle, SessionDetails};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use tokio::time::Instant;
 
 use super::calls::Front;
+use super::opening::propose_ending;
 use super::translate;
 use crate::audit::{Change, Sender};
 use crate::identity::authenticator::Identity;
@@ -59,18 +60,9 @@ impl Front {
         }
         // No new leader may overrule this.
         let command = Command::ExpireSession(ExpireSession { session: id, term: u64::MAX });
-        let request = Request { identity: bramah_machine::Identity::Anonymous, command };
-        loop {
-            match self
-                .cell
-                .propose(&request, deadline)
-                .await
-                .map_err(|error| translate::propose_failure(&error))?
-            {
-                Err(Refusal::EntryFull) => {}
-                Ok(_) | Err(Refusal::SessionExpired { .. }) => break,
-                Err(refusal) => return Err(translate::refused(&refusal)),
-            }
+        match propose_ending(&self.cell, command, deadline).await? {
+            Ok(_) | Err(Refusal::SessionExpired { .. }) => {}
+            Err(refusal) => return Err(translate::refused(&refusal)),
         }
         let change = Change { operation: "expire_session", ..Change::default() };
         self.observer.done(&Arc::new(Sender { session: Some(id.0), ..sender }), change);

@@ -1,16 +1,14 @@
 //! Computes digests of the state, one at a time, because each reads the whole state.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use crate::admission::TURN_LIMIT;
+
 /// Maximum number of callers that have a digest computed or wait for one. Further ones are refused.
 const MAX_CALLERS: usize = 8;
-
-/// How long a caller waits for its turn.
-const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// Limits the computation of digests to one at a time.
 #[derive(Debug)]
@@ -33,7 +31,7 @@ impl Digests {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Status> {
         let caller = Arc::clone(&self.callers).try_acquire_owned().map_err(|_| overloaded())?;
-        let turn = tokio::time::timeout(MAX_WAIT, Arc::clone(&self.turn).acquire_owned());
+        let turn = tokio::time::timeout(TURN_LIMIT, Arc::clone(&self.turn).acquire_owned());
         // The semaphore is never closed.
         let Ok(Ok(turn)) = turn.await else { return Err(overloaded()) };
         let done = tokio::spawn(async move {
@@ -55,6 +53,8 @@ fn overloaded() -> Status {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_util::future::join_all;

@@ -13,10 +13,8 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::problem::{Problem, Result};
+use crate::admission::SLOW_CLIENT_LIMIT;
 use crate::admission::{Charge, REQUEST_COPIES};
-
-/// How long a client may take to send a body.
-const READ_LIMIT: Duration = Duration::from_secs(30);
 
 /// How much of the body of a refused request is read, and for how long.
 const DISCARDED_BYTES: usize = 32 << 20;
@@ -39,7 +37,7 @@ pub(super) async fn read(
         let problem = Problem::invalid("`Content-Encoding` is not supported; send the body uncompressed");
         return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
-    timeout(READ_LIMIT, collect(body, max_bytes, charge)).await.unwrap_or_else(|_| {
+    timeout(SLOW_CLIENT_LIMIT, collect(body, max_bytes, charge)).await.unwrap_or_else(|_| {
         let problem = Problem::new(Code::DeadlineExceeded, "the body did not arrive within 30 s");
         Err(problem.with_status(StatusCode::REQUEST_TIMEOUT))
     })

@@ -14,13 +14,10 @@ use tokio::time::Instant;
 
 use super::problem::{Problem, Result};
 use crate::admission::RateLimiter;
-use crate::admission::recent_clients::{ACTIVE_FOR, RecentClients};
+use crate::admission::recent_clients::{ACTIVE_FOR, BURST, RecentClients};
 
 /// Requests a second for each client, unless the settings say otherwise.
 const DEFAULT_RATE: u32 = 1_000;
-
-/// A client that has paused may send the requests of this time at once.
-const BURST: Duration = Duration::from_millis(100);
 
 /// A request that would wait longer is refused.
 const MAX_DELAY: Duration = Duration::from_secs(5);

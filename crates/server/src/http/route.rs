@@ -174,6 +174,12 @@ pub(super) struct Tagged<T> {
     pub(super) answer: T,
 }
 
+impl<T> Tagged<T> {
+    pub(super) fn of(call: &Call, generation: u64, revision: u64, answer: T) -> Self {
+        Self { generation, revision: call.has_conditions().then_some(revision), answer }
+    }
+}
+
 /// The body of a request. Its media type is not checked, because `curl -d` sends a wrong one.
 pub(super) trait Input: Sized {
     const MAX_BYTES: usize;

@@ -18,13 +18,11 @@ use http::{HeaderMap, HeaderValue};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::CHECK_REVOKED;
 use super::certificates::CertificateInfo;
 use super::principals::{TokenError, TokenKey};
 use super::revocation::{REVOKED_TOKENS, TokenId, TokenInfo};
 use super::token_keys::TokenKeys;
-
-/// How often a replica looks for revocations and removed keys on behalf of its open streams.
-const CHECK_REVOKED: Duration = Duration::from_secs(1);
 
 /// How often an open stream looks at the clock at least, which may have been set.
 const CHECK_CLOCK: Duration = Duration::from_secs(60);

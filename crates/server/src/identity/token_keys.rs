@@ -4,17 +4,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bramah_machine::Principal;
 use parking_lot::Mutex;
 
+use super::CHECK_REVOKED;
 use super::principals::{KeyFileError, TokenError, TokenKey};
 
 /// More are a mistake, and each costs time with every wrong token.
 const MAX_KEYS: usize = 16;
-/// How often the folder is read again.
-const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The key in a file, and those in a folder, which may change while the replica runs.
 #[derive(Debug, Default)]
@@ -74,7 +72,7 @@ impl TokenKeys {
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut told = String::new();
         while let Some(folder) = self.folder.clone() {
-            tokio::time::sleep(CHECK_AGAIN).await;
+            tokio::time::sleep(CHECK_REVOKED).await;
             let Ok(read) = tokio::task::spawn_blocking(move || read_folder(&folder)).await else { return };
             match read {
                 Ok(keys) => {
@@ -118,6 +116,8 @@ fn read_folder(folder: &Path) -> Result<Vec<TokenKey>, KeyFileError> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
@@ -148,7 +148,7 @@ mod tests {
             };
             tokio::time::timeout(Duration::from_secs(600), async {
                 while !is_so() {
-                    tokio::time::sleep(CHECK_AGAIN).await;
+                    tokio::time::sleep(CHECK_REVOKED).await;
                 }
             })
             .await

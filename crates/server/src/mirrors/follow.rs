@@ -4,31 +4,27 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_cell::internal::{Backoff, Reminder, while_leading};
 use bramah_machine::mirror::{Action, Mirror, MirrorCommand};
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::Failure;
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Mirrors;
 use super::dialer::{addresses_of, at_source, more_telling};
 use super::messages::{is_transient, refused, unavailable};
 use super::pull::Step;
+use crate::front::LOOK_EVERY;
 use crate::identity::authenticator::Identity;
 
-/// How soon a new leader or a new mirror is noticed. Following the log instead would cost every write something.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The pause after all replicas of a source have failed doubles between these.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// The longest pause after a large difference that was fetched in vain.
 const MAX_REFUSAL_PAUSE: Duration = Duration::from_secs(60);
-/// A source may be unavailable for this long, as during an election, before that is reported.
+/// A source may be unavailable for this long, as during an election, before that is reported. It is also
+/// tried at least this often.
 const GRACE: Duration = Duration::from_secs(2);
-/// How often a changing reason is recorded.
-const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// How long a command may take. It may have to wait for caches, and be large.
 const COMMAND_LIMIT: Duration = Duration::from_secs(30);
 
@@ -47,46 +43,44 @@ struct Updater {
     /// Selects the replica of the source.
     turn: usize,
     last_step: Instant,
-    last_report: Option<Instant>,
+    /// Limits how often a changing reason is recorded.
+    reminder: Reminder,
 }
 
 impl Mirrors {
-    pub(super) async fn follow_all(self: Arc<Self>) {
-        let (cell, leadership) = (&self.front.cell, self.front.cell.leadership());
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<u64, AbortHandle>::new());
-        while !*self.front.stop.borrow() {
-            let mut applied = cell.applied_index();
-            let (has_map, has_mirrors) =
-                cell.read(|state| (!state.cell_map().name.is_empty(), state.mirrors().next().is_some()));
-            self.front.has_map.store(has_map, Ordering::Relaxed);
-            let leads = leadership.borrow().here;
-            let mut wanted: Vec<u64> = cell
-                .read(|state| state.mirrors().filter(|it| leads && !it.is_stopped).map(|it| it.id).collect());
+    /// Runs until the replica stops serving clients.
+    pub(crate) async fn follow_all(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.front.stopped() => {}
+            () = while_leading(self.front.cell.leadership(), |_| self.run_updaters()) => {}
+        }
+    }
+
+    /// Keeps one task for each mirror. Dropping this ends them.
+    async fn run_updaters(self: &Arc<Self>) {
+        let (cell, mut running) = (&self.front.cell, BTreeMap::<u64, AbortOnDropHandle<()>>::new());
+        loop {
+            let mut wanted: Vec<u64> =
+                cell.read(|state| state.mirrors().filter(|it| !it.is_stopped).map(|it| it.id).collect());
             if planted::is(Bug::DeadCellBlocks) {
                 let interrupted = cell.view().mirrors().find(|it| !it.trouble.is_empty()).map(|it| it.id);
                 wanted.retain(|id| interrupted.is_none_or(|first| first == *id));
             }
-            running.iter().filter(|(id, _)| !wanted.contains(id)).for_each(|(_, task)| task.abort());
-            running.retain(|_, task| !task.is_finished());
-            while tasks.try_join_next().is_some() {}
+            running.retain(|id, task| wanted.contains(id) && !task.is_finished());
             for id in wanted {
                 running.entry(id).or_insert_with(|| {
-                    let (mirrors, turn) = (Arc::clone(&self), usize::from(id as u8));
-                    tasks.spawn(
-                        Updater { mirrors, id, turn, last_step: Instant::now(), last_report: None }.run(),
-                    )
+                    let (mirrors, turn) = (Arc::clone(self), usize::from(id as u8));
+                    let updater = Updater {
+                        mirrors,
+                        id,
+                        turn,
+                        last_step: Instant::now(),
+                        reminder: Reminder::default(),
+                    };
+                    AbortOnDropHandle::new(tokio::spawn(updater.run()))
                 });
             }
-            if !has_mirrors {
-                // Only a log entry adds one, so an idle replica need not wake.
-                tokio::select! {
-                biased;
-                () = self.front.stopped() => return,
-                Ok(()) = applied.changed() => {}
-                }
-            }
-            // The receiver would count as a client that waits for entries.
-            drop(applied);
             sleep(LOOK_EVERY).await;
         }
     }
@@ -98,16 +92,11 @@ impl Updater {
     }
 
     async fn run(mut self) {
-        let mut pause = PAUSES.0;
+        let mut backoff = Backoff::up_to(GRACE);
         while let Some(mirror) = self.mirror() {
             let (began, step_before) = (Instant::now(), self.last_step);
-            let interruption = self.try_each_replica(&mirror).await;
-            if self.last_step != step_before {
-                pause = PAUSES.0;
-                sleep(pause).await;
-                continue;
-            }
-            match interruption {
+            match self.try_each_replica(&mirror).await {
+                _ if self.last_step != step_before => backoff.reset(),
                 Interruption::Restored => self.report(&mirror, restored(&mirror), true).await,
                 Interruption::AtSource(failure) | Interruption::Here(failure) => {
                     let is_lasting = !is_transient(&failure);
@@ -119,8 +108,7 @@ impl Updater {
                     }
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            backoff.wait().await;
         }
     }
 
@@ -186,7 +174,7 @@ impl Updater {
         });
         self.propose(commands.await?.map_err(|refusal| refused(&refusal))?).await?;
         (mirror.revision, mirror.current_ms) = (Some(revision), current_ms);
-        (self.last_step, self.last_report) = (Instant::now(), None);
+        (self.last_step, self.reminder) = (Instant::now(), Reminder::default());
         Ok(())
     }
 
@@ -199,11 +187,9 @@ impl Updater {
     }
 
     async fn report(&mut self, mirror: &Mirror, trouble: String, stops: bool) {
-        let is_due = self.last_report.is_none_or(|last| last.elapsed() >= REPORT_EVERY);
-        if !stops && (!is_due || mirror.trouble == trouble) {
+        if !stops && (mirror.trouble == trouble || !self.reminder.is_due()) {
             return;
         }
-        self.last_report = Some(Instant::now());
         tracing::warn!(mirror = %mirror.target, "a mirror is not being updated: {trouble}");
         // If this fails, a later round reports again.
         let _ = self

@@ -1,5 +1,6 @@
 //! Shows mirrors to their readers, and lets these wait for a revision of the source.
 
+use bramah_cell::internal::AwaitedEntries;
 use bramah_machine::Principal;
 use bramah_machine::mirror::{Mirror, Scope};
 use bramah_wire::mirrors::{self as wire, MirrorStatus};
@@ -33,10 +34,10 @@ impl Front {
         revision: u64,
         deadline: Instant,
     ) -> Result<MirrorStatus, Failure> {
-        let (within, mut applied) = (messages::scope(within, self.cell.name())?, self.cell.applied_index());
+        let (within, mut entries) =
+            (messages::scope(within, self.cell.name())?, AwaitedEntries::of(&self.cell));
         self.read_barrier_for(caller, deadline).await?;
         loop {
-            applied.mark_unchanged();
             let mirror = self.mirror_around(&caller.principal, &within)?;
             if mirror.revision >= Some(revision) {
                 return Ok(self.mirror_status(&mirror));
@@ -49,7 +50,7 @@ impl Front {
                 () = sleep_until(deadline) => return Err(failure(Code::DeadlineExceeded, behind(&mirror, revision))),
                 () = self.stopped() => return Err(unavailable("this replica is stopping; ask another one")),
                 outage = self.until_outage(|outage| outage.is_lasting) => return Err(unavailable(outage.to_string())),
-                Ok(()) = applied.changed() => {}
+                () = entries.next() => {}
             }
         }
     }

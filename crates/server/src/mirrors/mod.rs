@@ -39,12 +39,9 @@ pub(crate) struct Mirrors {
 }
 
 impl Mirrors {
-    /// Its task ends when the replica stops serving clients.
-    pub(crate) fn start(front: Arc<Front>, dialer: Dialer) -> Arc<Mirrors> {
+    pub(crate) fn new(front: Arc<Front>, dialer: Dialer) -> Mirrors {
         let (streams, catching_up) = (Arc::new(Semaphore::new(MAX_STREAMS)), Semaphore::new(MAX_CATCHING_UP));
-        let mirrors = Arc::new(Mirrors { front, dialer, streams, catching_up });
-        tokio::spawn(mirrors.front.cell.supervise("mirrors", Arc::clone(&mirrors).follow_all()));
-        mirrors
+        Mirrors { front, dialer, streams, catching_up }
     }
 
     fn now_ms(&self) -> u64 {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::internal::AwaitedEntries;
 use bramah_machine::State;
 use bramah_machine::mirror::{Cursor, Difference, Scope, SourceError};
 use bramah_wire::mirrors::{DifferenceEnd, FollowReply, FollowRequest, Source, SourceSummary};
@@ -17,6 +18,7 @@ use tonic::{Status, Streaming};
 
 use super::messages::{self, encode, to_status, unavailable, unservable};
 use super::{MAX_STREAMS, Mirrors};
+use crate::admission::TURN_LIMIT;
 use crate::front::translate::failure;
 use crate::identity::authenticator::Identity;
 
@@ -26,8 +28,6 @@ const STEP_EVERY: Duration = Duration::from_millis(10);
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 /// How long that may take before the mirror is sent to another replica.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(3);
-/// How long a difference may wait for its turn.
-const TURN_LIMIT: Duration = Duration::from_secs(10);
 /// How long a mirror may neither read nor ask.
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 const REPLY_BYTES: usize = 256 << 10;
@@ -116,15 +116,14 @@ impl Served<'_> {
             return self.reply(FollowReply { restored: true, ..FollowReply::default() }).await;
         };
         let front = &self.mirrors.front;
-        let (mut applied, mut confirmed, mut looked) =
-            (front.cell.applied_index(), Instant::now(), Instant::now());
+        let (mut entries, mut confirmed, mut looked) =
+            (AwaitedEntries::of(&front.cell), Instant::now(), Instant::now());
         self.mirrors.keeping_view(self.request()).await??;
         let mut asked = Instant::now();
         loop {
             sleep_until(looked + STEP_EVERY).await;
-            applied.mark_unchanged();
             if !front.cell.read(|state| cursor.is_behind(state)) {
-                let _ = timeout_at(confirmed + CONFIRM_EVERY, applied.changed()).await;
+                let _ = timeout_at(confirmed + CONFIRM_EVERY, entries.next()).await;
             }
             looked = Instant::now();
             let confirms = looked >= confirmed + CONFIRM_EVERY;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+const HISTORY_BYTES: u64 = 512 << 20;
+
 /// Options for the etcd API, which a replica always serves on the client port. Use the same history limits on all
 /// replicas, because the leader's limits apply.
 #[derive(Clone, Debug)]
@@ -15,8 +17,11 @@ pub struct EtcdOptions {
     pub history_age: Duration,
     /// The oldest history is compacted when the total history exceeds this size.
     pub history_bytes: u64,
-    /// Whether the last five minutes of history are kept beyond `history_bytes`, as far as the quota allows.
+    /// Whether the last five minutes of history are kept beyond a `history_bytes` that you have changed, as far as the
+    /// quota allows. With its default value they always are, as in `bramah server`.
     pub keeps_recent_history: bool,
+    /// Whether `history_bytes` counts as changed even with its default value.
+    pub(crate) is_history_limited: bool,
     /// How long an etcd Auth token stays valid after its last use.
     pub token_lifetime: Duration,
     /// How many leases a connection may grant or revoke per second while other clients are using the replica. It may
@@ -32,14 +37,22 @@ pub struct EtcdOptions {
     pub max_txn_ops: usize,
 }
 
+impl EtcdOptions {
+    /// Whether recent history may exceed `history_bytes`.
+    pub(crate) fn spares_recent_history(&self) -> bool {
+        self.keeps_recent_history || (self.history_bytes == HISTORY_BYTES && !self.is_history_limited)
+    }
+}
+
 impl Default for EtcdOptions {
     fn default() -> Self {
         Self {
             listen: None,
             progress_interval: Duration::from_secs(10 * 60),
             history_age: Duration::MAX,
-            history_bytes: 512 << 20,
+            history_bytes: HISTORY_BYTES,
             keeps_recent_history: false,
+            is_history_limited: false,
             token_lifetime: Duration::from_secs(24 * 60 * 60),
             lease_rate: 4_000,
             batch_prefix: None,

@@ -9,11 +9,15 @@ use bramah_wire::tls::CertificateFiles;
 use super::etcd::EtcdOptions;
 use crate::audit::AuditOptions;
 use crate::backups::BackupSchedule;
+use crate::process::memory_limit::memory_limit_of;
 use crate::traces::TraceOptions;
 
-/// Replica options in addition to [`ServerConfig`](crate::ServerConfig). The defaults match the behaviour of the first
-/// release.
-#[derive(Clone, Debug, Default)]
+/// More front-end threads than this would only wait for the consensus thread.
+const MAX_DEFAULT_THREADS: usize = 8;
+
+/// Replica options in addition to [`ServerConfig`](crate::ServerConfig). The defaults are those of
+/// `bramah server`.
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ServerOptions {
     /// TLS for the client port. `None` means plain text.
@@ -51,13 +55,57 @@ pub struct ServerOptions {
     pub principal_rates: Vec<(String, u32)>,
     /// Reverse proxies whose `X-Forwarded-For` header is trusted to give the client address.
     pub trusted_proxies: Vec<IpAddr>,
-    /// How many bytes of memory the process may use. The cell refuses data that would not fit. `None` sets no limit.
+    /// How many bytes of memory the process may use. The cell refuses data that would not fit. The default is the
+    /// memory of the machine or of its control group. `None` sets no limit.
     pub memory_limit: Option<u64>,
-    /// The number of front-end threads, which serve clients. `None` means one.
+    /// The number of front-end threads, which serve clients. The default is half the cores, and at most eight. `None`
+    /// means one.
     pub client_threads: Option<NonZeroUsize>,
     /// How much this replica is preferred as the leader. 0 makes it an arbiter, which votes but never keeps the lead.
     /// `None` means 1.
     pub leader_priority: Option<u8>,
+}
+
+impl Default for ServerOptions {
+    fn default() -> Self {
+        let threads = default_threads(std::thread::available_parallelism().map_or(1, usize::from));
+        Self {
+            memory_limit: memory_limit_of("/proc/self"),
+            client_threads: Some(threads),
+            ..Self::on_any_machine()
+        }
+    }
+}
+
+impl ServerOptions {
+    /// The defaults without those that depend on the machine, with which a simulation would not be repeatable.
+    pub(crate) fn on_any_machine() -> Self {
+        Self {
+            clients_tls: None,
+            peers_tls: None,
+            member_name: None,
+            accept_plain_text: false,
+            require_tls: false,
+            token_keys: None,
+            mirror_credentials: None,
+            backups: None,
+            audit: None,
+            traces: None,
+            http_client_rate: None,
+            etcd: EtcdOptions::default(),
+            require_identity: false,
+            principal_rates: Vec::new(),
+            trusted_proxies: Vec::new(),
+            memory_limit: None,
+            client_threads: None,
+            leader_priority: None,
+        }
+    }
+}
+
+/// The other cores are left to consensus, the log writer and the kernel.
+fn default_threads(cores: usize) -> NonZeroUsize {
+    NonZeroUsize::new((cores / 2).min(MAX_DEFAULT_THREADS)).unwrap_or(NonZeroUsize::MIN)
 }
 
 /// TLS settings for one port.
@@ -69,4 +117,14 @@ pub struct PortTls {
     /// The PEM file with the certificate authorities that verify incoming connections. Replicas need it to authenticate
     /// each other. With `None`, clients present no certificates.
     pub authorities: Option<PathBuf>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_threads_follow_the_cores() {
+        assert_eq!([1, 2, 3, 4, 8, 64].map(|cores| default_threads(cores).get()), [1, 1, 1, 2, 4, 8]);
+    }
 }

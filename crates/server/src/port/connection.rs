@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bramah_wire::transport::{self, Listener};
 use futures_util::future::BoxFuture;
@@ -24,13 +23,8 @@ use tonic::transport::server::Connected;
 use super::http2::HTTP2_BEGINNING;
 use super::liveness::Liveness;
 use super::places::{Place, Places, Silent};
+use crate::admission::SLOW_CLIENT_LIMIT;
 use crate::metrics::Traffic;
-
-/// How long a client may take for its [`Beginning`]. From then on, the HTTP server has limits of its own.
-const BEGINNING_LIMIT: Duration = Duration::from_secs(30);
-
-/// How long a client may take no data although there is some for it.
-const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
 /// After reading this much without a pause, a connection lets other tasks run. Its own calls then take their messages, of
 /// which HTTP/2 keeps only some thousand.
@@ -85,7 +79,7 @@ pub(super) struct ClientConnection<S> {
 impl<S> ClientConnection<S> {
     pub(super) fn new(stream: S, places: Places, traffic: Arc<Traffic>) -> ClientConnection<S> {
         traffic.connections.fetch_add(1, Relaxed);
-        let (beginning, deadline) = (Beginning::Http2 { bytes: 0 }, Box::pin(sleep(BEGINNING_LIMIT)));
+        let (beginning, deadline) = (Beginning::Http2 { bytes: 0 }, Box::pin(sleep(SLOW_CLIENT_LIMIT)));
         let phase = Phase::Silent { beginning, silent: places.arrive(), deadline };
         ClientConnection {
             stream,
@@ -170,7 +164,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientConnection<S> {
             }
             return Poll::Ready(result);
         }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(WRITE_LIMIT)));
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(SLOW_CLIENT_LIMIT)));
         ready!(stalled.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading its responses")))
     }
@@ -257,6 +251,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientConnection<S> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::Instant;
@@ -354,7 +350,7 @@ mod tests {
         let reading = tokio::spawn(async move {
             let mut buffer = [0; 512];
             for _ in 0..8 {
-                sleep(WRITE_LIMIT - Duration::from_secs(1)).await;
+                sleep(SLOW_CLIENT_LIMIT - Duration::from_secs(1)).await;
                 client.read_exact(&mut buffer).await.expect("it goes on");
             }
             client
@@ -364,7 +360,7 @@ mod tests {
         let began = Instant::now();
         let error = server.write_all(&[7; 4_096]).await.expect_err("nobody reads");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(began.elapsed() >= WRITE_LIMIT && began.elapsed() < WRITE_LIMIT * 2);
+        assert!(began.elapsed() >= SLOW_CLIENT_LIMIT && began.elapsed() < SLOW_CLIENT_LIMIT * 2);
         assert_eq!(traffic.sent_bytes.load(Relaxed), 8 * 512 + 1_024);
     }
 
@@ -378,7 +374,7 @@ mod tests {
                 while silent.read(&mut [0; 64]).await? > 0 {}
                 Ok::<(), io::Error>(())
             };
-            let ended = tokio::time::timeout(BEGINNING_LIMIT * 2, reading).await.expect("there is a limit");
+            let ended = tokio::time::timeout(SLOW_CLIENT_LIMIT * 2, reading).await.expect("there is a limit");
             let error = ended.expect_err("the client is silent");
             assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         }

@@ -12,13 +12,10 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::http2::OpenBody;
-use crate::admission::{Charge, NoMemory, Pause, REQUEST_COPIES, Share, give_way};
+use crate::admission::{Brake, Charge, NoMemory, REQUEST_COPIES, Share};
 
 /// The longest message that a stream accepts.
 const MAX_MESSAGE_BYTES: usize = bramah_wire::limits::MAX_MESSAGE_BYTES;
-
-/// A response lets other calls run after this many bytes.
-const TURN_BYTES: usize = 256 << 10;
 
 /// How the memory of a request body ends.
 pub(super) enum Metering {
@@ -108,9 +105,7 @@ pub(super) struct MeteredResponse {
     /// What the body gave before its turn.
     first: Option<Option<Result<Frame<Bytes>, Status>>>,
     memory: Share,
-    pause: Pause,
-    /// What was sent since the response last waited.
-    turn_bytes: usize,
+    brake: Brake,
     /// For the call itself.
     _charge: Charge,
 }
@@ -121,6 +116,7 @@ impl MeteredResponse {
     pub(super) fn new(
         mut body: Body,
         memory: Share,
+        brake: Brake,
         charge: Charge,
         context: &mut Context<'_>,
     ) -> Result<Self, NoMemory> {
@@ -129,7 +125,7 @@ impl MeteredResponse {
             Poll::Ready(end) => Some(end),
             Poll::Pending => None,
         };
-        Ok(Self { body, first, pause: memory.pause(), turn_bytes: 0, memory, _charge: charge })
+        Ok(Self { body, first, brake, memory, _charge: charge })
     }
 
     fn first_data(&self) -> Option<&Bytes> {
@@ -153,13 +149,11 @@ impl HttpBody for MeteredResponse {
         if let Some(first) = this.first.take() {
             return Poll::Ready(first);
         }
-        let sent = std::mem::take(&mut this.turn_bytes);
-        if sent >= TURN_BYTES {
-            return give_way(context);
-        }
-        ready!(this.pause.poll_may_send(context));
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
-        this.turn_bytes = sent + frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
+        let frame = ready!(this.brake.poll_next(
+            context,
+            |context| Pin::new(&mut this.body).poll_frame(context),
+            |frame| frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len),
+        ));
         Poll::Ready(frame.map(|frame| charged(frame?, &this.memory).map_err(exhausted)))
     }
 

@@ -23,7 +23,7 @@ use tower::{Service, ServiceExt};
 
 use super::http2::Unread;
 use super::metering::{MeteredRequest, MeteredResponse, Metering, Prefixes, exhausted};
-use crate::admission::NoMemory;
+use crate::admission::{Brake, NoMemory};
 use crate::etcd::{self, Etcd};
 use crate::front::connection::{Connection, SessionBegan};
 use crate::http::{Response, Router, is_grpc, no_memory};
@@ -70,6 +70,9 @@ impl Services {
         let is_stream = (is_grpc && matches!(path, SESSION | MIRROR))
             || matches!(method, Some(Method::Watch | Method::LeaseKeepAlive));
         let memory = connection.memory.clone();
+        // Bramah's own listings pause for each page, and its session streams carry the answers to writes.
+        let brake =
+            Brake::new(memory.clone(), method.map(|_| Arc::clone(&self.etcd.front.admission.congestion)));
         let mut call = if is_stream { memory.lasting_charge() } else { memory.empty_charge() };
         let charges = call.resize(CALL_BYTES + head_bytes(&request)).map(|()| {
             let body = Arc::new(Mutex::new(memory.empty_charge()));
@@ -89,10 +92,10 @@ impl Services {
             if head.extensions.get::<SessionBegan>().is_some() {
                 call.shrink(usize::MAX);
             }
-            let mut parts = Some((body, memory, call));
+            let mut parts = Some((body, memory, brake, call));
             let metered = poll_fn(|context| {
-                let (body, memory, call) = parts.take().expect("it is ready at once");
-                Poll::Ready(MeteredResponse::new(body, memory, call, context))
+                let (body, memory, brake, call) = parts.take().expect("it is ready at once");
+                Poll::Ready(MeteredResponse::new(body, memory, brake, call, context))
             });
             Ok(metered
                 .await

@@ -1,5 +1,6 @@
 //! The process that a replica runs in: the resources that it uses, as reported by Linux, and its panics.
 
+pub(crate) mod memory_limit;
 pub(crate) mod panics;
 
 use std::time::Duration;

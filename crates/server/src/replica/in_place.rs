@@ -50,7 +50,7 @@ impl InPlace {
         schedule: Option<BackupSchedule>,
     ) -> Result<InPlace, StartError> {
         let transport = Arc::clone(&world.transport);
-        let (options, clock) = (ServerOptions::default(), world.clock.clone());
+        let (options, clock) = (ServerOptions::on_any_machine(), world.clock.clone());
         let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
         let mut services = Services::new(&config, &options, observer, clock.clone())?;
         // Nobody else reaches simulated connections.

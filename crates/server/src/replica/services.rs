@@ -23,6 +23,7 @@ use crate::mirrors::{Dialer, Mirrors};
 use crate::options::{EtcdOptions, ServerOptions};
 use crate::overview::Overview;
 use crate::port::Port;
+use crate::upkeep;
 use crate::warnings::Warnings;
 
 /// The services of a replica before they start.
@@ -109,7 +110,10 @@ impl Services {
             tokio::spawn(Arc::clone(&overview).record());
         }
         let etcd = Etcd::start(Arc::clone(&front), Arc::clone(&overview), etcd, http.tls);
-        let mirrors = Mirrors::start(Arc::clone(&front), dialer);
+        spawn("upkeep of the keyspace", upkeep::keep_up(Arc::clone(&etcd)).boxed());
+        let mirrors = Arc::new(Mirrors::new(Arc::clone(&front), dialer));
+        spawn("mirrors", Arc::clone(&mirrors).follow_all().boxed());
+        spawn("the map of cells", Arc::clone(&front).notice_map().boxed());
         Port { front, etcd, overview, mirrors, http, trusted_proxies, stop }.serve(listeners, stopping).await;
     }
 }

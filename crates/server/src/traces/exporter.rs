@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use bramah_cell::internal::Backoff;
 use bramah_cell::spans::SpanRecorder;
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -41,7 +42,7 @@ pub(crate) struct Exporter {
 
 /// An exporter that is running. Without [`Exporting::finish`], it ends with its runtime.
 pub(crate) struct Exporting {
-    stop: watch::Sender<bool>,
+    stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
@@ -73,15 +74,15 @@ impl Exporter {
 
     /// Starts the task on this runtime.
     pub(crate) fn spawn(self) -> Exporting {
-        let (stop, stopped) = watch::channel(false);
+        let (stop, stopped) = oneshot::channel();
         Exporting { stop, task: tokio::spawn(self.run(stopped)) }
     }
 
-    async fn run(mut self, mut stop: watch::Receiver<bool>) {
+    async fn run(mut self, mut stop: oneshot::Receiver<()>) {
         loop {
             let stopping = tokio::select! {
                 () = sleep(INTERVAL) => false,
-                () = stopped(&mut stop) => true,
+                _ = &mut stop => true,
             };
             while self.send_some().await {}
             if stopping {
@@ -105,7 +106,7 @@ impl Exporter {
     }
 
     async fn send(&mut self, request: ExportRequest, spans: usize) {
-        let mut pause = INTERVAL;
+        let mut backoff = Backoff::between(INTERVAL, EXPORT_LIMIT);
         for tries_left in (0..TRIES).rev() {
             let sent = timeout(EXPORT_LIMIT, self.try_once(request.clone())).await;
             let status = match sent {
@@ -121,8 +122,7 @@ impl Exporter {
                 tracing::warn!(endpoint = self.endpoint, %status, "cannot send spans to the collector; check `traces.endpoint`");
             }
             if tries_left > 0 {
-                sleep(pause).await;
-                pause *= 2;
+                backoff.wait().await;
             }
         }
         tracing::debug!(spans, "dropped spans that the collector did not accept");
@@ -148,15 +148,10 @@ impl Exporter {
     }
 }
 
-async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that nobody waits for the last spans.
-    let _ = stop.wait_for(|stop| *stop).await;
-}
-
 impl Exporting {
     /// Sends the last spans, but stops after `limit`.
     pub(crate) async fn finish(mut self, limit: Duration) {
-        self.stop.send_replace(true);
+        drop(self.stop);
         if timeout(limit, &mut self.task).await.is_err() {
             self.task.abort();
         }

@@ -7,9 +7,9 @@ pub(crate) mod room;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use bramah_cell::Cell;
+use bramah_cell::{Cell, WallClock};
 use bramah_wire::diagnosis::{ANONYMOUS, PLAIN_TEXT};
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
@@ -80,15 +80,7 @@ impl Warnings {
         backups: BackupReports,
         audit: Option<AuditLog>,
     ) -> Self {
-        Self {
-            plain_text,
-            tls_files,
-            backups,
-            audit,
-            read: Arc::default(),
-            admits_strangers: false,
-            room: Room::default(),
-        }
+        Self { plain_text, tls_files, backups, audit, ..Self::default() }
     }
 
     /// All warnings at this time.
@@ -206,7 +198,7 @@ fn ends(ports: &[PortTls]) -> Vec<(String, u64)> {
 }
 
 fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    WallClock::system().now_ms() / 1_000
 }
 
 fn try_files(tls: &PortTls) -> Result<Option<String>, TlsError> {

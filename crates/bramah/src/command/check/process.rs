@@ -6,7 +6,6 @@ use std::path::Path;
 
 use super::finding::Finding;
 use crate::command::status::bytes;
-use crate::memory_limit;
 use crate::settings::Settings;
 
 /// File descriptors for everything but clients: files, the other replicas, DNS.
@@ -44,7 +43,8 @@ pub(super) fn limits(process: Option<u32>) -> Limits {
     let folder = process.map_or_else(|| "/proc/self".to_owned(), |process| format!("/proc/{process}"));
     let read = |name: &str| read_to_string(format!("{folder}/{name}")).unwrap_or_default();
     let limits = read("limits");
-    let memory = [memory_limit::of_process(&folder), soft_limit(&limits, "Max address space")];
+    let memory =
+        [bramah_server::internal::memory_limit_of(&folder), soft_limit(&limits, "Max address space")];
     Limits {
         open_files: soft_limit(&limits, "Max open files"),
         memory_bytes: memory.into_iter().flatten().min(),

@@ -12,7 +12,9 @@ use openraft::impls::ProgressResponder;
 use tokio::time::{sleep, timeout};
 
 use super::{CHANGE_LIMIT, Ids, Reconfiguration};
+use crate::clock::retries::Backoff;
 use crate::consensus::{EncodedBatch, ReplicaId};
+use crate::leader::while_leading;
 use crate::membership::change::ChangeError;
 use crate::replica::Replica;
 
@@ -20,9 +22,8 @@ use crate::replica::Replica;
 /// so for days.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// How often, and after which pause, the leader of a new cell tries again while the first requests wait.
-const FIRST_TRIES: u32 = 20;
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// How often the leader of a new cell tries again while the first requests wait. This takes about 2 s.
+const FIRST_TRIES: u32 = 14;
 
 /// How long the leader of a new cell waits for a member that has never answered it.
 const ABSENT_LIMIT: Duration = Duration::from_millis(250);
@@ -33,12 +34,15 @@ pub(crate) async fn raise_version_when_possible(
     replica: Arc<Replica>,
     reconfiguration: Arc<Reconfiguration>,
 ) {
-    let (mut leadership, versions) = (replica.leadership.clone(), reconfiguration.versions());
-    let mut logged = None;
-    let mut first_tries = 0;
-    while leadership.wait_for(|leadership| leadership.here).await.is_ok()
-        && versions.current() < versions.newest()
-    {
+    while_leading(replica.leadership.clone(), |_| raise_to_newest(&reconfiguration)).await;
+}
+
+/// Dropping this in the middle is like the deadline of a proposal: the version already counts as proposed, so no older
+/// program is let in.
+async fn raise_to_newest(reconfiguration: &Reconfiguration) {
+    let (versions, mut logged) = (reconfiguration.versions(), None);
+    let (mut first_tries, mut backoff) = (0, Backoff::default());
+    while versions.current() < versions.newest() {
         if !reconfiguration.holds_first_requests() {
             // No request has to wait for members that may be silent.
             versions.note_attempt();
@@ -50,7 +54,7 @@ pub(crate) async fn raise_version_when_possible(
             && first_tries < FIRST_TRIES
         {
             first_tries += 1;
-            sleep(FIRST_PAUSE).await;
+            backoff.wait().await;
             continue;
         }
         versions.note_attempt();

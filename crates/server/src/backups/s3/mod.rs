@@ -88,16 +88,11 @@ impl Bucket {
     }
 
     /// The object appears when all of it has arrived.
-    pub(super) async fn store(
-        &self,
-        name: &str,
-        backup: Backup,
-        check: &(dyn Fn() -> io::Result<()> + Sync),
-    ) -> io::Result<()> {
+    pub(super) async fn store(&self, name: &str, backup: Backup) -> io::Result<()> {
         let (path, permit) = (&self.path(name)?, backup.permit());
         let backup = &Revocable::new(backup, permit);
         self.upload(|store| async move {
-            upload_parts(store, path, backup.with(|backup| Pieces::of(backup.clone(), ()))?, check).await
+            upload_parts(store, path, backup.with(|backup| Pieces::of(backup.clone(), ()))?).await
         })
         .await
     }
@@ -154,21 +149,15 @@ fn name_of(object: &ObjectMeta) -> Option<String> {
     object.location.filename().map(str::to_owned)
 }
 
-async fn upload_parts(
-    store: Arc<dyn ObjectStore>,
-    path: &Path,
-    mut pieces: Pieces,
-    check: &(dyn Fn() -> io::Result<()> + Sync),
-) -> io::Result<()> {
+async fn upload_parts(store: Arc<dyn ObjectStore>, path: &Path, mut pieces: Pieces) -> io::Result<()> {
     let upload = store.put_multipart(path).await.map_err(failed)?;
     let mut upload = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
     let sending = async {
         while let Some(piece) = pieces.next().await {
-            check()?;
             upload.wait_for_capacity(PARTS_AT_ONCE).await.map_err(failed)?;
             upload.put(piece?);
         }
-        check()
+        Ok(())
     };
     match sending.await {
         Ok(()) => upload.finish().await.map(drop).map_err(failed),
@@ -220,16 +209,13 @@ mod tests {
     #[tokio::test]
     async fn an_object_is_stored_whole_or_not_at_all() {
         let bucket = in_memory("zürich//~ops/");
-        bucket.store("a.backup", backup(), &|| Ok(())).await.expect("it is stored");
+        bucket.store("a.backup", backup()).await.expect("it is stored");
         bucket.store.head(&Path::parse("zürich/~ops/a.backup").unwrap()).await.expect("it has this name");
         assert_eq!(bucket.read("a.backup").await.expect("it is whole").header(), backup().header());
 
-        let asked = AtomicBool::new(false);
-        let stops = || {
-            if asked.swap(true, Ordering::Relaxed) { Err(io::Error::other("another leads")) } else { Ok(()) }
-        };
-        let error = bucket.store("b.backup", backup(), &stops).await.expect_err("it stops");
-        assert_eq!(error.to_string(), "another leads");
+        let (store, path) = (Arc::clone(&bucket.store), bucket.path("b.backup").expect("a name"));
+        let error = upload_parts(store, &path, Pieces::broken_off()).await.expect_err("it stops");
+        assert_eq!(error.to_string(), "damaged");
         assert_eq!(bucket.names().await.expect("it is listed"), ["a.backup"]);
         bucket.remove("a.backup").await.expect("it is there");
         assert!(bucket.names().await.expect("it is listed").is_empty());

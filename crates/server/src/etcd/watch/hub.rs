@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
+use bramah_cell::internal::AwaitedEntries;
 use bramah_cell::{Cell, KeyspaceNews, ViewPermit};
 use bramah_etcd::Status;
 use bramah_machine::State;
@@ -129,7 +130,7 @@ impl Hub {
             stream,
             caller: caller.clone(),
             continuing: caller.continuing(),
-            _awaits_entries: self.cell.applied_index(),
+            _awaits_entries: AwaitedEntries::of(&self.cell),
         }
     }
 }
@@ -195,8 +196,7 @@ pub(in crate::etcd) struct Watcher {
     stream: Arc<Mutex<Stream>>,
     caller: Caller,
     continuing: Caller,
-    /// Makes a follower ask for prompt news of commits.
-    _awaits_entries: tokio::sync::watch::Receiver<u64>,
+    _awaits_entries: AwaitedEntries,
 }
 
 impl Watcher {

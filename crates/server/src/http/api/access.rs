@@ -72,11 +72,12 @@ struct QuotaUse {
 
 async fn read_acl(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<AclNames>>> {
     let stat = call.stat(&call.path).await?;
-    Ok(Tagged {
-        generation: stat.acl_generation,
-        revision: call.has_conditions().then_some(stat.modified_revision),
-        answer: Json(stat.acl.unwrap_or_default().into()),
-    })
+    Ok(Tagged::of(
+        &call,
+        stat.acl_generation,
+        stat.modified_revision,
+        Json(stat.acl.unwrap_or_default().into()),
+    ))
 }
 
 async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Tagged<Json<AclSet>>> {
@@ -86,11 +87,7 @@ async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Ta
     else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Tagged {
-        generation,
-        revision: call.has_conditions().then_some(revision),
-        answer: Json(AclSet { generation, revision }),
-    })
+    Ok(Tagged::of(&call, generation, revision, Json(AclSet { generation, revision })))
 }
 
 async fn read_quota(call: Call, _: Empty, (): ()) -> Result<Json<QuotaUse>> {

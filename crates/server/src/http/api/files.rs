@@ -68,11 +68,7 @@ impl TryFrom<Outcome> for Written {
 async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Bytes>> {
     let file = read_file(&call, &call.path).await?;
     let revision = file.stat.as_ref().map_or(0, |stat| stat.modified_revision);
-    Ok(Tagged {
-        generation: generation(&file),
-        revision: call.has_conditions().then_some(revision),
-        answer: file.contents,
-    })
+    Ok(Tagged::of(&call, generation(&file), revision, file.contents))
 }
 
 pub(super) async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
@@ -105,11 +101,7 @@ async fn write(call: Call, options: WriteOptions, contents: Bytes) -> Result<Tag
             v1::SetContents { path: call.path.clone(), contents, if_generation, parents: options.parents };
         Written::try_from(call.write(Operation::SetContents(set)).await?)?
     };
-    Ok(Tagged {
-        generation: written.generation,
-        revision: call.has_conditions().then_some(written.revision),
-        answer: Json(written),
-    })
+    Ok(Tagged::of(&call, written.generation, written.revision, Json(written)))
 }
 
 /// Replaces the contents of a file, depending on what it is now. A missing one counts as empty.

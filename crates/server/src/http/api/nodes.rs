@@ -212,11 +212,7 @@ async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<Node>>> {
     };
     let node =
         Node { stat: stat.into(), may_write: may(Right::Write), may_change_acl: may(Right::ChangeAcl) };
-    Ok(Tagged {
-        generation: node.stat.content_generation,
-        revision: call.has_conditions().then_some(node.stat.modified_revision),
-        answer: Json(node),
-    })
+    Ok(Tagged::of(&call, node.stat.content_generation, node.stat.modified_revision, Json(node)))
 }
 
 async fn list(

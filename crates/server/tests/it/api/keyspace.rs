@@ -1,11 +1,12 @@
 //! The routes and the metrics that show the keyspace.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bramah_server::ServerOptions;
 use serde_json::{Value, json};
 
 use super::client::Api;
 use crate::principals::{guarded, token};
-use crate::raw::{alone, eventually};
+use crate::raw::{alone, alone_with_options, eventually};
 
 /// A new cell refuses writes until it has the version for them, which may take longer than one call.
 async fn gateway(api: &Api, call: &str, request: Value) {
@@ -22,8 +23,22 @@ async fn put(api: &Api, key: &[u8], value: &[u8], lease: i64) {
 }
 
 #[tokio::test]
+async fn the_quota_of_an_embedded_replica_follows_from_the_memory_of_its_machine() {
+    let (replica, limit) = (alone().await, ServerOptions::default().memory_limit.expect("Linux tells it"));
+    let api = Api::of(&replica).await;
+    let quota = async || {
+        let metrics = String::from_utf8_lossy(&api.ask("GET /metrics").await.body).into_owned();
+        let quota = metrics.lines().find_map(|line| line.strip_prefix("bramah_keyspace_quota_bytes "))?;
+        quota.parse::<u64>().ok().filter(|quota| *quota != 2 << 30)
+    };
+    assert!(eventually("the cell has a capacity", quota).await < limit);
+}
+
+#[tokio::test]
 async fn keys_are_listed_by_prefix_and_read_with_their_history() {
-    let replica = alone().await;
+    let mut options = ServerOptions::default();
+    options.memory_limit = None;
+    let replica = alone_with_options(options).await;
     let api = Api::of(&replica).await;
     gateway(&api, "lease/grant", json!({ "ID": 26, "TTL": 600 })).await;
     for value in ["one", "two", "three"] {

@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bramah_cell::Cell;
 use bramah_machine::keyspace::{Operation, Store};
 use bramah_machine::{HISTORY_VERSION, State};
 use tokio::time::Instant;
 
+use crate::etcd::room_for_history;
 use crate::options::EtcdOptions;
 use crate::warnings::room::{is_nearly_full, mebibytes};
 
@@ -24,8 +26,34 @@ pub(super) struct Retention {
     keeps_recent: bool,
 }
 
+/// What the limits on the history demand.
+pub(super) struct Demands {
+    /// The history before this revision is older than its limit.
+    too_old: i64,
+    excess: Option<Excess>,
+}
+
+impl Demands {
+    /// The next step of compacting this state, if one is due.
+    pub(super) async fn next_step(self, cell: &Cell, state: State) -> Option<Operation> {
+        let store = state.keyspace().store().clone();
+        // Each step also continues these.
+        let is_busy = store.needs_sweeping() || state.keyspace().is_importing();
+        let empty_revision = (!is_busy && needs_empty_revision(&state)).then(|| store.revision() + 1);
+        let possible = store.compacted().max(1) + 1..=store.revision();
+        let by_size = match self.excess.filter(|_| !is_busy) {
+            // Not in the pool of long reads: a compaction would wait there behind the lists of clients.
+            Some(excess) => cell.read_long(move |_| excess.revision(&store)).await.ok()?,
+            None => 0,
+        };
+        let wanted = self.too_old.max(by_size);
+        let compacts_to = possible.contains(&wanted).then_some(wanted).or(empty_revision);
+        (is_busy || compacts_to.is_some()).then_some(Operation::Upkeep { ends_leases: false, compacts_to })
+    }
+}
+
 /// A compaction by size, whose revision takes long to find.
-pub(super) struct Excess {
+struct Excess {
     /// What has to be freed, however recent it is.
     required: u64,
     /// What should be freed, up to the revision `old`.
@@ -39,32 +67,33 @@ impl Retention {
             by_age: Ages::new(options.history_age),
             recent: Ages::new(RECENT),
             bytes: options.history_bytes,
-            keeps_recent: options.keeps_recent_history,
+            keeps_recent: options.spares_recent_history(),
         }
     }
 
-    pub(super) fn note(&mut self, state: &State, now: Instant) {
+    /// Notes the revision of the state, and returns the warning about it.
+    pub(super) fn follow(&mut self, state: &State, is_behind: bool, now: Instant) -> Option<String> {
+        if is_behind {
+            // What arrives now from the log or in a snapshot is not recent.
+            self.recent = Ages::new(RECENT);
+        }
         self.by_age.note(state, now);
         self.recent.note(state, now);
+        self.warning(state)
     }
 
-    /// The history before this revision is older than its limit.
-    pub(super) fn too_old(&self) -> i64 {
-        self.by_age.old
-    }
-
-    /// Forgets the recent revisions, because old ones have arrived meanwhile from the log or in a snapshot.
-    pub(super) fn note_catching_up(&mut self) {
-        self.recent = Ages::new(RECENT);
+    /// What the limits demand of this state.
+    pub(super) fn demands(&self, state: &State) -> Demands {
+        Demands { too_old: self.by_age.old, excess: self.excess(state) }
     }
 
     /// Only the capacity of a newer cell keeps the recent history within the memory of the replicas.
     fn hard_limit(&self, state: &State) -> u64 {
         let is_soft = self.keeps_recent && state.version() >= HISTORY_VERSION;
-        if is_soft { room(state) } else { self.bytes.min(room(state)) }
+        if is_soft { room_for_history(state) } else { self.bytes.min(room_for_history(state)) }
     }
 
-    pub(super) fn excess(&self, state: &State) -> Option<Excess> {
+    fn excess(&self, state: &State) -> Option<Excess> {
         let (store, old) = (state.keyspace().store(), self.recent.old);
         let over = |limit: u64| {
             if store.history_bytes() > limit { store.history_bytes() - limit / 4 * 3 } else { 0 }
@@ -79,7 +108,7 @@ impl Retention {
     }
 
     /// Warns if the recent writes nearly fill the history.
-    pub(super) fn warning(&self, state: &State) -> Option<String> {
+    fn warning(&self, state: &State) -> Option<String> {
         let (store, limit) = (state.keyspace().store(), self.hard_limit(state));
         let kept = (store.revision() - store.compacted().max(1)).max(1);
         let recent = (store.revision() - self.recent.seen.front()?.1).min(kept);
@@ -99,46 +128,18 @@ impl Retention {
     }
 }
 
-/// The history never takes the room that the next writes need.
-fn room(state: &State) -> u64 {
-    let keyspace = state.keyspace();
-    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
-}
-
-/// When there is room for an operation.
-pub(super) enum Fit {
-    Now,
-    AfterCompaction,
-    /// No compaction by the leader is certain to make room.
-    Never,
-}
-
-pub(super) fn fit(state: &State, operation: &Operation) -> Fit {
-    let (keyspace, store) = (state.keyspace(), state.keyspace().store());
-    let Some(needed) = keyspace.most_growth(operation).filter(|_| keyspace.alarms().next().is_none()) else {
-        return Fit::Never;
-    };
-    let can_compact =
-        state.version() >= HISTORY_VERSION || store.compacted() < store.revision() || store.needs_sweeping();
-    match () {
-        () if keyspace.bytes() + needed <= state.keyspace_quota() => Fit::Now,
-        () if needed <= room(state) && can_compact => Fit::AfterCompaction,
-        () => Fit::Never,
-    }
-}
-
 /// Whether the changes of the newest revision alone take too much room. A compaction keeps them until another revision
 /// follows, and a full keyspace refuses the put that would make one.
-pub(super) fn needs_empty_revision(state: &State) -> bool {
+fn needs_empty_revision(state: &State) -> bool {
     let store = state.keyspace().store();
     state.version() >= HISTORY_VERSION
         && store.compacted() == store.revision()
-        && store.history_bytes() > room(state)
+        && store.history_bytes() > room_for_history(state)
 }
 
 impl Excess {
     /// The revision up to which to compact.
-    pub(super) fn revision(&self, store: &Store) -> i64 {
+    fn revision(&self, store: &Store) -> i64 {
         let frees =
             |bytes, newest| if bytes > 0 { store.revision_that_frees_up_to(bytes, newest) } else { 0 };
         frees(self.required, store.revision()).max(frees(self.wanted, self.old))
@@ -206,12 +207,12 @@ mod tests {
             let origin = Origin { sender: 1, number: number.into(), settled: 0 };
             let call = Call { origin, token: None, operation: Operation::Step(Step::Put(put)) };
             apply(&mut state, request(Command::Keyspace(Box::new(call))));
-            retention.note(&state, began + number * interval);
+            retention.follow(&state, false, began + number * interval);
         }
         apply(&mut state, Request::set_capacity(Some(capacity)));
         let store = state.keyspace().store();
         let by_size = retention.excess(&state).map_or(1, |excess| excess.revision(store));
-        (store.revision() - by_size.max(retention.too_old()), retention.warning(&state))
+        (store.revision() - by_size.max(retention.demands(&state).too_old), retention.warning(&state))
     }
 
     #[test]
@@ -219,6 +220,15 @@ mod tests {
         let options =
             EtcdOptions { history_bytes: 20_000, keeps_recent_history: true, ..EtcdOptions::default() };
         assert_eq!(Retention::new(&options).hard_limit(&State::new()), 20_000);
+    }
+
+    #[test]
+    fn only_a_size_that_somebody_has_set_limits_the_recent_history() {
+        let mut options = EtcdOptions::default();
+        assert!(Retention::new(&options).keeps_recent);
+        assert!(!Retention::new(&EtcdOptions { history_bytes: 1 << 20, ..options.clone() }).keeps_recent);
+        crate::internal::limit_history(&mut options, EtcdOptions::default().history_bytes);
+        assert!(!Retention::new(&options).keeps_recent);
     }
 
     /// As in etcd, a watch of quiet keys can therefore resume after any time.
