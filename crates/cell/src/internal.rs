@@ -12,6 +12,9 @@ pub use crate::leader::while_leading;
 /// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
 pub const VERSION_LIMIT: Duration = Duration::from_secs(3);
 
+/// How long a duty of the server waits for a read barrier or a proposal, which may be large and wait for caches.
+pub const DUTY_LIMIT: Duration = Duration::from_secs(30);
+
 /// Says that a client of this replica waits for log entries. While it exists, the leader tells this replica of commits
 /// at once.
 #[derive(Debug)]

@@ -1,18 +1,15 @@
 //! The thread that writes the audit log.
 
 use std::io::{self, Write};
-use std::time::Duration;
 
 use bramah_cell::WallClock;
+use bramah_cell::internal::Backoff;
 
 use super::record::encode_lost;
 use super::{Origin, Record, Shared};
 
 /// Lines are written together up to about this size.
 const WRITE_BYTES: usize = 64 << 10;
-
-/// How long the thread waits after an error before it tries again.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// What lines are written to.
 pub(super) trait Sink: Send + 'static {
@@ -103,7 +100,7 @@ fn next_lines(
 /// Writes the lines, and tries until it succeeds. After an error it continues where it stopped, so that no line
 /// is cut off. Returns `false` if the log was closed meanwhile.
 fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8], was_failing: &mut bool) -> bool {
-    let mut written = 0;
+    let (mut written, mut backoff) = (0, Backoff::default());
     while written < lines.len() {
         let result = match written {
             0 => sink.begin(lines.len()).and_then(|()| sink.write(lines)),
@@ -131,7 +128,7 @@ fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8], was_failing: &mut 
                 if shared.queue.lock().closing {
                     return false;
                 }
-                std::thread::sleep(RETRY_PAUSE);
+                std::thread::sleep(backoff.fail());
             }
         }
     }

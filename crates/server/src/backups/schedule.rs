@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use bramah_cell::backup::{BackupHeader, utc_text};
-use bramah_cell::internal::{Backoff, VERSION_LIMIT, until_state, while_leading};
+use bramah_cell::internal::{Backoff, DUTY_LIMIT, VERSION_LIMIT, until_state, while_leading};
 use bramah_cell::{Cell, WallClock};
 use bramah_machine::{HISTORY_VERSION, State};
 use futures_util::{FutureExt, TryStreamExt, stream};
@@ -24,8 +24,6 @@ const FIRST_PAUSE: Duration = Duration::from_secs(60);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
 /// How often the leader checks that the newest backup and the archive after it are still there.
 const LOOK_EVERY: Duration = Duration::from_secs(300);
-/// How long a backup waits until its replica has applied everything.
-const BARRIER_LIMIT: Duration = Duration::from_secs(30);
 /// How far the clocks of replicas may differ. A backup from further in the future comes from a wrong clock, and
 /// does not delay the next one.
 const CLOCK_DIFFERENCE_MS: u64 = 3_600_000;
@@ -155,7 +153,7 @@ impl Backups<'_> {
         let BackupSchedule { target, every, .. } = self.schedule;
         let all = target.backups().await?;
         // This comes after the list, so that the replica has everything that a backup in the list contains.
-        self.cell.read_barrier(Instant::now() + BARRIER_LIMIT).await.map_err(io::Error::other)?;
+        self.cell.read_barrier(Instant::now() + DUTY_LIMIT).await.map_err(io::Error::other)?;
         let header = self.cell.backup().header().clone();
         let now = StoredBackup::of(&header);
         let lost_cell = lost_cell(target, &all, &header).await;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::{Backoff, Reminder, while_leading};
+use bramah_cell::internal::{Backoff, DUTY_LIMIT, Reminder, while_leading};
 use bramah_machine::mirror::{Action, Mirror, MirrorCommand};
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::Failure;
@@ -25,8 +25,6 @@ const MAX_REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 /// A source may be unavailable for this long, as during an election, before that is reported. It is also
 /// tried at least this often.
 const GRACE: Duration = Duration::from_secs(2);
-/// How long a command may take. It may have to wait for caches, and be large.
-const COMMAND_LIMIT: Duration = Duration::from_secs(30);
 
 /// Why a stream has ended.
 enum Interruption {
@@ -181,7 +179,7 @@ impl Updater {
     /// One after the other, so that a large step leaves room for the writes of clients.
     async fn propose(&self, commands: Vec<MirrorCommand>) -> Result<(), Failure> {
         for command in commands {
-            self.mirrors.propose(&Identity::anonymous(), command, Instant::now() + COMMAND_LIMIT).await?;
+            self.mirrors.propose(&Identity::anonymous(), command, Instant::now() + DUTY_LIMIT).await?;
         }
         Ok(())
     }
