@@ -160,7 +160,7 @@ async fn build(
     opened: Opened,
     spans: SpanRecorder,
 ) -> Result<(Cell, Tasks), StartError> {
-    let Opened { folder, log, snapshots, state_machine, found } = opened;
+    let Opened { folder, log, snapshots, mut state_machine, found } = opened;
     let entrance = entrance_of(&folder);
     let machine = state_machine.machine();
     if spans.is_on() {
@@ -192,9 +192,9 @@ async fn build(
         reached: log.reached(),
         log: log.clone(),
     };
-    let settings = raft_config(&config)?;
+    let (settings, raft_log) = (raft_config(&config)?, state_machine.attach(&log));
     let raft: CellRaft =
-        Raft::new(config.replica, Arc::new(settings), network.clone(), log.clone(), state_machine)
+        Raft::new(config.replica, Arc::new(settings), network.clone(), raft_log, state_machine)
             .await
             .map_err(|error| StartError::Engine(error.to_string()))?;
     let (intake, submitted, barriers_asked) = Intake::new(&config.tuning);
@@ -348,9 +348,8 @@ fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: u64::MAX,
-        // A leader that restarts must be elected again, because another leader may have replaced what it has
-        // lost.
-        enable_leader_restore: Some(planted::is(Bug::LeaderRestore)),
+        // A leader that restarts would campaign at once, without a pre-vote, and depose its successor.
+        enable_leader_restore: Some(false),
         // A member that lost entries which it had acknowledged gets them again at once. Until then one
         // replica less has them.
         allow_log_reversion: Some(true),

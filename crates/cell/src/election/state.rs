@@ -110,7 +110,8 @@ impl Elections {
         &self,
         rpc: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        self.raft.vote(VoteRequest { leadership_transfer: true, ..rpc }).await
+        let leadership_transfer_from = Some(self.position().await?.0);
+        self.raft.vote(VoteRequest { leadership_transfer_from, ..rpc }).await
     }
 
     /// This replica's vote, and the end of its log.

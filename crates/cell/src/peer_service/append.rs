@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tonic::Status;
 
 use crate::consensus::TypeConfig;
@@ -83,8 +83,8 @@ pub(super) fn end_when_disk_is_full<T: Send>(
 /// Leaves out answers that repeat how far the log has come. They belong to messages that only told of a
 /// commit, and a leader never sends an entry twice on one stream.
 pub(super) fn without_repeats<E>(
-    answers: impl Stream<Item = Result<StreamAppendResult<TypeConfig>, E>>,
-) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, E>> {
+    answers: impl Stream<Item = Result<AppendResult<TypeConfig>, E>>,
+) -> impl Stream<Item = Result<AppendResult<TypeConfig>, E>> {
     let mut said = None;
     answers.filter(move |answer| {
         let Ok(Ok(has)) = answer else { return std::future::ready(true) };
@@ -95,7 +95,7 @@ pub(super) fn without_repeats<E>(
 #[cfg(test)]
 mod tests {
     use openraft::vote::leader_id_adv::LeaderId;
-    use openraft::{LogId, raft::StreamAppendError};
+    use openraft::{LogId, raft::AppendError};
 
     use super::*;
 
@@ -104,7 +104,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_answered_twice() {
         let at = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
-        let conflict = Err(StreamAppendError::Conflict(at(5)));
+        let conflict = Err(AppendError::Conflict { log_id: at(5), hint: None });
         let answers =
             [Ok(None), Ok(None), Ok(Some(at(5))), Ok(Some(at(5))), Ok(Some(at(6))), conflict.clone()];
         let answers = futures_util::stream::iter(answers.map(Ok::<_, ()>));

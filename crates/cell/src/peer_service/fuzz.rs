@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use bramah_fuzz::{fuzz, within_bytes};
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
 use serde::Serialize;
@@ -15,8 +15,8 @@ use serde::de::DeserializeOwned;
 use crate::consensus::TypeConfig;
 use crate::error::ProposeError;
 use crate::membership::{Change, ChangeError};
-use crate::peers::Body;
 use crate::peers::codec::{decode, encode};
+use crate::peers::{Body, HeartbeatAnswer};
 
 /// serde reserves up to 1 MiB for the items that a list claims, and a list of entries may hold lists of
 /// members.
@@ -29,7 +29,7 @@ fn bodies() {
         let Some((kind, body)) = bytes.split_first() else { return };
         match kind % 12 {
             0 => check_body::<AppendEntriesRequest<TypeConfig>>(body),
-            1 => check_body::<AppendEntriesResponse<TypeConfig>>(body),
+            1 => check_body::<HeartbeatAnswer>(body),
             2 => check_body::<VoteRequest<TypeConfig>>(body),
             3 => check_body::<VoteResponse<TypeConfig>>(body),
             4 => check_body::<TransferLeaderRequest<TypeConfig>>(body),
@@ -38,7 +38,7 @@ fn bodies() {
             7 => check::<Change>(body),
             8 => check::<ChangeError>(body),
             9 => check::<ProposeError>(body),
-            10 => check_body::<StreamAppendResult<TypeConfig>>(body),
+            10 => check_body::<AppendResult<TypeConfig>>(body),
             _ => check_body::<TransferLeaderResponse<TypeConfig>>(body),
         }
     });

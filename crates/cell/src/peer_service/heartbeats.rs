@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::votes::follow;
 use super::{PeerService, Replies, message_of};
 use crate::consensus::TypeConfig;
-use crate::peers::Body;
+use crate::peers::{Body, HeartbeatAnswer};
 
 impl PeerService {
     pub(super) async fn answer_heartbeat(&self, message: PeerMessage) -> Result<PeerMessage, Status> {
@@ -20,7 +20,8 @@ impl PeerService {
         let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
         self.elections.hear(&rpc.vote, message.resigned);
-        Ok(message_of(self.network.cell_id, &follow(&self.raft, &self.network.log, rpc).await?))
+        let answer = HeartbeatAnswer::of(follow(&self.raft, &self.network.log, rpc).await?);
+        Ok(message_of(self.network.cell_id, &answer))
     }
 }
 

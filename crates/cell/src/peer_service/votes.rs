@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
 use openraft::RaftState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::type_config::alias::VoteOf;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,7 @@ pub(super) async fn follow(
     raft: &CellRaft,
     log: &Log,
     rpc: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendEntriesResponse<TypeConfig>, Status> {
+) -> Result<AppendResult<TypeConfig>, Status> {
     let (vote, counted_on, is_heartbeat) = (rpc.vote, rpc.prev_log_id, rpc.entries.is_empty());
     let follows = async {
         if log.bytes_waiting() == 0 {
@@ -67,7 +67,7 @@ pub(super) async fn follow(
         answer = &mut answer => return answer.map_err(internal),
         follows = follows, if is_heartbeat && !planted::is(Bug::HeartbeatWaits) => {
             if follows? && counted_on.is_none_or(|log_id| log.has_on_disk(log_id)) {
-                return Ok(AppendEntriesResponse::Success);
+                return Ok(Ok(counted_on));
             }
         }
     }

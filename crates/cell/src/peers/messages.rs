@@ -8,8 +8,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use openraft::vote::leader_id_adv::LeaderId;
@@ -32,7 +32,7 @@ pub(crate) trait Body: Sized {
     fn from_body(body: &Bytes) -> Result<Self, Status>;
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Vote {
     term: u64,
     candidate: ReplicaId,
@@ -40,7 +40,7 @@ struct Vote {
     is_elected: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct EntryId {
     term: u64,
     leader: ReplicaId,
@@ -89,8 +89,12 @@ enum AppendRefusal {
     LaterVote(Vote),
 }
 
-#[derive(Serialize, Deserialize)]
-enum HeartbeatAnswer {
+/// It is about the entry that the heartbeat names.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct HeartbeatAnswer(Following);
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Following {
     Follows,
     StoredInPart(Option<EntryId>),
     LacksPrevious,
@@ -101,8 +105,8 @@ enum HeartbeatAnswer {
 struct VoteQuestion {
     vote: Vote,
     last: Option<EntryId>,
-    /// Whether the voter grants the vote even if it has recently heard from a leader.
-    overrides_lease: bool,
+    /// Whether a leader has asked for this election. Voters ignore it, because they never rely on openraft's lease.
+    is_transfer: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -271,12 +275,14 @@ impl Body for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl Body for StreamAppendResult<TypeConfig> {
+impl Body for AppendResult<TypeConfig> {
     fn to_body(&self) -> Bytes {
         encode(&match *self {
             Ok(last) => AppendAnswer::Stored(last.map(Into::into)),
-            Err(StreamAppendError::Conflict(id)) => AppendAnswer::Refused(AppendRefusal::Lacks(id.into())),
-            Err(StreamAppendError::HigherVote(vote)) => {
+            Err(AppendError::Conflict { log_id, .. }) => {
+                AppendAnswer::Refused(AppendRefusal::Lacks(log_id.into()))
+            }
+            Err(AppendError::HigherVote(vote)) => {
                 AppendAnswer::Refused(AppendRefusal::LaterVote(vote.into()))
             }
         })
@@ -285,47 +291,63 @@ impl Body for StreamAppendResult<TypeConfig> {
     fn from_body(body: &Bytes) -> Result<Self, Status> {
         Ok(match decode(body)? {
             AppendAnswer::Stored(last) => Ok(last.map(Into::into)),
-            AppendAnswer::Refused(AppendRefusal::Lacks(id)) => Err(StreamAppendError::Conflict(id.into())),
+            AppendAnswer::Refused(AppendRefusal::Lacks(id)) => {
+                Err(AppendError::Conflict { log_id: id.into(), hint: None })
+            }
             AppendAnswer::Refused(AppendRefusal::LaterVote(vote)) => {
-                Err(StreamAppendError::HigherVote(vote.into()))
+                Err(AppendError::HigherVote(vote.into()))
             }
         })
     }
 }
 
-impl Body for AppendEntriesResponse<TypeConfig> {
-    fn to_body(&self) -> Bytes {
-        encode(&match *self {
-            Self::Success => HeartbeatAnswer::Follows,
-            Self::PartialSuccess(last) => HeartbeatAnswer::StoredInPart(last.map(Into::into)),
-            Self::Conflict => HeartbeatAnswer::LacksPrevious,
-            Self::HigherVote(vote) => HeartbeatAnswer::LaterVote(vote.into()),
+impl HeartbeatAnswer {
+    pub(crate) fn of(result: AppendResult<TypeConfig>) -> Self {
+        Self(match result {
+            Ok(_) => Following::Follows,
+            Err(AppendError::Conflict { .. }) => Following::LacksPrevious,
+            Err(AppendError::HigherVote(vote)) => Following::LaterVote(vote.into()),
         })
     }
 
-    fn from_body(body: &Bytes) -> Result<Self, Status> {
-        Ok(match decode(body)? {
-            HeartbeatAnswer::Follows => Self::Success,
-            HeartbeatAnswer::StoredInPart(last) => Self::PartialSuccess(last.map(Into::into)),
-            HeartbeatAnswer::LacksPrevious => Self::Conflict,
-            HeartbeatAnswer::LaterVote(vote) => Self::HigherVote(vote.into()),
+    /// The result of a heartbeat that named the entry `previous`.
+    pub(super) fn result(
+        self,
+        previous: Option<LogIdOf<TypeConfig>>,
+    ) -> Result<AppendResult<TypeConfig>, Status> {
+        Ok(match self.0 {
+            Following::Follows => Ok(previous),
+            Following::StoredInPart(last) => Ok(last.map(Into::into)),
+            Following::LacksPrevious => {
+                let log_id =
+                    previous.ok_or_else(|| invalid("the heartbeat named no entry that could be missing"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            Following::LaterVote(vote) => Err(AppendError::HigherVote(vote.into())),
         })
+    }
+}
+
+impl Body for HeartbeatAnswer {
+    fn to_body(&self) -> Bytes {
+        encode(self)
+    }
+
+    fn from_body(body: &Bytes) -> Result<Self, Status> {
+        decode(body)
     }
 }
 
 impl Body for VoteRequest<TypeConfig> {
     fn to_body(&self) -> Bytes {
         let last = self.last_log_id.map(Into::into);
-        encode(&VoteQuestion { vote: self.vote.into(), last, overrides_lease: self.leadership_transfer })
+        let is_transfer = self.leadership_transfer_from.is_some();
+        encode(&VoteQuestion { vote: self.vote.into(), last, is_transfer })
     }
 
     fn from_body(body: &Bytes) -> Result<Self, Status> {
-        let VoteQuestion { vote, last, overrides_lease } = decode(body)?;
-        Ok(Self {
-            vote: vote.into(),
-            last_log_id: last.map(Into::into),
-            leadership_transfer: overrides_lease,
-        })
+        let VoteQuestion { vote, last, .. } = decode(body)?;
+        Ok(Self::new(vote.into(), last.map(Into::into)))
     }
 }
 

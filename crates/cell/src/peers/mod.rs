@@ -28,7 +28,7 @@ pub(crate) use leader_transfer::LeaderTransfer;
 pub use link::LinkStatus;
 pub(crate) use link::{Condition, Lane, Link};
 pub(crate) use links::Links;
-pub(crate) use messages::Body;
+pub(crate) use messages::{Body, HeartbeatAnswer};
 pub(crate) use network::{Confirmations, PeerNetwork};
 pub use reports::PeerReport;
 pub(crate) use reports::Reports;

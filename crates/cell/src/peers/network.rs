@@ -3,7 +3,6 @@
 mod commit_piggyback;
 mod confirmations;
 mod heartbeats;
-mod purged;
 mod snapshots;
 mod votes;
 
@@ -22,8 +21,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, network::Backoff};
@@ -35,13 +34,12 @@ use tonic::transport::Channel;
 use self::commit_piggyback::{Answered, piggyback_commits};
 pub(crate) use self::confirmations::Confirmations;
 use self::heartbeats::Heartbeats;
-use self::purged::end_at_purged;
 use self::snapshots::DamageCheck;
 use super::addresses::PeerAddresses;
 use super::codec::MAX_MESSAGE_BYTES;
 use super::link::Lane;
 use super::links::Links;
-use super::messages::Body;
+use super::messages::{Body, HeartbeatAnswer};
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::disk::Disk;
 use crate::storage::log::{Log, LogProgress};
@@ -152,13 +150,16 @@ enum PeerCall {
 }
 
 impl Peer {
-    /// Makes a call on the control lane. openraft limits its time.
+    /// Makes a call on the control lane. openraft never cancels one, and sends no other heartbeat meanwhile.
     async fn call<R: Body>(
         &mut self,
         what: PeerCall,
         request: &impl Body,
+        option: RPCOption,
     ) -> Result<R, RPCError<TypeConfig>> {
-        let answer = self.exchange(what, request.to_body()).await.map_err(|status| unreachable(&status))?;
+        let answer = timeout(option.hard_ttl(), self.exchange(what, request.to_body())).await;
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("there was no response")));
+        let answer = answer.map_err(|status| unreachable(&status))?;
         R::from_body(&answer.body).map_err(|e| network(&e))
     }
 
@@ -181,10 +182,10 @@ impl Peer {
 /// Remembers which entries a member has acknowledged, and logs an error when the member has lost some of
 /// them. The majority that acknowledged such an entry then has one replica less, until the member gets it
 /// again.
-fn note_answer(member: ReplicaId, acknowledged: &mut Option<u64>, answer: &StreamAppendResult<TypeConfig>) {
+fn note_answer(member: ReplicaId, acknowledged: &mut Option<u64>, answer: &AppendResult<TypeConfig>) {
     match answer {
         Ok(Some(has)) => *acknowledged = (*acknowledged).max(Some(has.index)),
-        Err(StreamAppendError::Conflict(lacks)) if Some(lacks.index) <= *acknowledged => {
+        Err(AppendError::Conflict { log_id: lacks, .. }) if Some(lacks.index) <= *acknowledged => {
             tracing::error!(
                 member,
                 acknowledged = *acknowledged,
@@ -212,14 +213,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let heartbeat = self.network.confirmations.heartbeat(rpc.vote.leader_id);
-        let answer = self.call(PeerCall::Heartbeat, &rpc).await?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.network.confirmations.confirm(self.target, heartbeat);
-        }
-        Ok(answer)
+        option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let answer: HeartbeatAnswer = self.call(PeerCall::Heartbeat, &rpc, option).await?;
+        answer.result(rpc.prev_log_id).map_err(|status| network(&status))
     }
 
     fn stream_append<'s, S>(
@@ -228,10 +225,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
-            RPCError<TypeConfig>,
-        >,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -242,26 +236,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let target = self.target;
         let sender = self.network.clone();
         let answered = watch::Sender::default();
-        let input = end_at_purged(input, self.network.log.clone());
         let awaited = self.network.confirmations.awaited_by_followers();
         let messages = piggyback_commits(input, self.network.reached.clone(), awaited, answered.subscribe());
         let outbound = messages.map(move |rpc| sender.message(target, rpc.to_body()));
         Box::pin(async move {
             let opening = async { self.network.client(target, Lane::Data).await?.append(outbound).await };
-            let opened = self.network.answer_of(target, opening).await.map_err(|status| unreachable(&status));
-            let inbound = match opened {
-                Ok(response) => response.into_inner(),
-                Err(error) => {
-                    // openraft itself pauses only when a connection asks for the first message.
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                    return Err(error);
-                }
-            };
+            let opened = self.network.answer_of(target, opening).await;
+            let inbound = opened.map_err(|status| unreachable(&status))?.into_inner();
             let acknowledged = &mut self.acknowledged;
             let answers = inbound.map(move |message| match message {
                 Ok(message) => {
-                    let answer = StreamAppendResult::<TypeConfig>::from_body(&message.body)
-                        .map_err(|e| network(&e))?;
+                    let answer =
+                        AppendResult::<TypeConfig>::from_body(&message.body).map_err(|e| network(&e))?;
                     if let Ok(Some(has)) = &answer {
                         answered.send_replace(Answered {
                             index: has.index,
@@ -280,17 +266,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::Vote, &rpc).await
+        self.call(PeerCall::Vote, &rpc, option).await
     }
 
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::TransferLeader, &rpc).await
+        self.call(PeerCall::TransferLeader, &rpc, option).await
     }
 
     async fn full_snapshot(

@@ -1,5 +1,6 @@
 //! The state machine as openraft drives it: applies entries, and writes and installs snapshots.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request};
 use futures_util::{Stream, StreamExt};
-use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftLogReader, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, Raft};
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use super::state_machine::{AppliedState, StateMachine, check_version};
 use crate::consensus::TypeConfig;
 use crate::events::Bounds;
 use crate::storage::disk::{self, Disk};
+use crate::storage::log::Log;
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 
 /// openraft, as a cell uses it.
@@ -40,6 +42,8 @@ pub(crate) struct StateMachineAdapter {
     snapshots: SnapshotStore,
     /// The newest version of the cell that this replica supports.
     newest_version: u32,
+    /// The source of the batches that are [missing](Log::without_batches) in the entries to apply.
+    log: Option<Log>,
 }
 
 impl StateMachineAdapter {
@@ -55,7 +59,31 @@ impl StateMachineAdapter {
             None => (AppliedState::default(), 0),
         };
         let machine = Arc::new(StateMachine::new(applied, events, snapshot_bytes));
-        Ok(Self { machine, disk, snapshots, newest_version })
+        Ok(Self { machine, disk, snapshots, newest_version, log: None })
+    }
+
+    /// Returns the log that openraft must be given with this state machine.
+    pub(crate) fn attach(&mut self, log: &Log) -> Log {
+        self.log.insert(log.clone()).without_batches()
+    }
+
+    /// Fills in the batch of an entry, which `following` more come after. `piece` keeps what was read beyond it.
+    async fn complete(
+        &mut self,
+        entry: &mut EntryOf<TypeConfig>,
+        following: u64,
+        piece: &mut VecDeque<EntryOf<TypeConfig>>,
+    ) -> io::Result<()> {
+        let (log_id, read) = (entry.log_id, piece.pop_front());
+        let is_missing = matches!(&entry.payload, EntryPayload::Normal(batch) if batch.0.is_empty());
+        let Some(log) = self.log.as_mut().filter(|_| is_missing) else { return Ok(()) };
+        if read.is_none() {
+            *piece = log.limited_get_log_entries(log_id.index, log_id.index + 1 + following).await?.into();
+        }
+        let read = read.or_else(|| piece.pop_front()).filter(|read| read.log_id == log_id);
+        *entry =
+            read.ok_or_else(|| io::Error::other(format!("the log lacks the committed entry {log_id}")))?;
+        Ok(())
     }
 
     /// See [`Bug::EventBeforeChange`].
@@ -164,8 +192,10 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        let mut piece = VecDeque::new();
         while let Some(entry) = entries.next().await {
-            let entry = entry?;
+            let mut entry = entry?;
+            self.complete(&mut entry.0, entries.size_hint().0 as u64, &mut piece).await?;
             let (index, is_awaited) = (entry.0.log_id.index, entry.1.is_some());
             if planted::is(Bug::EventBeforeChange) {
                 self.tell_early(&entry.0).await;
@@ -247,6 +277,7 @@ mod tests {
     use bramah_machine::keyspace::{Call, Delete, KeyRange, Operation, Origin, Put, SINCE_VERSION, Step};
     use bramah_machine::{BatchBuilder, Identity, NEWEST_VERSION, State};
     use futures_util::{FutureExt, stream};
+    use openraft::storage::RaftLogStorageExt;
     use openraft::vote::leader_id_adv::LeaderId;
     use openraft::{Entry, LogId, RaftSnapshotBuilder};
 
@@ -275,11 +306,14 @@ mod tests {
     }
 
     async fn try_apply(adapter: &mut StateMachineAdapter, index: u64, command: Command) -> io::Result<()> {
+        adapter.apply(stream::iter([Ok((entry(index, command), None))])).await
+    }
+
+    fn entry(index: u64, command: Command) -> EntryOf<TypeConfig> {
         let mut batch = BatchBuilder::new();
         batch.push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap()).unwrap();
         let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
-        let entry = Entry { log_id, payload: EntryPayload::Normal(EncodedBatch(batch.finish(1))) };
-        adapter.apply(stream::iter([Ok((entry, None))])).await
+        Entry { log_id, payload: EntryPayload::Normal(EncodedBatch(batch.finish(1))) }
     }
 
     #[tokio::test]
@@ -289,6 +323,31 @@ mod tests {
         apply(&mut adapter, 0, Command::PassTime).await;
         let error = try_apply(&mut adapter, 2, Command::PassTime).await.unwrap_err();
         assert!(error.to_string().contains("entry 1 comes next"), "{error}");
+    }
+
+    /// Guarantee G-16: openraft collects the whole stream before the first entry is applied.
+    #[tokio::test]
+    async fn a_backlog_waits_in_the_log_and_not_in_memory() {
+        let folder = tempfile::tempdir().unwrap();
+        let (identity, mut adapter) = (log::Identity { cell_id: 1, replica: 1 }, open(&folder));
+        let options = log::LogOptions { read_bytes: 1_000, ..log::LogOptions::default() };
+        let mut log = Log::open(Arc::new(RealDisk), folder.path(), identity, options, true, None).unwrap();
+        let put = |number: u64| {
+            let (key, value) = (format!("k{number}").into(), Some("v".repeat(200).into()));
+            call(number, Step::Put(Put { key, value, lease: Some(0), returns_previous: false }))
+        };
+        let commands = [Command::RaiseVersion(RaiseVersion { to: SINCE_VERSION })].into_iter();
+        let mut entries: Vec<_> =
+            (0..).zip(commands.chain((1..=20).map(put))).map(|(at, it)| entry(at, it)).collect();
+        entries[10].payload = EntryPayload::Blank;
+        log.blocking_append(entries).await.unwrap();
+
+        let backlog: Vec<_> = adapter.attach(&log).entries_stream(0..21).await.collect().await;
+        let is_light = |entry: &EntryOf<TypeConfig>| !matches!(&entry.payload, EntryPayload::Normal(it) if !it.0.is_empty());
+        assert!(backlog.iter().flatten().all(is_light));
+        adapter.apply(stream::iter(backlog).map(|entry| Ok((entry?, None)))).await.unwrap();
+        assert_eq!(adapter.machine.read(|state| state.keyspace().store().key_count()), 19);
+        log.close().await;
     }
 
     #[tokio::test]

@@ -57,23 +57,32 @@ fn appends_and_heartbeats_keep_their_bytes() {
         Append { vote: vote(1, true), prev_log_id: None, entries: Vec::new(), leader_commit: None },
         "010301000000",
     );
-    check::<StreamAppendResult<TypeConfig>>(Ok(None), "0000");
-    check::<StreamAppendResult<TypeConfig>>(Ok(Some(id(7))), "0001ac020207");
-    check::<StreamAppendResult<TypeConfig>>(Err(StreamAppendError::Conflict(id(7))), "0100ac020207");
-    check::<StreamAppendResult<TypeConfig>>(Err(StreamAppendError::HigherVote(vote(9, false))), "0101090300");
-    check(AppendEntriesResponse::<TypeConfig>::Success, "00");
-    check(AppendEntriesResponse::<TypeConfig>::PartialSuccess(Some(id(7))), "0101ac020207");
-    check(AppendEntriesResponse::<TypeConfig>::Conflict, "02");
-    check(AppendEntriesResponse::<TypeConfig>::HigherVote(vote(9, true)), "03090301");
+    check::<AppendResult<TypeConfig>>(Ok(None), "0000");
+    check::<AppendResult<TypeConfig>>(Ok(Some(id(7))), "0001ac020207");
+    check::<AppendResult<TypeConfig>>(
+        Err(AppendError::Conflict { log_id: id(7), hint: None }),
+        "0100ac020207",
+    );
+    check::<AppendResult<TypeConfig>>(Err(AppendError::HigherVote(vote(9, false))), "0101090300");
+    let lacks = Err(AppendError::Conflict { log_id: id(7), hint: None });
+    let later_vote = Err(AppendError::HigherVote(vote(9, true)));
+    for (result, hex) in [(Ok(Some(id(7))), "00"), (lacks, "02"), (later_vote, "03090301")] {
+        check(HeartbeatAnswer::of(result.clone()), hex);
+        assert_eq!(HeartbeatAnswer::of(result.clone()).result(Some(id(7))).unwrap(), result);
+    }
+    check(HeartbeatAnswer(Following::StoredInPart(Some(id(7).into()))), "0101ac020207");
+    assert!(HeartbeatAnswer(Following::LacksPrevious).result(None).is_err());
 }
 
 #[test]
 fn votes_and_transfers_keep_their_bytes() {
     let last_log_id = Some(id(u64::MAX));
-    check(
-        VoteRequest::<TypeConfig> { vote: vote(9, false), last_log_id, leadership_transfer: true },
-        "09030001ac0202ffffffffffffffffff0101",
-    );
+    let question = VoteRequest::<TypeConfig>::new(vote(9, false), last_log_id);
+    check(question.clone(), "09030001ac0202ffffffffffffffffff0100");
+    let transfer =
+        VoteRequest { leadership_transfer_from: Some(vote(8, true)), ..question.clone() }.to_body();
+    assert_eq!(transfer.last(), Some(&1));
+    assert_eq!(VoteRequest::from_body(&transfer).unwrap(), question);
     check(
         VoteResponse::<TypeConfig> { vote: vote(9, false), vote_granted: true, last_log_id: Some(id(7)) },
         "0903000101ac020207",

@@ -133,6 +133,8 @@ pub(crate) struct LogProgress {
 #[derive(Clone)]
 pub struct Log {
     handle: Arc<Handle>,
+    /// See [`Log::without_batches`].
+    omits_batches: bool,
 }
 
 /// The state that the handles share with the workers.
@@ -268,7 +270,7 @@ impl Log {
         let places = (disk.clone(), folder.to_owned(), options.clone());
         let gone = start_workers(&shared, places, identity, recovered.control, active)?;
         let gone = tokio::sync::Mutex::new(gone);
-        Ok(Self { handle: Arc::new(Handle { shared, disk, options, gone }) })
+        Ok(Self { handle: Arc::new(Handle { shared, disk, options, gone }), omits_batches: false })
     }
 
     /// Whether the log can accept more. Costs little: check it before each proposal and before accepting

@@ -6,9 +6,10 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::Stream;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
-use openraft::{LogState, OptionalSend};
+use openraft::{EntryPayload, LogState, OptionalSend};
 
 use super::control::Vote;
 use super::record::{Entry, LogId, weight};
@@ -82,6 +83,16 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
+impl Log {
+    /// The same log, but the entries that it streams to the state machine have empty batches.
+    ///
+    /// openraft collects thousands of committed entries before it applies the first, however large they are. A replica
+    /// that falls behind would run out of memory (guarantee G-16). So the state machine reads the batches itself.
+    pub(crate) fn without_batches(&self) -> Log {
+        Log { omits_batches: true, ..self.clone() }
+    }
+}
+
 impl RaftLogReader<TypeConfig> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
@@ -90,8 +101,7 @@ impl RaftLogReader<TypeConfig> for Log {
         self.handle.read(bounds(&range), u64::MAX).await
     }
 
-    /// openraft may purge entries that a replication stream is about to read. It would send later entries in
-    /// their place, and an error would stop the replica. So the result is empty, and it sends a heartbeat.
+    /// The result is empty if `start` has been purged, because later entries would be mistaken for those asked for.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let mut entries = self.handle.read(start..end, self.handle.options.read_bytes).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
@@ -106,7 +116,7 @@ impl RaftLogReader<TypeConfig> for Log {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let handle = Arc::clone(&self.handle);
+        let (handle, omits_batches) = (Arc::clone(&self.handle), self.omits_batches);
         let begin = (bounds(&range), VecDeque::<Entry>::new());
         futures_util::stream::try_unfold(begin, move |(range, mut piece)| {
             let handle = Arc::clone(&handle);
@@ -114,7 +124,10 @@ impl RaftLogReader<TypeConfig> for Log {
                 if piece.is_empty() && !range.is_empty() {
                     piece = handle.read(range.clone(), handle.options.read_bytes).await?.into();
                 }
-                Ok(piece.pop_front().map(|entry| {
+                Ok(piece.pop_front().map(|mut entry| {
+                    if omits_batches && let EntryPayload::Normal(batch) = &mut entry.payload {
+                        batch.0 = Bytes::new();
+                    }
                     let rest = entry.log_id.index + 1..range.end;
                     (entry, (rest, piece))
                 }))
