@@ -30,13 +30,14 @@ use crate::events::{EventStream, Follower};
 use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
 use crate::peers::{LinkStatus, PeerReport, Reports};
+use crate::policy::{self, Outage};
 use crate::raft::{Leadership, LongEntries};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
 use crate::requests::{Barrier, Done, LeaseRenewal, Requests};
 use crate::status::{Digest, Status};
 use crate::storage::disk;
-use crate::upkeep::{Confirmations, DiskHealth, StateDigests};
+use crate::upkeep::{Confirmations, StateDigests};
 
 /// One running replica of a cell. Clones are handles to the same replica.
 #[derive(Clone)]
@@ -51,12 +52,11 @@ struct Inner {
     participation: Arc<Participation>,
     reconfiguration: Arc<Reconfiguration>,
     digests: Arc<StateDigests>,
-    disk_health: Arc<DiskHealth>,
     reports: Arc<Reports>,
     caches: Arc<CacheLinks>,
     /// When the runtime of consensus last ran a task.
     pulse: Arc<LastTime>,
-    outage: watch::Sender<Option<crate::upkeep::Outage>>,
+    outage: watch::Sender<Option<Outage>>,
     peer_address: SocketAddr,
     started: Instant,
     /// Whether this replica has asked another one to take over leadership, because it stops.
@@ -268,9 +268,11 @@ impl Cell {
     pub async fn transfer_leadership(&self, successor: ReplicaId) {
         let replica = &self.inner.replica;
         // After a transfer that failed, the cell needs an election.
-        let is_silent = !self.inner.reconfiguration.silent(&[successor].into()).is_empty();
-        if replica.leads() && successor != replica.id() && !is_silent {
-            replica.leader_transfer.hand_over_to(successor).await;
+        let view = replica.elections.vitals.view();
+        if replica.leads()
+            && view.peer(successor).is_some_and(|peer| peer.is_up() && policy::answers(&view, peer))
+        {
+            replica.elections.hand_over_to(successor).await;
         }
     }
 
@@ -288,7 +290,7 @@ impl Cell {
 
     /// Why this replica leads although another voter has a higher priority. `None` on a follower.
     pub fn why_not_preferred_leader(&self) -> Option<String> {
-        self.inner.replica.elections.why_not_preferred_leader()
+        self.inner.replica.elections.verdict.lock().passed_over.map(|why| why.to_string())
     }
 
     /// Subscribes to leadership changes.
@@ -360,7 +362,7 @@ impl Cell {
 
     /// What this replica knows about itself and its cell.
     pub fn status(&self) -> Status {
-        let Inner { replica, participation, disk_health, .. } = &*self.inner;
+        let replica = &self.inner.replica;
         let metrics = replica.raft.metrics().borrow_watched().clone();
         let view = replica.machine.view();
         let free_bytes = replica.world.disk.free_bytes(&replica.config.data).ok();
@@ -387,12 +389,7 @@ impl Cell {
             uptime: self.inner.started.elapsed(),
             members: replica.members(),
             voter_sets: metrics.membership_config.membership().get_joint_config().clone(),
-            trouble: self.ended().unwrap_or_else(|| match participation.trouble() {
-                nothing if nothing.is_empty() => {
-                    disk_health.trouble(free_bytes).or_else(|| self.stall()).unwrap_or_default()
-                }
-                trouble => trouble,
-            }),
+            trouble: self.trouble(free_bytes).unwrap_or_default(),
         }
     }
 

@@ -23,7 +23,9 @@ mod keyspace_feed;
 mod raft;
 pub mod backup;
 mod status;
+mod policy;
 mod peers;
+mod vitals;
 mod election;
 mod caches;
 mod requests;
@@ -31,6 +33,7 @@ mod replica;
 mod leader;
 mod membership;
 mod upkeep;
+mod supervisor;
 mod peer_service;
 mod cell;
 pub mod probe;
@@ -52,6 +55,7 @@ pub use keyspace_feed::{KeyspaceFeed, KeyspaceNews};
 pub use membership::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 pub use memory::Memory;
 pub use peers::{LinkStatus, PeerReport};
+pub use policy::{Outage, OutageCause};
 pub use pressure::{ViewPermit, ViewRevoked};
 pub use raft::{Leadership, LongEntries};
 pub use requests::leases::is_announcement;
@@ -60,7 +64,6 @@ pub use status::{Digest, Status};
 pub use storage::data_folder::FolderError;
 pub use storage::log::LogOptions;
 pub use storage::{data_folder, disk, log, snapshots};
-pub use upkeep::{Outage, OutageCause};
 
 /// The earlier name of [`snapshots`].
 #[deprecated(note = "use `snapshots`")]

@@ -119,9 +119,10 @@ impl Pressure {
         self.pace.borrow().throttled_since.map(|since| since.elapsed())
     }
 
-    pub(crate) fn was_throttled_within(&self, time: Duration) -> bool {
+    /// How long ago a snapshot last throttled writes, which is zero meanwhile.
+    pub(crate) fn throttled_ago(&self) -> Option<Duration> {
         let pace = self.pace.borrow();
-        pace.throttled_since.is_some() || pace.throttled_until.is_some_and(|until| until.elapsed() < time)
+        pace.throttled_since.map(|_| Duration::ZERO).or(pace.throttled_until.map(|until| until.elapsed()))
     }
 
     /// Whether a committed entry is waiting in [`Pressure::admit`].

@@ -19,7 +19,7 @@ use crate::config::{CellConfig, World};
 use crate::consensus::{Members, ReplicaId};
 use crate::election::Elections;
 use crate::error::ProposeError;
-use crate::peers::{LeaderTransfer, PeerNetwork};
+use crate::peers::PeerNetwork;
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::requests::{Barrier, BarrierRequest, Done, Intake, Requests, Submission};
 use crate::storage::data_folder::{DataFolder, FolderError};
@@ -41,7 +41,6 @@ pub(crate) struct Replica {
     pub(crate) time: Arc<Mutex<CellTime>>,
     pub(crate) network: PeerNetwork,
     pub(crate) elections: Arc<Elections>,
-    pub(crate) leader_transfer: LeaderTransfer,
     pub(crate) members: watch::Sender<Members>,
     /// Turns true when this replica ends.
     pub(crate) stop: watch::Sender<bool>,

@@ -8,9 +8,13 @@ use tokio::sync::watch;
 
 use super::Cell;
 use crate::memory::Memory;
+use crate::policy::{Ailment, Outage, OutageCause};
 use crate::pressure::ViewPermit;
 use crate::raft::RESTART_TO_INSTALL;
-use crate::upkeep::{Outage, OutageCause};
+use crate::storage::log::Space;
+
+/// A disk with less free space counts as full, even if no write has failed yet.
+const LEAST_FREE_BYTES: u64 = 64 << 10;
 
 impl Cell {
     /// Reports how many bytes of memory this process may use, and how many it uses. Call it at least once a second, and more
@@ -43,7 +47,7 @@ impl Cell {
 
     /// Whether a snapshot is throttling writes, or was less than this long ago.
     pub fn was_throttled_within(&self, time: Duration) -> bool {
-        self.inner.replica.machine.pressure.was_throttled_within(time)
+        self.inner.replica.machine.pressure.throttled_ago().is_some_and(|ago| ago < time || ago.is_zero())
     }
 
     /// Why this replica has stopped on its own and must be restarted or replaced. `None` while it runs.
@@ -74,9 +78,33 @@ impl Cell {
         self.inner.outage.subscribe()
     }
 
-    /// Why this replica applies no entries although it has a leader.
-    pub(super) fn stall(&self) -> Option<String> {
-        self.inner.outage.borrow().filter(Outage::is_stall).map(|outage| outage.to_string())
+    /// For the status: the worst that is wrong with this replica. `free` is the free space of its disk, if that is known.
+    pub(super) fn trouble(&self, free: Option<u64>) -> Option<String> {
+        const FREE_SOME: &str = "free some space, and the replica continues automatically";
+        let network = &self.inner.replica.network;
+        let ailment = self.inner.replica.elections.vitals.view().ailment();
+        if let Some(why) = self.ended().or_else(|| self.absence()) {
+            return Some(why);
+        }
+        if let Some(full @ Ailment::FullDisk { .. }) = ailment {
+            return Some(format!("{full}, and this replica accepts no writes: {FREE_SOME}"));
+        }
+        // Creating a file may have failed for another reason.
+        if let Some(Space::Short { free, needed }) = network.log.shortage()
+            && free < needed
+        {
+            let full = Ailment::FullDisk { free, needed };
+            return Some(format!("{full}, and this replica will soon stop accepting writes: {FREE_SOME}"));
+        }
+        if network.snapshots.waits_for_room() {
+            let free = free.map_or_else(String::new, |free| format!(": it has {free} bytes free"));
+            return Some(format!("the disk has no room for a snapshot{free}; {FREE_SOME}"));
+        }
+        if let Some(free) = free.filter(|free| *free < LEAST_FREE_BYTES) {
+            return Some(format!("the disk is full: it has {free} bytes free; free some space"));
+        }
+        let stall = self.inner.outage.borrow().filter(Outage::is_stall);
+        network.snapshots.damage().or(ailment.map(|it| it.to_string())).or(stall.map(|it| it.to_string()))
     }
 
     /// Why this replica does not fully take part in its cell, for example because it has not joined yet.

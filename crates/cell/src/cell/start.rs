@@ -19,14 +19,15 @@ use super::tasks::Tasks;
 use super::{Cell, Inner};
 use crate::caches::{CacheLinks, Relay};
 use crate::clock::CellTime;
-use crate::config::{CellConfig, World};
+use crate::config::{CellConfig, Tuning, World};
 use crate::consensus::ReplicaId;
 use crate::election::Elections;
 use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
 use crate::peer_service::PeerService;
-use crate::peers::{Gossip, LeaderTransfer, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
+use crate::peers::{Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
+use crate::policy::archive_hold_bytes;
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_history};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -36,9 +37,10 @@ use crate::requests::{
 use crate::spans::SpanRecorder;
 use crate::storage::data_folder::{DataFolder, Entrance, Owner};
 use crate::storage::disk;
-use crate::storage::log::Log;
+use crate::storage::log::{Log, Needed};
 use crate::storage::snapshots::SnapshotStore;
-use crate::upkeep::{DiskHealth, StateDigests, needed_at_start, parse_addresses};
+use crate::upkeep::{StateDigests, parse_addresses};
+use crate::vitals::Vitals;
 
 impl Cell {
     /// Starts a replica on the caller's runtime. That runtime should have a thread of its own, so that busy
@@ -145,6 +147,15 @@ async fn open(
     Ok(opened)
 }
 
+/// The part of the log that a start reads, which is at least what may wait for the archive. The rest was only kept for
+/// members that are far behind, and checking it would take as long as loading the snapshot. Blocks.
+fn needed_at_start(tuning: &Tuning, snapshots: &SnapshotStore) -> Option<Needed> {
+    let snapshot_index = snapshots.newest()?.meta().last_log_id?.index;
+    // Segments are not quite full.
+    let held = archive_hold_bytes(snapshots.free_bytes().ok()?) / 8 * 9;
+    Some(Needed { snapshot_index, bytes: tuning.log_keep_bytes.max(held) })
+}
+
 /// How this replica still has to enter its cell; `None` if it takes part in everything.
 fn entrance_of(folder: &DataFolder) -> Option<Entrance> {
     let forgets = |entrance: &Entrance| *entrance == Entrance::Replacing && planted::is(Bug::AmnesiacVoter);
@@ -187,7 +198,7 @@ async fn build(
         resigned: Arc::default(),
         confirmations: Arc::default(),
         disk: Arc::clone(&world.disk),
-        snapshots: snapshots.clone(),
+        snapshots,
         addresses,
         reached: log.reached(),
         log: log.clone(),
@@ -199,10 +210,10 @@ async fn build(
             .map_err(|error| StartError::Engine(error.to_string()))?;
     let (intake, submitted, barriers_asked) = Intake::new(&config.tuning);
     let (publish, leadership) = watch::channel(Leadership { role: "follower", ..Leadership::default() });
+    let vitals = Vitals::new(raft.clone(), network.clone(), config.tuning.clone());
     let replica = Arc::new(Replica {
         time: Arc::new(Mutex::new(CellTime::new(world.clock.clone()))),
-        elections: Arc::new(Elections::new(raft.clone(), network.clone(), config.tuning.clone())),
-        leader_transfer: LeaderTransfer { raft: raft.clone(), log: log.clone(), network: network.clone() },
+        elections: Arc::new(Elections::new(Arc::new(vitals))),
         config,
         world,
         raft,
@@ -217,7 +228,7 @@ async fn build(
         folder,
     });
     let (caches, incoming, outgoing) = CacheLinks::new(replica.id());
-    let cell = services(&replica, snapshots, Participation::new(entrance, experienced), peer_address, caches);
+    let cell = services(&replica, Participation::new(entrance, experienced), peer_address, caches);
     let caches = || Arc::clone(&cell.caches);
     let (return_to, returned) = mpsc::unbounded_channel();
     let forwarders = Forwarders::new(replica.network.clone(), return_to, spans.clone());
@@ -273,7 +284,6 @@ async fn build(
             participation: Arc::clone(&cell.participation),
             reconfiguration: Arc::clone(&cell.reconfiguration),
             digests: Arc::clone(&cell.digests),
-            disk_health: Arc::clone(&cell.disk_health),
             reports: Arc::clone(&cell.reports),
             caches: caches(),
         },
@@ -285,16 +295,15 @@ async fn build(
 /// The services that are built on a replica.
 fn services(
     replica: &Arc<Replica>,
-    snapshots: SnapshotStore,
     participation: Participation,
     peer_address: SocketAddr,
     caches: Arc<CacheLinks>,
 ) -> Inner {
-    let Replica { config, world, machine, log, network, leader_transfer, .. } = &**replica;
+    let Replica { config, world, machine, network, elections, .. } = &**replica;
     let newest_version = config.tuning.newest_version;
     let versions = Versions::new(&config.cell, network.clone(), Arc::clone(machine), newest_version);
     let reconfiguration = Reconfiguration::new(
-        leader_transfer.clone(),
+        Arc::clone(elections),
         Arc::clone(machine),
         network.addresses.clone(),
         versions,
@@ -311,12 +320,6 @@ fn services(
         caches,
         pulse: Arc::default(),
         outage: watch::Sender::default(),
-        disk_health: Arc::new(DiskHealth::new(
-            log.clone(),
-            snapshots,
-            Arc::clone(&replica.machine.pressure),
-            config.tuning.slow_disk,
-        )),
         peer_address,
         started: Instant::now(),
         handed_over: AtomicBool::new(false),
@@ -327,7 +330,7 @@ fn services(
 fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
     let ms = |duration: Duration| duration.as_millis() as u64;
     let tuning = &config.tuning;
-    // `election` decides when to send a heartbeat and when to elect. To openraft, the heartbeat interval is then only
+    // The policy decides when to send a heartbeat and when to elect. To openraft, the heartbeat interval is then only
     // the timeout of a call, and the election timeouts are those of votes and read indexes. All outlast any link.
     let call_limit = tuning.election_max + MAX_ALLOWANCE;
     let vote_limit = call_limit * 5 / 4 + tuning.heartbeat;
@@ -343,7 +346,7 @@ fn raft_config(config: &CellConfig) -> Result<Config, StartError> {
         max_payload_entries: 64,
         // Each commit takes a place, and a full channel delays appends and votes. A throttled follower needs many.
         state_machine_channel_size: Some(1 << 17),
-        // `upkeep::log_compaction` decides when to write a snapshot and to purge the log. It counts bytes,
+        // The policy decides when to write a snapshot and to purge the log. It counts bytes,
         // and openraft could only count entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -1,13 +1,12 @@
 //! Stopping a replica: in good order, or at once as if the process had died.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
 use super::Cell;
-use crate::consensus::ReplicaId;
+use crate::policy;
 
 /// How long requests that are under way may take when this replica stops, besides the syncs that they need.
 const FINISH_LIMIT: Duration = Duration::from_secs(1);
@@ -18,7 +17,7 @@ impl Cell {
     pub async fn stop(&self) {
         let replica = &self.inner.replica;
         self.hand_over().await;
-        replica.intake.finish(replica.leader_transfer.with_syncs(FINISH_LIMIT)).await;
+        replica.intake.finish(FINISH_LIMIT + replica.elections.vitals.view().slack()).await;
         replica.stop.send_replace(true);
         replica.shut_raft_down().await;
         replica.log.close().await;
@@ -48,13 +47,8 @@ impl Cell {
         if !replica.leads() || self.inner.handed_over.swap(true, Ordering::Relaxed) {
             return;
         }
-        let metrics = replica.raft.metrics().borrow_watched().clone();
-        let voters: BTreeSet<ReplicaId> = metrics.membership_config.membership().voter_ids().collect();
-        let live = &voters - &self.inner.reconfiguration.silent(&voters);
-        // A new leader may have heard nobody yet, and then has all voters to choose from.
-        let successor = [live, voters].iter().find_map(|among| replica.leader_transfer.successor(among));
-        if let Some(successor) = successor {
-            replica.leader_transfer.hand_over_to(successor).await;
+        if let Some(successor) = policy::successor(&replica.elections.vitals.view(), |_| true) {
+            replica.elections.hand_over_to(successor).await;
         }
     }
 }

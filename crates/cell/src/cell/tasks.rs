@@ -9,7 +9,6 @@ use tokio::sync::{mpsc, watch};
 
 use super::Inner;
 use crate::caches::Relay;
-use crate::election::{follow_leadership, place_leader, stand_for_election};
 use crate::leader::{close_handles, end_lock_delays, expire_sessions, set_capacity};
 use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
 use crate::peer_service::{PeerService, serve};
@@ -17,9 +16,8 @@ use crate::raft::Leadership;
 use crate::replica::Replica;
 use crate::requests::{BarrierRequest, Proposer, ReadIndexes};
 use crate::storage::data_folder::Entrance;
-use crate::upkeep::{
-    beat, compact_log, compare_states, forget_confirmed_answers, stop_if_wrong, store_addresses, watch_disk,
-};
+use crate::supervisor::Supervisor;
+use crate::upkeep::{compare_states, forget_confirmed_answers, stop_if_wrong, store_addresses};
 
 /// What the tasks need besides the parts of [`Inner`].
 pub(super) struct Tasks {
@@ -38,9 +36,8 @@ impl Tasks {
     pub(super) fn spawn(self, cell: &Inner, listener: Box<dyn Listener>) {
         let replica = || Arc::clone(&cell.replica);
         let stop = || cell.replica.stop.subscribe();
-        let Replica { raft, network, leader_transfer, leadership, config, .. } = &*cell.replica;
+        let Replica { raft, network, config, .. } = &*cell.replica;
         let max_connections = config.tuning.max_peer_connections;
-        let elections = || Arc::clone(&cell.replica.elections);
         let participation = || Arc::clone(&cell.participation);
         let reconfiguration = || Arc::clone(&cell.reconfiguration);
         let spawn_to_end =
@@ -50,10 +47,9 @@ impl Tasks {
         spawn("stored addresses", store_addresses(replica(), network.links.local.found.subscribe()).boxed());
         spawn("peer links", Arc::clone(&network.links).run(raft.clone(), network.addresses.clone()).boxed());
         // This one ends with openraft.
-        spawn_to_end("leadership", follow_leadership(elections(), self.leadership).boxed());
-        spawn("elections", stand_for_election(elections()).boxed());
-        let placement = place_leader(elections(), leader_transfer.clone(), leadership.clone());
-        spawn("leader placement", placement.boxed());
+        let supervisor =
+            Supervisor::new(replica(), self.leadership, cell.outage.clone(), Arc::clone(&cell.pulse));
+        spawn_to_end("the policy", supervisor.run().boxed());
         // The proposer and the service for peers still have something to do when the replica stops.
         spawn_to_end("proposals", self.proposer.run().boxed());
         spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
@@ -76,12 +72,8 @@ impl Tasks {
 
         spawn("digests", compare_states(replica(), Arc::clone(&cell.digests)).boxed());
         spawn("a wrong state", stop_if_wrong(replica(), Arc::clone(&cell.digests)).boxed());
-        spawn("disk health", watch_disk(replica(), Arc::clone(&cell.disk_health)).boxed());
         spawn("the cell version", raise_version_when_possible(replica(), reconfiguration()).boxed());
         spawn("log failures", replica().end_with_the_log().boxed());
-        spawn("log compaction", compact_log(replica()).boxed());
-        spawn("outages", crate::upkeep::watch_outage(replica(), cell.outage.clone()).boxed());
-        spawn("the pulse", beat(Arc::clone(&cell.pulse)).boxed());
     }
 }
 

@@ -1,181 +1,134 @@
-//! Stands for election while the monitor says that one is due: pre-votes, and then the election itself.
+//! Stands for election: pre-votes, and then the election itself.
+//!
+//! A voter has its vote on its disk before it is asked for it (`log::votes`), so no timeout of an election waits for a
+//! sync. It writes the vote only for a candidate that a majority supports. A replica that finds a vote after a restart
+//! refuses the leader, so a minority could otherwise depose it (guarantee G-6).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_wire::limits::DEFAULT_PRIORITY;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::Vote;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::{VoteRequest, VoteResponse};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::state::Elections;
+use super::voting::Elections;
+use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::raft::is_majority;
+use crate::policy::{self, View};
 
-/// The first pause before a voter is asked again. It may be about to notice that the leader is gone.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
+/// The pause before a voter is asked again that is writing its vote, or may be about to notice that the leader is gone.
+pub(super) const PAUSE: Duration = Duration::from_millis(2);
 
-/// The pause before a voter that is writing its vote to disk is asked again.
-const DISK_PAUSE: Duration = Duration::from_millis(5);
-
-/// For this long after it resigned because of its links, a replica lets all others stand first. Otherwise two
-/// replicas that both lose large packets would take turns for ever.
-const STUCK_MEMORY: Duration = Duration::from_secs(600);
-
-/// Runs until openraft stops.
-pub(crate) async fn stand_for_election(elections: Arc<Elections>) {
-    let mut is_due = elections.is_due.subscribe();
-    let mut is_allowed = elections.is_allowed.subscribe();
-    loop {
-        let stands = *is_due.borrow_and_update() & *is_allowed.borrow_and_update();
-        tokio::select! {
-            biased;
-            _ = is_due.changed() => {}
-            _ = is_allowed.changed() => {}
-            _ = elections.campaign(), if stands => return,
-        }
-        elections.refusals.lock().clear();
-    }
+/// One round of asking all voters.
+struct PreVote<'a> {
+    elections: &'a Elections,
+    view: &'a View,
+    rpc: &'a VoteRequest<TypeConfig>,
+    supporters: watch::Sender<BTreeSet<ReplicaId>>,
 }
 
 impl Elections {
     /// Runs until it is dropped, or openraft stops.
-    async fn campaign(&self) -> Result<(), Fatal<TypeConfig>> {
-        let head_start = self.head_start_of_others();
+    pub(crate) async fn campaign(self: Arc<Self>, head_start: Duration) -> Result<(), Fatal<TypeConfig>> {
+        let Tuning { heartbeat, election_min, election_max, .. } = *self.vitals.tuning;
+        self.refusals.lock().clear();
         if !head_start.is_zero() {
             sleep(head_start).await;
         }
-        let mut pause = FIRST_PAUSE;
+        let mut pause = PAUSE;
         // Two candidates at once may need a second election, so one gives way. It never does so twice in a row,
         // because the other one may be unable to win.
         let mut may_give_way = true;
         loop {
-            let began = Instant::now();
-            let round = self.round_length();
+            let (began, view) = (Instant::now(), &self.vitals.view());
+            // It is random, so that rivals fall out of step.
+            let round = rand::random_range(election_min..election_max) + policy::round_allowance(view);
             if may_give_way && self.supported.lock().is_some_and(|(_, at)| began - at < round) {
                 may_give_way = false;
                 sleep(round).await;
                 continue;
             }
-            let position = self.position().await?;
-            let vote = Vote::new(position.0.leader_id.term + 1, self.network.replica);
-            let rpc = VoteRequest::new(vote, position.1);
-            if timeout(round, self.win_pre_vote(&rpc, pause)).await.is_ok() {
+            let (own_vote, last_log_id) = self.position().await?;
+            let rpc = &VoteRequest::new(Vote::new(own_vote.leader_id.term + 1, view.id), last_log_id);
+            let supporters = watch::Sender::new([view.id].into());
+            if timeout(round, PreVote { elections: &self, view, rpc, supporters }.win(pause)).await.is_ok() {
                 // Within a term, openraft prefers the higher number.
-                let rival =
-                    self.supported.lock().is_some_and(|(id, at)| id > self.network.replica && at >= began);
-                if rival && may_give_way {
+                if may_give_way && self.supported.lock().is_some_and(|(id, at)| id > view.id && at >= began) {
                     continue;
                 }
-                if self.position().await?.0 == position.0 {
-                    tracing::info!(
-                        term = vote.leader_id.term,
-                        why = *self.reason.lock(),
-                        "starting an election"
-                    );
-                    self.raft.trigger().elect(false).await?;
+                if self.position().await?.0 == own_vote {
+                    let why = self.verdict.lock().stance.leader(view.id).err().map(|cause| cause.to_string());
+                    tracing::info!(term = rpc.vote.leader_id.term, why, "starting an election");
+                    self.vitals.raft.trigger().elect(false).await?;
                 }
                 sleep_until(began + round).await;
             }
-            may_give_way = true;
-            pause = self.tuning.heartbeat;
+            (may_give_way, pause) = (true, heartbeat);
         }
     }
+}
 
-    /// Voters stand one after another, by priority and then by number, the highest first. An arbiter stands too,
-    /// because it may be the only survivor with all committed entries.
-    fn head_start_of_others(&self) -> Duration {
-        let leader = self.raft.server_metrics().borrow_watched().current_leader;
-        let voters = self.network.links.to_voters();
-        let links = &self.network.links;
-        let own = (rank(links.local.priority(), links.lose_packets()), self.network.replica);
-        let rivals = voters.iter().filter(|(id, link)| Some(*id) != leader && link.is_up());
-        let ranks =
-            rivals.map(|(id, link)| (rank(link.condition().priority(), link.condition().loses_packets), *id));
-        let ahead = ranks.filter(|theirs| *theirs > own).count() as u32;
-        let round_trip = self.network.links.of_majority(|link| link.cost()).unwrap_or_default();
-        let step = self.tuning.heartbeat / 2 + round_trip;
-        match self.stuck_at.lock().is_some_and(|at| at.elapsed() < STUCK_MEMORY) {
-            true => step * voters.len() as u32 + self.round_length(),
-            false => step * ahead,
-        }
-    }
-
-    /// How long the answers to one pre-vote count. It is random, so that rivals fall out of step.
-    fn round_length(&self) -> Duration {
-        let voters = self.network.links.to_voters();
-        let allowances = voters.iter().filter(|(_, link)| link.is_up()).map(|(_, link)| link.allowance());
-        rand::random_range(self.tuning.election_min..self.tuning.election_max)
-            + allowances.max().unwrap_or_default()
-    }
-
+impl PreVote<'_> {
     /// Returns when a majority would vote for this replica, and all of these have the vote on their disks.
-    async fn win_pre_vote(&self, rpc: &VoteRequest<TypeConfig>, pause: Duration) {
-        let stored = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        let own = self.network.replica;
-        let others = stored.membership().voter_ids().filter(|id| *id != own);
-        let mut asked: FuturesUnordered<_> = others.map(|id| self.win_voter(id, rpc, pause)).collect();
-        let mut supporters = BTreeSet::from([own]);
-        while !is_majority(stored.membership(), &supporters) {
-            match asked.next().await {
-                Some(id) => supporters.insert(id),
-                None => std::future::pending().await,
-            };
-        }
-        self.prepare_own_vote(rpc).await;
-    }
-
-    async fn win_voter(
-        &self,
-        id: ReplicaId,
-        rpc: &VoteRequest<TypeConfig>,
-        mut pause: Duration,
-    ) -> ReplicaId {
-        loop {
-            let refusal = match self.network.pre_vote(id, rpc).await {
-                Ok((answer, not_yet)) => match refusal(rpc, &answer) {
-                    Some(refusal) => refusal.to_owned(),
-                    None => {
-                        self.note_refusal(id, None);
-                        // Only now, so that a replica that is cut off writes no votes.
-                        self.prepare_own_vote(rpc).await;
-                        if !not_yet {
-                            return id;
-                        }
-                        self.note_refusal(id, Some("it is still writing the vote to disk".to_owned()));
-                        sleep(DISK_PAUSE).await;
-                        continue;
-                    }
-                },
-                Err(status) => status.message().to_owned(),
-            };
-            self.note_refusal(id, Some(refusal));
-            sleep(pause).await;
-            pause = (pause * 2).min(self.tuning.heartbeat);
-        }
-    }
-
-    async fn prepare_own_vote(&self, rpc: &VoteRequest<TypeConfig>) {
-        if self.network.log.prepare_vote(&rpc.vote).await.is_err() {
+    async fn win(&self, pause: Duration) {
+        let mut asked: FuturesUnordered<_> =
+            self.view.voters().map(|it| self.win_voter(it.id, pause)).collect();
+        let voters = async {
+            let mut ready = BTreeSet::from([self.view.id]);
+            while !self.view.is_majority(|id| ready.contains(&id)) {
+                ready.insert(asked.next().await?);
+            }
+            Some(())
+        };
+        let own = async {
+            self.until_supported().await;
+            self.elections.vitals.network.log.prepare_vote(&self.rpc.vote).await.ok()
+        };
+        if tokio::join!(voters, own) != (Some(()), Some(())) {
             // The log reports its own failure. The next round tries again.
             std::future::pending::<()>().await;
         }
     }
 
-    fn note_refusal(&self, id: ReplicaId, refusal: Option<String>) {
-        let mut refusals = self.refusals.lock();
-        refusals.retain(|(voter, _)| *voter != id);
-        refusals.extend(refusal.map(|refusal| (id, refusal)));
+    async fn until_supported(&self) {
+        drop(self.supporters.subscribe().wait_for(|all| self.view.is_majority(|id| all.contains(&id))).await);
     }
-}
 
-/// A voter that loses packets gets no head start from its priority.
-fn rank(priority: u8, loses_packets: bool) -> u8 {
-    if loses_packets { priority.min(DEFAULT_PRIORITY) } else { priority }
+    async fn win_voter(&self, voter: ReplicaId, mut pause: Duration) -> ReplicaId {
+        let Elections { vitals, refusals, .. } = self.elections;
+        loop {
+            // In a cell of three, each voter completes the majority, so one round trip is enough.
+            let writes = self.view.is_majority(|id| id == voter || self.supporters.borrow().contains(&id));
+            let answer = vitals.network.pre_vote(voter, self.rpc, writes).await;
+            let answer = answer.map_err(|status| status.message().to_owned());
+            match answer.and_then(|(answer, not_yet)| {
+                refusal(self.rpc, &answer).map_or(Ok(not_yet), |it| Err(it.into()))
+            }) {
+                Ok(not_yet) => {
+                    self.supporters.send_if_modified(|all| all.insert(voter));
+                    refusals.lock().remove(&voter);
+                    if !not_yet {
+                        return voter;
+                    }
+                    self.until_supported().await;
+                    if writes {
+                        refusals.lock().insert(voter, "it is still writing the vote to disk".to_owned());
+                        sleep(PAUSE).await;
+                    }
+                }
+                Err(refusal) => {
+                    self.supporters.send_if_modified(|all| all.remove(&voter));
+                    refusals.lock().insert(voter, refusal);
+                    sleep(pause).await;
+                    pause = (pause * 2).min(vitals.tuning.heartbeat);
+                }
+            }
+        }
+    }
 }
 
 /// Why a voter's answer to a pre-vote does not count.

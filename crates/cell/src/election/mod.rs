@@ -1,18 +1,10 @@
-//! Decides when the cell needs a new leader, and who claims to lead (guarantees G-6 and G-13).
+//! The mechanics of electing a leader: pre-votes, votes and hand-overs. The [policy](crate::policy) decides when.
 //!
 //! openraft counts votes and replicates the log, but its timeouts are fixed, and it knows nothing of connections.
-//! So its clock, its pre-vote and its leader lease are not used. This module takes their place, with timeouts that
-//! follow each link. Safety depends on none of it: any replica may start an election at any time (Raft §5.2).
+//! So its clock, its pre-vote and its leader lease are not used.
 
-mod contact;
-mod tenure;
-mod probation;
-mod state;
+mod voting;
 mod campaign;
-mod monitor;
-mod placement;
+mod transfer;
 
-pub(crate) use campaign::stand_for_election;
-pub(crate) use monitor::follow_leadership;
-pub(crate) use placement::place_leader;
-pub(crate) use state::Elections;
+pub(crate) use voting::Elections;

@@ -50,6 +50,6 @@ pub(super) async fn stand_aside_for_original(replica: &Replica, participation: &
              network"
         );
     }
-    replica.elections.allow(found.is_none());
+    replica.elections.vitals.allow_standing(found.is_none());
     participation.set_original(found);
 }

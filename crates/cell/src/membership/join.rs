@@ -95,7 +95,7 @@ pub(crate) async fn enter_cell(replica: Arc<Replica>, participation: Arc<Partici
         sleep(REMIND_EVERY).await;
     }
     participation.set(Part::Full);
-    replica.elections.allow(true);
+    replica.elections.vitals.allow_standing(true);
     tracing::info!(?entrance, "this replica now takes part in its cell");
 }
 

@@ -17,7 +17,9 @@ use tonic::Status;
 use super::change::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 use super::versions::Versions;
 use crate::consensus::{Member, ReplicaId, TypeConfig};
-use crate::peers::{LeaderTransfer, PeerAddresses};
+use crate::election::Elections;
+use crate::peers::PeerAddresses;
+use crate::policy;
 use crate::raft::{CellRaft, StateMachine};
 
 mod liveness;
@@ -85,7 +87,7 @@ impl ChangeProgress {
 /// Makes changes of the members while this replica leads.
 pub(crate) struct Reconfiguration {
     raft: CellRaft,
-    leader_transfer: LeaderTransfer,
+    elections: Arc<Elections>,
     machine: Arc<StateMachine>,
     addresses: PeerAddresses,
     versions: Versions,
@@ -96,14 +98,14 @@ pub(crate) struct Reconfiguration {
 
 impl Reconfiguration {
     pub(crate) fn new(
-        leader_transfer: LeaderTransfer,
+        elections: Arc<Elections>,
         machine: Arc<StateMachine>,
         addresses: PeerAddresses,
         versions: Versions,
         replica: ReplicaId,
     ) -> Self {
-        let raft = leader_transfer.raft.clone();
-        Self { raft, leader_transfer, machine, addresses, versions, replica, turn: Mutex::new(()) }
+        let raft = elections.vitals.raft.clone();
+        Self { raft, elections, machine, addresses, versions, replica, turn: Mutex::new(()) }
     }
 
     /// Which versions this replica and the cell are at.
@@ -116,7 +118,7 @@ impl Reconfiguration {
         let known = self.membership().map_err(refusal)?.get_node(&id).cloned();
         let lost = || self.away(id).or_else(|| self.addresses.configured(id));
         let member = known.or_else(lost).ok_or_else(|| no_member(id))?;
-        Ok(self.leader_transfer.network.address_of(id, &member))
+        Ok(self.elections.vitals.network.address_of(id, &member))
     }
 
     /// The address of a member that a leader took out in order to add it again with an empty log.
@@ -277,7 +279,7 @@ impl Reconfiguration {
                 return Err(ChangeError::NotLeader);
             }
         }
-        let proof = timeout(CHANGE_LIMIT, self.leader_transfer.network.confirmations.read_index(&self.raft));
+        let proof = timeout(CHANGE_LIMIT, self.elections.vitals.network.confirmations.read_index(&self.raft));
         let index = proof.await.ok().flatten().ok_or(ChangeError::NotLeader)?;
         timeout(CHANGE_LIMIT, self.machine.until_applied(index)).await.map_err(|_| ChangeError::Refused {
             why: format!("the leader did not apply the committed entry {index} within {CHANGE_LIMIT:?}"),
@@ -446,7 +448,7 @@ impl Reconfiguration {
 
     /// A voter that is too small for the data would stop all growth, and have the history compacted.
     fn check_memory(&self, id: ReplicaId) -> Result<(), ChangeError> {
-        let memory = self.leader_transfer.network.links.to(id).ok().and_then(|link| link.condition().memory);
+        let memory = self.elections.vitals.network.links.to(id).ok().and_then(|link| link.condition().memory);
         let needed =
             self.machine.read(|state| state.memory_bytes().min(state.capacity().unwrap_or(u64::MAX)));
         let Some(memory) = memory.filter(|memory| memory.capacity < needed) else { return Ok(()) };
@@ -462,9 +464,9 @@ impl Reconfiguration {
     /// change.
     async fn hand_over(&self, to: &Ids) -> Result<(), ChangeError> {
         let live = self.ask_members(to, to.len(), TURN_LIMIT).await;
-        if let Some(successor) = self.leader_transfer.successor(&live) {
+        if let Some(successor) = policy::successor(&self.elections.vitals.view(), |id| live.contains(&id)) {
             tracing::info!(successor, "this leader is about to lose its vote: handing over leadership");
-            self.leader_transfer.hand_over_to(successor).await;
+            self.elections.hand_over_to(successor).await;
         }
         Err(ChangeError::NotLeader)
     }

@@ -13,13 +13,18 @@ use super::votes::follow;
 use super::{PeerService, Replies, message_of};
 use crate::consensus::TypeConfig;
 use crate::peers::{Body, HeartbeatAnswer};
+use crate::vitals::StreamId;
 
 impl PeerService {
-    pub(super) async fn answer_heartbeat(&self, message: PeerMessage) -> Result<PeerMessage, Status> {
+    pub(super) async fn answer_heartbeat(
+        &self,
+        message: PeerMessage,
+        on: Option<StreamId>,
+    ) -> Result<PeerMessage, Status> {
         self.check_receiver(message.cell_id, message.to)?;
         let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
-        self.elections.hear(&rpc.vote, message.resigned);
+        self.elections.vitals.hear(&rpc.vote, message.resigned, on);
         let answer = HeartbeatAnswer::of(follow(&self.raft, &self.network.log, rpc).await?);
         Ok(message_of(self.network.cell_id, &answer))
     }
@@ -41,10 +46,12 @@ impl PeerHeartbeats for HeartbeatStreams {
     ) -> Result<Response<Self::BeatStream>, Status> {
         let (service, mut stop) = (Arc::clone(&self.service), self.stop.clone());
         let stopped = async move { drop(stop.wait_for(|stop| *stop).await) };
+        let open = service.elections.vitals.open_stream();
+        let stream = Some(open.id);
         let answers = request.into_inner().take_until(stopped).and_then(move |message| {
             let service = Arc::clone(&service);
-            async move { service.answer_heartbeat(message).await }
+            async move { service.answer_heartbeat(message, stream).await }
         });
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(open.during(answers).boxed()))
     }
 }

@@ -51,7 +51,7 @@ use crate::raft::{CellRaft, Preload, Preloaded};
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
 use crate::storage::snapshots::SnapshotFile;
-use crate::upkeep::{DiskHealth, StateDigests};
+use crate::upkeep::StateDigests;
 
 /// How often a silent connection is asked whether it still works, and how long the answer may take.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -75,7 +75,6 @@ pub(crate) struct PeerService {
     pub(crate) participation: Arc<Participation>,
     pub(crate) reconfiguration: Arc<Reconfiguration>,
     pub(crate) digests: Arc<StateDigests>,
-    pub(crate) disk_health: Arc<DiskHealth>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) caches: Arc<CacheLinks>,
 }
@@ -204,7 +203,9 @@ impl PeerApi for PeerService {
         request: Request<Streaming<PeerMessage>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (cell_id, replica) = (self.network.cell_id, self.network.replica);
-        let elections = Arc::clone(&self.elections);
+        let vitals = Arc::clone(&self.elections.vitals);
+        let open = vitals.open_stream();
+        let stream = Some(open.id);
         let participation = Arc::clone(&self.participation);
         let log = self.network.log.clone();
         let (refuse, refusal) = oneshot::channel();
@@ -216,7 +217,7 @@ impl PeerApi for PeerService {
                 check_replica(replica, message.to)?;
                 let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
                 participation.check_leader(&rpc.vote)?;
-                elections.hear(&rpc.vote, message.resigned);
+                vitals.hear(&rpc.vote, message.resigned, stream);
                 check_space(&log, &rpc)?;
                 Ok(rpc)
             })
@@ -250,11 +251,11 @@ impl PeerApi for PeerService {
         let refusal = futures_util::stream::once(refusal);
         let refusal = refusal.filter_map(|refusal| std::future::ready(refusal.ok().map(Err)));
         let answers = end_when_disk_is_full(answers.chain(refusal).boxed(), self.network.log.clone());
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(open.during(answers).boxed()))
     }
 
     async fn heartbeat(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
-        self.answer_heartbeat(request.into_inner()).await.map(Response::new)
+        self.answer_heartbeat(request.into_inner(), None).await.map(Response::new)
     }
 
     async fn vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
@@ -276,7 +277,10 @@ impl PeerApi for PeerService {
             return Ok(Response::new(PeerMessage { cell_id, not_yet, ..PeerMessage::default() }));
         }
         let answer = self.elections.pre_vote(&rpc).await.map_err(internal)?;
-        let not_yet = answer.vote_granted && !is_ready_to_vote(log, &vote).await?;
+        let not_yet = match message.only_asks {
+            true => answer.vote_granted && !log.has_prepared(&vote),
+            false => answer.vote_granted && !is_ready_to_vote(log, &vote).await?,
+        };
         Ok(Response::new(PeerMessage { not_yet, ..message_of(cell_id, &answer) }))
     }
 
@@ -440,9 +444,12 @@ impl PeerApi for PeerService {
         let request = request.into_inner();
         self.check_receiver(request.cell_id, request.to)?;
         self.participation.check_voting()?;
-        let sync_us = Some(self.network.log.longest_sync().as_micros() as u64);
-        let ailment = self.disk_health.report().unwrap_or_default();
-        Ok(Response::new(HealthReply { ailment, sync_us }))
+        // Only leaders of earlier releases ask.
+        let (view, was_slow) = (self.elections.vitals.view(), self.elections.verdict.lock().slow_sync);
+        let ailment =
+            view.ailment().map(|it| it.to_string()).or(was_slow.map(|_| "the disk was slow".to_owned()));
+        let sync_us = Some(view.disk.sync.as_micros() as u64);
+        Ok(Response::new(HealthReply { ailment: ailment.unwrap_or_default(), sync_us }))
     }
 }
 

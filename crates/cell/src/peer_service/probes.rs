@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use bramah_wire::limits::DEFAULT_PRIORITY;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
-use openraft::async_runtime::WatchReceiver;
 use tonic::Status;
 
 use super::PeerService;
-use crate::peers::{Link, MAX_LAG, PeerNetwork, Stalls};
+use crate::peers::PeerNetwork;
+use crate::policy::{Ailment, Peer};
 
 impl PeerService {
     /// The caller's cell has the name of this one.
@@ -17,7 +17,7 @@ impl PeerService {
         request: &IntroduceRequest,
         caller: Option<SocketAddr>,
     ) -> Result<IntroduceReply, Status> {
-        let PeerNetwork { cell_id, replica, links, log, .. } = &self.network;
+        let PeerNetwork { cell_id, replica, links, .. } = &self.network;
         let gossip = &links.local.gossip;
         self.check(request.cell_id).and_then(|()| self.check_history(request.history)).map_err(
             |refusal| {
@@ -29,49 +29,40 @@ impl PeerService {
         if request.replica != *replica {
             self.participation.note_call();
         }
-        let link = links.to(request.replica).ok();
-        if let Some(link) = &link {
+        if let Ok(link) = links.to(request.replica) {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }
-        let (may_stand, takes_entries) = (self.elections.may_stand(), self.disk_health.takes_entries());
-        let cost = links.of_majority(Link::commit_cost).filter(|_| may_stand);
-        let their_sync = link.as_ref().and_then(|link| link.condition().sync);
-        let majority_cost = cost.filter(|_| !self.disk_health.is_worse_than(their_sync));
-        let is_fit = |link: &Link| link.carries_entries() && link.condition().fit_to_commit;
-        let fit_voters = links.to_voters().into_iter().filter(|(_, link)| is_fit(link));
+        let (view, slow_sync) = (self.elections.vitals.view(), self.elections.verdict.lock().slow_sync);
+        let asker = view.peer(request.replica);
+        let offer = view.offer(asker, slow_sync);
+        let fit_voters = view.voters().filter(|peer| peer.carries_entries() && peer.condition.fit_to_commit);
         let memory = *gossip.memory.lock();
         let backups = *gossip.backups.lock();
         Ok(IntroduceReply {
             cell_id: *cell_id,
             replica: *replica,
             leads: self.elections.leads(),
-            sync_us: Some(log.longest_sync().as_micros() as u64),
-            majority_cost_us: majority_cost.map(|cost| cost.as_micros() as u64),
-            loses_packets: links.lose_packets(),
-            max_stall_percent: majority_cost.and_then(|_| links.majority_stalls(Stalls::upper_percent)),
-            cannot_forward: link.is_some_and(|link| link.is_unusable()),
-            disk_is_stalled: !takes_entries,
-            fit_to_commit: may_stand && takes_entries && links.of_majority(Link::cost).is_some(),
-            fit_voters: fit_voters.map(|(id, _)| id).collect(),
+            sync_us: Some(view.disk.sync.as_micros() as u64),
+            majority_cost_us: offer.map(|cost| cost.as_micros() as u64),
+            loses_packets: view.loses_packets(),
+            max_stall_percent: offer.and_then(|_| view.majority_stalls(|peer| peer.max_stall_percent)),
+            cannot_forward: asker.is_some_and(Peer::is_unusable),
+            disk_is_stalled: !view.takes_entries(),
+            disk_was_slow: slow_sync.is_some() || matches!(view.ailment(), Some(Ailment::SlowDisk { .. })),
+            is_throttled: view.throttling().is_some(),
+            fit_to_commit: view.is_fit_to_commit(),
+            fit_voters: fit_voters.map(|peer| peer.id).collect(),
             streams_heartbeats: true,
             capacity_bytes: memory.map(|memory| memory.capacity),
             is_short_of_memory: memory.is_some_and(|memory| memory.is_short),
             makes_backups: Some(backups.is_some()),
             backups: backups.map(Into::into),
             leader_priority: Some(links.local.priority()).filter(|it| *it != DEFAULT_PRIORITY).map(u32::from),
-            applies_late: self.apply_backlog() > MAX_LAG,
-            scans_state: links.local.machine.is_scanned(),
+            applies_late: view.applies_late(),
+            scans_state: view.state.is_scanned,
             next_to_apply: Some(links.local.machine.next_index()),
             ..IntroduceReply::default()
         })
-    }
-
-    fn apply_backlog(&self) -> u64 {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let [committed, applied] =
-            [metrics.local_committed, metrics.last_applied].map(|id| id.map_or(0, |id| id.index));
-        committed.saturating_sub(applied)
     }
 
     /// A cell that is founded again with the same members has the same id. Raft would take a returning replica of the

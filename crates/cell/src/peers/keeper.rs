@@ -17,7 +17,7 @@ use super::link::{Lane, Link};
 use super::resolver::Resolver;
 
 /// The pause between two probes.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same while the leader loses packets. It takes many samples to show that other links do not.
 const SHORT_PROBE_INTERVAL: Duration = Duration::from_millis(50);

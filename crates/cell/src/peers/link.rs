@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_wire::limits::DEFAULT_PRIORITY;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -14,18 +13,12 @@ use tonic::transport::Channel;
 
 use super::connection::{Failure, Local, Probed, Target};
 use super::round_trips::RoundTrips;
-use super::stalls::Stalls;
 use crate::consensus::ReplicaId;
 use crate::memory::Memory;
+use crate::policy::{Condition, Peer};
 
 /// How long a call waits for a link that is down, in case it is about to come up.
 const CONNECT_WAIT: Duration = Duration::from_millis(500);
-
-/// A cost is much worse than another if it exceeds this multiple of it by [`COST_MARGIN`].
-const COST_FACTOR: u32 = 3;
-
-/// Differences below this are not worth an election.
-const COST_MARGIN: Duration = Duration::from_millis(30);
 
 /// A snapshot that does not advance for this long on a lossy link is not expected to arrive.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(10);
@@ -66,66 +59,13 @@ pub struct LinkStatus {
     pub stall_percent: u32,
 }
 
-/// What a member said in its answer to the latest probe. A replica of an earlier release says none of it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Condition {
-    /// It has answered a probe since this replica started.
-    pub(crate) is_known: bool,
-    /// When it last said that it leads.
-    pub(crate) led_at: Option<Instant>,
-    /// Its longest recent disk sync.
-    pub(crate) sync: Option<Duration>,
-    /// The cost of its links to a majority, if it is fit to lead.
-    pub(crate) majority_cost: Option<Duration>,
-    /// Its links to a majority lose packets.
-    pub(crate) loses_packets: bool,
-    /// The [upper bound](Stalls::upper_percent) for the stalls on its links to a majority, if it is fit to lead.
-    pub(crate) max_stall_percent: Option<u32>,
-    /// Its own link to this replica [is unusable](Link::is_unusable).
-    pub(crate) cannot_forward: bool,
-    /// Its disk is full or hangs, so it helps no commit and serves no client, although it answers heartbeats.
-    pub(crate) disk_is_stalled: bool,
-    /// It could help another leader to commit.
-    pub(crate) fit_to_commit: bool,
-    /// The voters that could help it to commit if it led.
-    pub(crate) fit_voters: Arc<[ReplicaId]>,
-    /// It accepts heartbeats on a stream.
-    pub(crate) streams_heartbeats: bool,
-    /// Whether it makes backups when it leads.
-    pub(crate) makes_backups: Option<bool>,
-    /// `None` if it has no memory limit.
-    pub(crate) memory: Option<Memory>,
-    /// It has many committed entries left to apply.
-    pub(crate) applies_late: bool,
-    /// It is reading its whole state, for a snapshot or a digest.
-    pub(crate) scans_state: bool,
-    /// The index of the next entry that it will apply.
-    pub(crate) next_to_apply: Option<u64>,
-    leader_priority: Option<u8>,
-}
-
-impl Condition {
-    pub(crate) fn priority(&self) -> u8 {
-        self.leader_priority.unwrap_or(DEFAULT_PRIORITY)
-    }
-
-    /// Whether the member would lead much better than a replica with this cost of a majority and this sync time.
-    pub(crate) fn beats(&self, cost: Duration, sync: Duration) -> bool {
-        self.majority_cost.zip(self.sync).is_some_and(|(their_cost, their_sync)| {
-            // A slower disk would take back what the links gain, and make that replica hand over in turn.
-            let penalty = their_sync.saturating_sub(sync);
-            cost > their_cost.saturating_mul(COST_FACTOR).saturating_add(COST_MARGIN).saturating_add(penalty)
-        })
-    }
-}
-
 /// An interruption of a link.
 #[derive(Clone, Debug)]
-pub(crate) struct Outage {
-    pub(crate) since: Instant,
-    /// The link was up before, and the same port refuses connections now: the member's process has ended.
-    pub(crate) refused: bool,
-    pub(crate) problem: String,
+struct Down {
+    since: Instant,
+    /// The link was up before, and the same port refuses connections now.
+    refused: bool,
+    problem: String,
     /// The answer of whoever is at the address in place of the member.
     stranger: Option<Status>,
 }
@@ -134,7 +74,7 @@ struct State {
     address: String,
     channels: [Option<Channel>; 3],
     /// Since when the link is up, or why it is not.
-    up: Result<Instant, Outage>,
+    up: Result<Instant, Down>,
     /// Small packets reach the member, and large ones do not.
     drops_large_packets: bool,
     connects: u64,
@@ -146,7 +86,8 @@ pub(crate) struct Link {
     pub(crate) member: ReplicaId,
     state: watch::Sender<State>,
     round_trips: Mutex<RoundTrips>,
-    condition: Mutex<Condition>,
+    /// The latest answer to a probe, and when it came.
+    condition: Mutex<(Condition, Option<Instant>)>,
     /// The checksum of the latest snapshot for the member, the highest offset that was sent, and when.
     snapshot_progress: Mutex<Option<(u32, u64, Instant)>>,
     pub(super) lookup_problem: Mutex<Option<String>>,
@@ -180,8 +121,8 @@ impl Link {
         let _ = timeout(CONNECT_WAIT + self.allowance(), settled).await;
         let state = self.state.borrow();
         state.channels[lane as usize].clone().ok_or_else(|| match &state.up {
-            Err(Outage { stranger: Some(status), .. }) => status.clone(),
-            Err(outage) => Status::unavailable(outage.problem.clone()),
+            Err(Down { stranger: Some(status), .. }) => status.clone(),
+            Err(down) => Status::unavailable(down.problem.clone()),
             Ok(_) => Status::unavailable("the connection is being re-established"),
         })
     }
@@ -196,25 +137,35 @@ impl Link {
         self.round_trips.lock().allowance(&self.local.tuning)
     }
 
-    /// How bad the link is, for choosing a leader. `None` while it is down or drops large packets.
-    pub(crate) fn cost(&self) -> Option<Duration> {
-        let carries_entries = self.carries_entries();
-        self.round_trips.lock().cost().filter(|_| carries_entries)
-    }
-
-    /// The same as [`Link::cost`], but also `None` while the member's disk is stalled.
-    pub(crate) fn commit_cost(&self) -> Option<Duration> {
-        self.cost().filter(|_| !self.condition().disk_is_stalled)
-    }
-
-    pub(crate) fn carries_entries(&self) -> bool {
-        self.is_up() && !self.drops_large_packets()
+    /// What this link knows about the member.
+    pub(crate) fn measure(&self, now: Instant) -> Peer {
+        let (condition, probed) = self.condition.lock().clone();
+        let (state, round_trips) = (self.state.borrow(), self.round_trips.lock());
+        let (allowance, stalls) = (round_trips.allowance(&self.local.tuning), round_trips.stalls());
+        let down = state.up.as_ref().err();
+        Peer {
+            id: self.member,
+            down_for: down.map(|down| now - down.since),
+            refuses: down.is_some_and(|down| down.refused),
+            drops_large_packets: state.drops_large_packets,
+            round_trip: round_trips.mean(),
+            cost: if down.is_none() && !state.drops_large_packets { round_trips.cost() } else { None },
+            stall_percent: stalls.percent(),
+            max_stall_percent: stalls.upper_percent(),
+            allowance,
+            answer_limit: self.local.answer_limit() + allowance,
+            condition,
+            condition_age: probed.map(|at| now - at),
+            ..Peer::default()
+        }
     }
 
     /// Whether a snapshot can be expected to arrive. One that saturates the link also causes stalls, but it advances.
     pub(crate) fn carries_snapshots(&self) -> bool {
         let advances = self.snapshot_progress.lock().is_some_and(|(.., at)| at.elapsed() < SNAPSHOT_STALL);
-        self.carries_entries() && (advances || self.stalls().percent() == 0)
+        self.is_up()
+            && !self.drops_large_packets()
+            && (advances || self.round_trips.lock().stalls().percent() == 0)
     }
 
     /// Records that a snapshot is being sent from this offset. Its first chunk and repeated ones prove no progress.
@@ -226,18 +177,8 @@ impl Link {
         }
     }
 
-    pub(super) fn stalls(&self) -> Stalls {
-        self.round_trips.lock().stalls()
-    }
-
     pub(crate) fn drops_large_packets(&self) -> bool {
         self.state.borrow().drops_large_packets
-    }
-
-    /// Whether the link has been down for longer than a call may take, or drops large packets.
-    pub(crate) fn is_unusable(&self) -> bool {
-        let is_down = self.outage().is_some_and(|outage| outage.since.elapsed() >= self.answer_limit());
-        is_down || self.drops_large_packets()
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -250,12 +191,12 @@ impl Link {
     }
 
     /// `None` while the link is up.
-    pub(crate) fn outage(&self) -> Option<Outage> {
-        self.state.borrow().up.clone().err()
+    pub(crate) fn why_down(&self) -> Option<String> {
+        self.state.borrow().up.as_ref().err().map(|down| down.problem.clone())
     }
 
     pub(crate) fn condition(&self) -> Condition {
-        self.condition.lock().clone()
+        self.condition.lock().0.clone()
     }
 
     /// The peer address at which the member was last found, or is expected.
@@ -297,9 +238,9 @@ impl Link {
         LinkStatus {
             replica: self.member,
             address: state.address.clone(),
-            problem: state.up.as_ref().err().map(|outage| outage.problem.clone()).or_else(dropped),
+            problem: state.up.as_ref().err().map(|down| down.problem.clone()).or_else(dropped),
             lookup_problem: self.lookup_problem.lock().clone(),
-            since: state.up.as_ref().map_or_else(|outage| outage.since.elapsed(), Instant::elapsed),
+            since: state.up.as_ref().map_or_else(|down| down.since.elapsed(), Instant::elapsed),
             round_trip: round_trips.mean(),
             slowest_round_trip: round_trips.slowest(),
             connects: state.connects,
@@ -311,7 +252,7 @@ impl Link {
 /// For the task that keeps the link connected.
 impl Link {
     pub(super) fn new(local: Arc<Local>, member: ReplicaId, changes: Arc<Notify>) -> Self {
-        let up = Err(Outage::begin(String::new(), Instant::now()));
+        let up = Err(Down::begin(String::new(), Instant::now()));
         let channels = Default::default();
         let state = State { address: String::new(), channels, up, drops_large_packets: false, connects: 0 };
         Self {
@@ -358,37 +299,39 @@ impl Link {
         self.state.send_modify(|state| {
             state.channels = Default::default();
             state.drops_large_packets = false;
-            state.up = Err(Outage::begin(problem, since));
+            state.up = Err(Down::begin(problem, since));
         });
         self.changes.notify_one();
     }
 
-    /// Records why the link stays down. `refused` is as in [`Outage::refused`].
+    /// Records why the link stays down. `refused` is as in [`Down::refused`].
     pub(super) fn set_failed(&self, problem: String, failure: Option<&Failure>, refused: bool) {
         self.state.send_modify(|state| {
-            let Err(outage) = &mut state.up else { return };
-            if outage.refused != refused {
+            let Err(down) = &mut state.up else { return };
+            if down.refused != refused {
                 self.changes.notify_one();
             }
             let stranger = match failure {
                 Some(Failure::Stranger(status)) => Some(status.clone()),
                 _ => None,
             };
-            *outage = Outage { since: outage.since, refused, problem, stranger };
+            *down = Down { since: down.since, refused, problem, stranger };
         });
     }
 
     pub(super) fn record_probe(&self, Probed { reply, round_trip }: &Probed) {
         self.record_round_trip(*round_trip);
-        *self.condition.lock() = Condition {
+        let condition = Condition {
             is_known: true,
-            led_at: reply.leads.then(Instant::now),
+            leads: reply.leads,
             sync: reply.sync_us.map(Duration::from_micros),
             majority_cost: reply.majority_cost_us.map(Duration::from_micros),
             loses_packets: reply.loses_packets,
             max_stall_percent: reply.max_stall_percent,
             cannot_forward: reply.cannot_forward,
             disk_is_stalled: reply.disk_is_stalled,
+            disk_was_slow: reply.disk_was_slow,
+            is_throttled: reply.is_throttled,
             fit_to_commit: reply.fit_to_commit,
             fit_voters: reply.fit_voters.as_slice().into(),
             streams_heartbeats: reply.streams_heartbeats,
@@ -401,6 +344,7 @@ impl Link {
             next_to_apply: reply.next_to_apply,
             leader_priority: reply.leader_priority.map(|priority| priority.try_into().unwrap_or(u8::MAX)),
         };
+        *self.condition.lock() = (condition, Some(Instant::now()));
         if reply.leads && reply.loses_packets {
             self.local.gossip.hear_of_lossy_leader();
         }
@@ -410,7 +354,7 @@ impl Link {
     }
 }
 
-impl Outage {
+impl Down {
     fn begin(problem: String, since: Instant) -> Self {
         Self { since, refused: false, problem, stranger: None }
     }

@@ -13,7 +13,6 @@ use super::addresses::PeerAddresses;
 use super::connection::Local;
 use super::keeper::keep_connected;
 use super::link::Link;
-use super::stalls::Stalls;
 use crate::consensus::ReplicaId;
 use crate::raft::CellRaft;
 
@@ -21,8 +20,7 @@ use crate::raft::CellRaft;
 pub(crate) struct Links {
     pub(crate) local: Arc<Local>,
     links: Mutex<BTreeMap<ReplicaId, Arc<Link>>>,
-    /// Two sets during a joint change of the members.
-    voter_sets: Mutex<Vec<BTreeSet<ReplicaId>>>,
+    voters: Mutex<BTreeSet<ReplicaId>>,
     changes: Arc<Notify>,
 }
 
@@ -34,7 +32,7 @@ impl Links {
         Self {
             local: Arc::new(local),
             links: Mutex::default(),
-            voter_sets: Mutex::default(),
+            voters: Mutex::default(),
             changes: Arc::default(),
         }
     }
@@ -52,35 +50,8 @@ impl Links {
 
     /// The links to the other voters.
     pub(crate) fn to_voters(&self) -> Vec<(ReplicaId, Arc<Link>)> {
-        let voters: BTreeSet<ReplicaId> = self.voter_sets.lock().iter().flatten().copied().collect();
+        let voters = self.voters.lock().clone();
         voters.into_iter().filter_map(|id| Some((id, self.to(id).ok()?))).collect()
-    }
-
-    /// The value of the worst link that the best majority needs. `None` if too few links have a value.
-    pub(crate) fn of_majority<T: Copy + Default + Ord>(
-        &self,
-        value: impl Fn(&Link) -> Option<T>,
-    ) -> Option<T> {
-        let voter_sets = self.voter_sets.lock().clone();
-        let of_voter = |id: &ReplicaId| match *id == self.local.replica {
-            true => Some(T::default()),
-            false => value(&*self.to(*id).ok()?),
-        };
-        voter_sets.iter().try_fold(T::default(), |worst, voters| {
-            let mut values: Vec<T> = voters.iter().filter_map(of_voter).collect();
-            values.sort();
-            Some(worst.max(*values.get(voters.len() / 2)?))
-        })
-    }
-
-    /// The packet loss of the best majority that could commit, by one of the measures of [`Stalls`].
-    pub(crate) fn majority_stalls(&self, measure: fn(Stalls) -> u32) -> Option<u32> {
-        self.of_majority(|link| link.commit_cost().map(|_| measure(link.stalls())))
-    }
-
-    /// Whether every majority that could commit needs a link that loses packets.
-    pub(crate) fn lose_packets(&self) -> bool {
-        self.majority_stalls(Stalls::percent) > Some(0)
     }
 
     /// Waits until a link has come up, gone down or been refused. Only one task may wait for this.
@@ -96,7 +67,7 @@ impl Links {
         loop {
             let stored = Arc::clone(&metrics.borrow_and_update().membership_config);
             addresses.set_agreed(stored.membership().nodes());
-            self.voter_sets.lock().clone_from(stored.membership().get_joint_config());
+            *self.voters.lock() = stored.membership().voter_ids().collect();
             self.keep(addresses.to_dial(self.local.replica), &mut keepers, &mut tasks);
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { return },

@@ -4,7 +4,6 @@ mod commit_piggyback;
 mod confirmations;
 mod heartbeats;
 mod snapshots;
-mod votes;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -97,6 +96,32 @@ impl PeerNetwork {
     /// The peer address at which a member was last found; that of `given` if there is no link to it.
     pub(crate) fn address_of(&self, member: ReplicaId, given: &Member) -> String {
         self.links.to(member).map_or_else(|_| given.peer_address.clone(), |link| link.address())
+    }
+
+    /// Asks whether a voter would vote for this replica, and has it write that vote to its disk if `writes`. Also returns
+    /// whether the voter must be asked again, because the vote is not on its disk yet.
+    pub(crate) async fn pre_vote(
+        &self,
+        voter: ReplicaId,
+        rpc: &VoteRequest<TypeConfig>,
+        writes: bool,
+    ) -> Result<(VoteResponse<TypeConfig>, bool), Status> {
+        if planted::is(Bug::VoteWaitsForLookup) {
+            self.links.local.transport.connect(&self.links.to(voter)?.address()).await?;
+        }
+        let message = PeerMessage { only_asks: !writes, ..self.message(voter, rpc.to_body()) };
+        let answer = self.client(voter, Lane::Control).await?.pre_vote(message).await?.into_inner();
+        Ok((Body::from_body(&answer.body)?, answer.not_yet))
+    }
+
+    /// Has a voter write its vote for this leader's successor. Returns whether it is on the disk already.
+    pub(crate) async fn prepare_vote(
+        &self,
+        voter: ReplicaId,
+        rpc: &VoteRequest<TypeConfig>,
+    ) -> Result<bool, Status> {
+        let message = PeerMessage { hand_over: true, ..self.message(voter, rpc.to_body()) };
+        Ok(!self.client(voter, Lane::Control).await?.pre_vote(message).await?.into_inner().not_yet)
     }
 
     fn message(&self, to: ReplicaId, body: Bytes) -> PeerMessage {

@@ -16,7 +16,7 @@ const MIN_PERCENT: u32 = 8;
 
 /// How many of a link's recent round trips stalled.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stalls {
+pub(super) struct Stalls {
     pub(super) stalled: u32,
     pub(super) round_trips: u32,
 }
@@ -27,14 +27,14 @@ pub(super) fn is_stall(round_trip: Duration, fastest: Duration) -> bool {
 
 impl Stalls {
     /// The share that stalled, or 0 if it is insignificant.
-    pub(crate) fn percent(self) -> u32 {
+    pub(super) fn percent(self) -> u32 {
         let percent = (self.stalled * 100).checked_div(self.round_trips);
         percent.filter(|percent| self.stalled >= MIN_STALLS && *percent >= MIN_PERCENT).unwrap_or(0)
     }
 
     /// A link whose share exceeds this is worse than this link, and not just less lucky. Where ten stalls are
     /// expected, the chance of seeing none is below 1 in 20,000.
-    pub(crate) fn upper_percent(self) -> u32 {
+    pub(super) fn upper_percent(self) -> u32 {
         ((self.stalled * 3 + 10) * 100).div_ceil(self.round_trips.max(1))
     }
 }

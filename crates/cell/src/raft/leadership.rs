@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use openraft::{Membership, RaftMetrics, ServerState};
+use openraft::{Membership, ServerState};
 
-use crate::consensus::{Member, ReplicaId, TypeConfig};
+use crate::consensus::{Member, ReplicaId};
 
 /// The current leader and term.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,17 +20,6 @@ pub struct Leadership {
     pub role: &'static str,
     /// How many leaders this replica has seen since it started.
     pub elections: u64,
-}
-
-/// Among these replicas, the voter whose log is the most complete, not counting the leader itself.
-pub(crate) fn most_advanced(
-    metrics: &RaftMetrics<TypeConfig>,
-    among: &BTreeSet<ReplicaId>,
-) -> Option<ReplicaId> {
-    let replication = metrics.replication.as_ref()?;
-    let matched = |id: &ReplicaId| replication.get(id).cloned().flatten().map(|log_id| log_id.index);
-    let voters = metrics.membership_config.membership().voter_ids();
-    voters.filter(|id| *id != metrics.id && among.contains(id)).max_by_key(matched)
 }
 
 /// Whether these replicas are a majority. While the members change, they must be a majority of both sets.

@@ -14,7 +14,7 @@ mod first_entry;
 pub(crate) use adapter::{CellRaft, RESTART_TO_INSTALL, StateMachineAdapter};
 pub(crate) use first_entry::{begin_log, has_history};
 pub use leadership::Leadership;
-pub(crate) use leadership::{is_majority, most_advanced, role};
+pub(crate) use leadership::{is_majority, role};
 pub use long_entries::LongEntries;
 pub(crate) use preload::{Preload, Preloaded};
 pub(crate) use snapshot_builder::run_paced;

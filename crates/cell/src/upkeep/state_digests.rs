@@ -23,9 +23,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::turns::{LARGE_BYTES, is_cell_busy};
 use crate::consensus::ReplicaId;
 use crate::peers::Lane;
+use crate::policy::{LARGE_BYTES, is_cell_busy};
 use crate::raft::{StateMachine, run_paced};
 use crate::replica::Replica;
 use crate::status::Digest;
@@ -145,7 +145,7 @@ pub(crate) async fn compare_states(replica: Arc<Replica>, digests: Arc<StateDige
         let version = allowance.next_version(
             replica.machine.pressure.applied_bytes(),
             state_bytes,
-            is_cell_busy(&replica),
+            is_cell_busy(&replica.elections.vitals.view()),
         );
         let before = last_log_index(&replica);
         sleep(AHEAD.min(interval)).await;

@@ -7,6 +7,7 @@ mod commit_notices;
 mod comparison;
 mod cut;
 mod duties;
+mod false_alarms;
 mod following;
 mod forwarding;
 mod founding;

@@ -105,6 +105,7 @@ impl Plan {
         match seed % 48 {
             29 | 40 => chosen.push(RANDOM_PRIORITIES.to_owned()),
             21 | 25 | 33 | 37 | 41 => chosen = names_of(&of_several_cells()),
+            15 | 39 => chosen.push("false alarms".to_owned()),
             45 => chosen.push("preferred leader".to_owned()),
             _ => {}
         }

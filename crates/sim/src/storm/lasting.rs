@@ -224,6 +224,16 @@ impl Storm {
         });
     }
 
+    /// Allows no election until the fault ends.
+    pub fn expect_no_election(&mut self, during: String) {
+        let before = self.watch.reigns();
+        self.later(self.time_left_ms(), move |storm| {
+            if storm.watch.reigns() > before {
+                storm.watch.report(format!("there was a needless election while {during}"));
+            }
+        });
+    }
+
     /// Demands that another replica leads soon, and until the fault ends.
     pub fn expect_hand_over(&mut self, leader: usize, during: String) {
         for after_ms in [HAND_OVER_MS, self.time_left_ms()] {

@@ -2256,6 +2256,9 @@ pub struct PeerMessage {
     /// In the answer to Append: no client of this replica waits for entries, so the news of a commit may wait for the next one.
     #[prost(bool, tag = "7")]
     pub commit_may_wait: bool,
+    /// With PreVote: the candidate has no majority yet, so do not put the vote on the disk.
+    #[prost(bool, tag = "8")]
+    pub only_asks: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffsetRequest {
@@ -2475,6 +2478,12 @@ pub struct IntroduceReply {
     /// For probes: the index of the next entry that it will apply.
     #[prost(uint64, optional, tag = "27")]
     pub next_to_apply: ::core::option::Option<u64>,
+    /// For probes: its disk was slow in the last seconds.
+    #[prost(bool, tag = "28")]
+    pub disk_was_slow: bool,
+    /// For probes: it has been throttling writes for seconds, because it is near its memory limit.
+    #[prost(bool, tag = "29")]
+    pub is_throttled: bool,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -12,9 +12,6 @@ use super::{Ids, POLL_INTERVAL, Reconfiguration};
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::membership::change::ChangeError;
 
-/// A member that has not answered the leader for this long counts as silent.
-const SILENT: Duration = Duration::from_secs(1);
-
 /// How long a change waits for a majority of the new voters to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
@@ -39,7 +36,7 @@ impl Reconfiguration {
     pub(super) async fn ask_members(&self, ids: &Ids, enough: usize, limit: Duration) -> Ids {
         let asked = TypeConfig::now();
         loop {
-            let live = self.answered(ids, |sent| sent >= asked);
+            let live = self.answered(ids, asked);
             if live.len() >= enough
                 || asked.elapsed() >= limit
                 || self.raft.trigger().heartbeat().await.is_err()
@@ -50,18 +47,11 @@ impl Reconfiguration {
         }
     }
 
-    /// Those of these members that have not answered this leader recently.
-    pub(crate) fn silent(&self, ids: &Ids) -> Ids {
-        ids - &self.answered(ids, |sent| sent.elapsed() < SILENT)
-    }
-
-    /// Those of these members whose last answered message was sent recently enough, and this replica.
-    fn answered(&self, ids: &Ids, is_recent: impl Fn(InstantOf<TypeConfig>) -> bool) -> Ids {
+    /// Those of these members that have answered a message sent since `asked`, and this replica.
+    fn answered(&self, ids: &Ids, asked: InstantOf<TypeConfig>) -> Ids {
         let heard = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
-        let has_answered = |id: &ReplicaId| {
-            *id == self.replica
-                || heard.get(id).and_then(Option::as_ref).is_some_and(|sent| is_recent(**sent))
-        };
-        ids.iter().copied().filter(has_answered).collect()
+        let has_answered =
+            |id: &ReplicaId| heard.get(id).and_then(Option::as_ref).is_some_and(|sent| **sent >= asked);
+        ids.iter().copied().filter(|id| *id == self.replica || has_answered(id)).collect()
     }
 }

@@ -159,7 +159,7 @@ impl Reconfiguration {
     }
 
     fn was_never_reached(&self, id: ReplicaId) -> bool {
-        self.leader_transfer.network.links.to(id).is_ok_and(|link| link.status().connects == 0)
+        self.elections.vitals.network.links.to(id).is_ok_and(|link| link.status().connects == 0)
     }
 
     fn raising(&self, to: u32) -> Result<EncodedBatch, ChangeError> {

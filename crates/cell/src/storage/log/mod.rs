@@ -23,6 +23,7 @@ mod after_snapshot;
 mod fuzz;
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -301,6 +302,19 @@ impl Log {
     /// The size of the entries from `index` on.
     pub fn bytes_since(&self, index: u64) -> u64 {
         self.handle.shared.tail.lock().bytes_since(index)
+    }
+
+    /// The last index up to `within.end` that has this many bytes of log behind it, or else `within.start`.
+    pub(crate) fn last_before(&self, bytes: u64, within: Range<u64>) -> u64 {
+        let (mut low, mut high) = (within.start, within.end);
+        while low < high {
+            let middle = high - (high - low) / 2;
+            match self.bytes_since(middle + 1) >= bytes {
+                true => low = middle,
+                false => high = middle - 1,
+            }
+        }
+        low
     }
 
     /// Whether this exact entry is on disk or has been purged.

@@ -2,7 +2,7 @@
 //!
 //! openraft stops until a vote is on disk, and gives up on a replica that does not answer within part of the
 //! election timeout. With a disk that takes longer than that, nobody would ever be elected. So a vote is
-//! *prepared* while a candidate only asks about it: the replica that would give the vote writes it to disk
+//! *prepared* once a majority has granted the pre-vote: the replica that would give the vote writes it to disk
 //! first. However long that takes, the vote is there when the candidate asks again, and nothing is left to
 //! wait for when it is given. Only the preliminary question waits for a disk, and no timeout depends on it.
 //!
@@ -30,10 +30,15 @@ impl Log {
         self.handle.shared.tail.lock().vote
     }
 
+    /// Whether [`Log::prepare_vote`] would return at once.
+    pub(crate) fn has_prepared(&self, vote: &Vote) -> bool {
+        self.handle.shared.tail.lock().is_prepared(vote)
+    }
+
     /// Returns once `vote` is durable: a replica that starts from this disk would behave as if it had cast
     /// this vote or a later one.
     pub async fn prepare_vote(&self, vote: &Vote) -> io::Result<()> {
-        if self.handle.shared.tail.lock().is_prepared(vote) {
+        if self.has_prepared(vote) {
             return Ok(());
         }
         self.handle.have_written(|done| Job::Prepare { vote: *vote, done: Some(done) }).await

@@ -30,6 +30,7 @@ pub(crate) struct Replica {
     pub(crate) sync_ms: Arc<AtomicU64>,
     config: CellConfig,
     world: World,
+    disk: SimulatedDisk,
 }
 
 pub(crate) fn member(id: ReplicaId) -> Member {
@@ -68,7 +69,7 @@ pub(crate) fn start(wires: &Wires, config: CellConfig, sync: Duration) -> JoinHa
     };
     tokio::spawn(async move {
         let cell = Cell::start(config.clone(), world.clone()).await.expect("it starts");
-        Replica { id, cell, plug, sync_ms, config, world }
+        Replica { id, cell, plug, sync_ms, config, world, disk }
     })
 }
 
@@ -79,9 +80,18 @@ impl Replica {
         self.cell.kill().await;
     }
 
+    /// Kills the process before it can tidy up its log, and starts it again.
+    pub(crate) async fn restart(self, wires: &Wires) -> Replica {
+        let (disk, plug) = (self.disk.copy(), wires.plug(self.id));
+        self.kill().await;
+        let world = World { disk: disk.shared(), transport: Arc::clone(&plug) as _, ..self.world };
+        let cell = Cell::start(self.config.clone(), world.clone()).await.expect("it starts again");
+        Replica { cell, plug, world, disk, ..self }
+    }
+
     /// Stops the replica, and starts it again on the same disk at another socket address.
     pub(crate) async fn move_to(self, wires: &Wires, peers_listen: String) -> Replica {
-        let Replica { id, cell, plug, sync_ms, config, world } = self;
+        let Replica { id, cell, plug, sync_ms, config, world, disk } = self;
         cell.stop().await;
         plug.cut.send_replace(true);
         drop(cell);
@@ -91,7 +101,7 @@ impl Replica {
         let config = CellConfig { peers_listen, ..config };
         let world = World { transport: Arc::clone(&plug) as _, ..world };
         let cell = Cell::start(config.clone(), world.clone()).await.expect("it starts again");
-        Replica { id, cell, plug, sync_ms, config, world }
+        Replica { id, cell, plug, sync_ms, config, world, disk }
     }
 
     /// The leader that this replica names.

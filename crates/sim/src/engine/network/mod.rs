@@ -282,10 +282,20 @@ impl Network {
     /// Breaks all connections between two hosts, and notifies both, as when a firewall between them lost its
     /// state. Returns the number of connections.
     pub fn reset(&self, one: HostId, other: HostId) -> u64 {
+        self.reset_if(|it| it.side_of(one).is_some() && it.side_of(other).is_some())
+    }
+
+    /// The same for the connections that one host has made to another.
+    pub fn reset_from(&self, client: HostId, server: HostId) -> u64 {
+        self.reset_if(|it| {
+            it.side_of(client) == Some(Side::Client) && it.side_of(server) == Some(Side::Server)
+        })
+    }
+
+    fn reset_if(&self, is_meant: impl Fn(&Connection) -> bool) -> u64 {
         let mut state = self.0.lock();
-        let between = |it: &Connection| it.side_of(one).is_some() && it.side_of(other).is_some();
         let broken: Vec<ConnectionId> =
-            state.connections.iter().filter(|(_, it)| between(it)).map(|(number, _)| *number).collect();
+            state.connections.iter().filter(|(_, it)| is_meant(it)).map(|(number, _)| *number).collect();
         for number in &broken {
             state.send(*number, Side::Client, Packet::Reset);
             state.send(*number, Side::Server, Packet::Reset);

@@ -2,6 +2,7 @@
 
 mod connecting;
 mod dns;
+mod false_alarms;
 mod hung;
 mod links;
 mod partitions;
@@ -11,6 +12,7 @@ use crate::storm::Fault;
 
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let mut all = drawn();
+    all.push(Box::new(false_alarms::FalseAlarms));
     all.push(Box::new(priorities::Preferred));
     all.push(Box::new(priorities::Random));
     all

@@ -1,0 +1,93 @@
+//! What the policy decides.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::cause::{Motive, NoLeader, Outage};
+use super::fitness::Fitness;
+use crate::consensus::ReplicaId;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    pub(crate) stance: Stance,
+    /// How many leaders this replica has named since it started.
+    pub(crate) elections: u64,
+    /// Why a voter with a higher priority does not lead.
+    pub(crate) passed_over: Option<PassedOver>,
+    /// How long a sync took, if the disk was slow recently.
+    pub(crate) slow_sync: Option<Duration>,
+    pub(crate) outage: Option<Outage>,
+    /// This follower is likely to miss renewals, so sessions should move to another replica.
+    pub(crate) sheds_sessions: bool,
+}
+
+/// Who leads, and what this replica does about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stance {
+    Lead,
+    /// It tells its followers to elect another. It keeps replicating, and resumes if it recovers before they have.
+    Resign(NoLeader),
+    Follow(ReplicaId),
+    /// It names no leader, and waits for one.
+    Wait(NoLeader),
+    /// It stands for election. It may still name a leader that is late, because forgetting that leader would fail the
+    /// requests that were forwarded to it.
+    Campaign(Result<ReplicaId, NoLeader>),
+}
+
+impl Default for Stance {
+    fn default() -> Self {
+        Stance::Wait(NoLeader::Unheard)
+    }
+}
+
+impl Stance {
+    /// The leader that the replica `own` names.
+    pub(crate) fn leader(self, own: ReplicaId) -> Result<ReplicaId, NoLeader> {
+        match self {
+            Stance::Lead => Ok(own),
+            Stance::Follow(leader) => Ok(leader),
+            Stance::Resign(cause) | Stance::Wait(cause) => Err(cause),
+            Stance::Campaign(leader) => leader,
+        }
+    }
+}
+
+/// What has to be done once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Ask a member for its condition now.
+    Probe(ReplicaId),
+    HandOver(ReplicaId, Motive),
+    Snapshot,
+    /// Delete the entries that the snapshot covers, except for the last `keep_bytes` of the log. Entries after
+    /// `archived` stay, too, if they are within the last `hold_bytes`.
+    Purge {
+        keep_bytes: u64,
+        archived: u64,
+        hold_bytes: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PassedOver {
+    pub(super) id: ReplicaId,
+    pub(super) fitness: Fitness,
+    pub(super) probation_left: Duration,
+}
+
+impl fmt::Display for PassedOver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "replica {} has a higher priority, but ", self.id)?;
+        match self.fitness {
+            Fitness::Fit => {
+                write!(
+                    f,
+                    "it must stay healthy for another {} s",
+                    self.probation_left.as_millis().div_ceil(1_000)
+                )
+            }
+            fitness => write!(f, "{fitness}"),
+        }
+    }
+}
