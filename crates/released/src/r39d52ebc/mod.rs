@@ -2,5 +2,6 @@
 
 mod distributed_counter;
 mod locks;
+mod scenario_driver;
 mod tls_client;
 mod types;
