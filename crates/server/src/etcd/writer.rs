@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use bramah_cell::{Cell, Outcomes};
 use bramah_etcd::Status;
+use bramah_machine::internal::Renewal;
 use bramah_machine::keyspace::{Applied, Call, Error, MAX_CALL_BYTES, Operation, Origin, Reply};
-use bramah_machine::{Answer, Command, HISTORY_VERSION, Identity, Request, State};
+use bramah_machine::{Command, HISTORY_VERSION, Identity, Request, State};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -214,10 +215,10 @@ impl Writer {
     fn note_renewals(&self, numbers: Range<u64>, outcomes: Outcomes) {
         let mut calls = None;
         for (number, outcome) in numbers.zip(outcomes.list) {
-            if let Ok(Answer::Counter { value: ttl, revision }) = outcome
+            if let Some(Renewal { ttl, revision, .. }) = outcome.as_ref().ok().and_then(Renewal::of)
                 && let Some(Some(waiting)) = calls.get_or_insert_with(|| self.calls.lock()).place(number)
             {
-                waiting.renewed = Some((ttl, revision.cast_signed()));
+                waiting.renewed = Some((ttl, revision));
             }
         }
     }

@@ -180,7 +180,8 @@ impl Authenticator {
         let error = match (&identity.proof, ago_s) {
             (Proof::Token(..), Some(ago_s)) => TokenError::Expired { principal: principal(), ago_s },
             (Proof::Token(..), _) if self.look(|state| identity.is_revoked_in(state)) => {
-                TokenError::Revoked { principal: principal() }
+                let revoked = unauthenticated(TokenError::Revoked { principal: principal() });
+                return Err(v1::Failure { reason: v1::failure::Reason::TokenRevoked.into(), ..revoked });
             }
             (Proof::Token(_, key), _) if !self.policy.keys.contains(key) => TokenError::WrongKey,
             (_, Some(_)) => {
@@ -402,6 +403,7 @@ mod tests {
         state.lock().apply(request, Moment { time_ms: 1, term: 1 }, &mut Vec::new()).expect("it is written");
         let failure = timeout(CHECK_REVOKED * 2, stream).await.expect("it ends").expect("no panic");
         assert!(failure.message.contains("the token of ann was revoked"), "{}", failure.message);
+        assert_eq!(failure.reason(), v1::failure::Reason::TokenRevoked);
         assert_eq!(by_headers(&open, &[&format!("Bearer {token}")]), Err(failure));
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::Answer;
+use bramah_machine::internal::MirrorEnd;
 use bramah_machine::keyspace::KeyRange;
 use bramah_machine::mirror::{Action, Difference, Mirror, MirrorCommand, Scope, Summary};
 use bramah_wire::mirrors::change_request::Verb;
@@ -59,9 +59,9 @@ impl Mirrors {
         let before = self.at(&target);
         let answer = self.propose(by, command, deadline).await?;
         self.record(sender, operation, &target);
-        let mirror = match (answer, before) {
-            (Answer::Counter { value, revision }, Ok(mut last)) => {
-                (reply.deleted, last.revision) = (value.unsigned_abs(), last.revision.and(Some(revision)));
+        let mirror = match (MirrorEnd::of(&answer), before) {
+            (Some(MirrorEnd { deleted, revision, .. }), Ok(mut last)) => {
+                (reply.deleted, last.revision) = (deleted, last.revision.and(Some(revision)));
                 last
             }
             _ => {

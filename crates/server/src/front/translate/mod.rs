@@ -11,6 +11,7 @@ mod reads;
 use std::time::Duration;
 
 use bramah_cell::Cell;
+use bramah_machine::internal::writes_map;
 use bramah_machine::{Command, HISTORY_VERSION, Identity, Principal, State};
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
 use bramah_wire::v1;
@@ -31,7 +32,7 @@ pub(crate) fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<
         cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
     }
     if let Work::Write(command, mounted) = &work
-        && (mounted.is_some() || matches!(command, Command::SetContents(set) if set.path.is_internal()))
+        && (mounted.is_some() || writes_map(command))
         && cell.read(State::version) < HISTORY_VERSION
     {
         let why = "several cells need version 5, which this cell does not use yet; upgrade all its replicas";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bramah_cell::{Cell, Follower, Told};
-use bramah_machine::{CellMap, Principal, SessionId, State, WRONG_CELL};
+use bramah_machine::{CellMap, Principal, SessionId, State};
 use bramah_wire::limits::MAX_WATCHES_PER_SESSION;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -94,7 +94,7 @@ impl Notifier {
                 .iter()
                 .any(|it| if watch.subtree { it.overlaps(&watch.path) } else { it.contains(&watch.path) })
         });
-        let why = translate::invalid(&format!("{WRONG_CELL}a mount has changed; start the watch again"));
+        let why = translate::wrong_cell("a mount has changed; start the watch again");
         let ended = ended.into_iter().map(|number| v1::WatchState {
             number,
             failure: Some(why.clone()),
