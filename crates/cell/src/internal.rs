@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::cell::Cell;
 pub use crate::clock::retries::{Backoff, Reminder};
 pub use crate::leader::while_leading;
+pub use crate::policy::{Hindrance, Serving};
 
 /// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
 pub const VERSION_LIMIT: Duration = Duration::from_secs(3);
@@ -32,6 +33,11 @@ impl AwaitedEntries {
             std::future::pending().await
         }
     }
+}
+
+/// The policy's latest verdict on whether clients should use this replica.
+pub fn serving(cell: &Cell) -> Serving {
+    cell.serving()
 }
 
 /// Waits until the state of this replica meets a condition, which is checked after each log entry.

@@ -9,6 +9,7 @@
 //!
 //! Each module uses only modules that are declared above it, so the crate can be read from top to bottom.
 
+mod activity;
 mod clock;
 mod memory;
 mod pressure;

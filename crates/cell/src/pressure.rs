@@ -12,6 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::activity::Activity;
+
 /// Above this share of the limit, memory is tight: queues shrink, and entries wait for a snapshot.
 const TIGHT_PERCENT: u64 = 80;
 /// Above this share, views are revoked.
@@ -32,6 +34,8 @@ pub(crate) struct Pressure {
     revoked_before: watch::Sender<u64>,
     is_tight: AtomicBool,
     pace: watch::Sender<Pace>,
+    /// Committed entries that wait in [`Pressure::admit`].
+    pub(crate) waiting_entries: Activity,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +110,7 @@ impl Pressure {
     /// the disk needs. Meanwhile the replica reports an outage, and a leader hands over.
     pub(crate) async fn admit(&self, bytes: u64) {
         if self.holds_back(|| 0) {
+            let _waiting = self.waiting_entries.begin();
             drop(self.pace.subscribe().wait_for(|pace| !pace.is_full(0)).await);
         }
         if self.is_tight() {
@@ -123,11 +128,6 @@ impl Pressure {
     pub(crate) fn throttled_ago(&self) -> Option<Duration> {
         let pace = self.pace.borrow();
         pace.throttled_since.map(|_| Duration::ZERO).or(pace.throttled_until.map(|until| until.elapsed()))
-    }
-
-    /// Whether a committed entry is waiting in [`Pressure::admit`].
-    pub(crate) fn has_waiting_entry(&self) -> bool {
-        self.pace.receiver_count() > 0
     }
 
     pub(crate) fn throttled_in_total(&self) -> Duration {

@@ -86,7 +86,7 @@ impl Supervisor {
                 changed = metrics.changed() => if changed.is_err() { break },
                 () = vitals.news.notified() => {}
                 () = vitals.network.links.changed() => {}
-                Ok(()) = async { replica.machine.applied_index().changed().await }, if ends_by_progress => {}
+                Ok(()) = async { replica.machine.observe_index().changed().await }, if ends_by_progress => {}
                 () = sleep_until(vitals.began + self.policy.due_at()) => {}
                 () = &mut self.campaign => {}
                 () = &mut self.hand_over => {}

@@ -11,8 +11,8 @@ pub enum Bug {
     AcknowledgeBeforeSync = 1,
     /// A vote is answered before it is on the disk, and is never written.
     ForgottenVote,
-    /// A restarted leader continues to lead without an election (the default of openraft).
-    LeaderRestore,
+    /// A voter writes its vote for a candidate that no majority supports, and keeps it through a restart.
+    MinorityWritesVote,
     /// Every replica reads its own state without asking the leader.
     StaleRead,
     /// A leader answers reads without checking that it still leads.
@@ -127,7 +127,7 @@ pub enum Bug {
 pub const ALL: [(Bug, &str); 57] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
-    (Bug::LeaderRestore, "leader-restore"),
+    (Bug::MinorityWritesVote, "minority-writes-vote"),
     (Bug::StaleRead, "stale-read"),
     (Bug::DeposedLeaderRead, "deposed-leader-read"),
     (Bug::DedupLostInSnapshot, "dedup-lost-in-snapshot"),

@@ -12,7 +12,6 @@ mod traces;
 mod options;
 mod warnings;
 mod metrics;
-mod keep_alive_batcher;
 mod front;
 mod mirrors;
 mod grpc;

@@ -6,6 +6,7 @@ mod guarantees;
 mod rust_code;
 mod modules;
 mod published;
+mod purity;
 mod snippets;
 mod sources;
 mod words;
@@ -49,6 +50,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     let mut problems = Vec::new();
     for file in &files {
         problems.extend(words::problems(file));
+        problems.extend(purity::problems(file));
         if file.path.ends_with(".rs") && !file.path.contains(GENERATED) {
             problems.extend(sources::problems(file));
         }

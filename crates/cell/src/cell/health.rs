@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::Cell;
 use crate::memory::Memory;
-use crate::policy::{Ailment, Outage, OutageCause};
+use crate::policy::{Ailment, Outage, OutageCause, Serving};
 use crate::pressure::ViewPermit;
 use crate::raft::RESTART_TO_INSTALL;
 use crate::storage::log::Space;
@@ -54,11 +54,12 @@ impl Cell {
     pub fn ended(&self) -> Option<String> {
         let replica = &self.inner.replica;
         let running = replica.raft.metrics().borrow_watched().running_state.clone();
-        let fatal = running.err().map(|fatal| fatal.to_string());
-        // openraft keeps only the text of an error, behind details that would hide this advice.
-        let plain =
-            |why: String| if why.contains(RESTART_TO_INSTALL) { RESTART_TO_INSTALL.to_owned() } else { why };
-        replica.ended_because.get().cloned().or_else(|| fatal.map(plain))
+        // openraft would hide this advice behind its own details.
+        let needs_restart = replica.machine.needs_restart.load(Ordering::Relaxed);
+        let fatal = running
+            .err()
+            .map(|fatal| if needs_restart { RESTART_TO_INSTALL.to_owned() } else { fatal.to_string() });
+        replica.ended_because.get().cloned().or(fatal)
     }
 
     /// The time since the consensus runtime last ran a task that is due every second. More than a few seconds
@@ -78,11 +79,15 @@ impl Cell {
         self.inner.outage.subscribe()
     }
 
+    pub(crate) fn serving(&self) -> Serving {
+        self.inner.replica.elections.verdict.lock().serving(self.replica(), self.is_stopping())
+    }
+
     /// For the status: the worst that is wrong with this replica. `free` is the free space of its disk, if that is known.
     pub(super) fn trouble(&self, free: Option<u64>) -> Option<String> {
         const FREE_SOME: &str = "free some space, and the replica continues automatically";
         let network = &self.inner.replica.network;
-        let ailment = self.inner.replica.elections.vitals.view().ailment();
+        let ailment = self.inner.replica.elections.vitals.ailment();
         if let Some(why) = self.ended().or_else(|| self.absence()) {
             return Some(why);
         }

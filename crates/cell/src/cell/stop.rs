@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use super::Cell;
-use crate::policy;
+use crate::policy::{self, Peer};
 
 /// How long requests that are under way may take when this replica stops, besides the syncs that they need.
 const FINISH_LIMIT: Duration = Duration::from_secs(1);
@@ -47,7 +47,8 @@ impl Cell {
         if !replica.leads() || self.inner.handed_over.swap(true, Ordering::Relaxed) {
             return;
         }
-        if let Some(successor) = policy::successor(&replica.elections.vitals.view(), |_| true) {
+        let view = replica.elections.vitals.view();
+        if let Some(successor) = policy::successor(&view, |id| view.peer(id).is_some_and(Peer::is_up)) {
             replica.elections.hand_over_to(successor).await;
         }
     }

@@ -16,17 +16,14 @@ use super::dialer::Dialer;
 use super::link::{Lane, Link};
 use super::resolver::Resolver;
 
-/// The pause between two probes.
+/// The pause between two probes, and between two attempts to connect a lane of a link that is up.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same while the leader loses packets. It takes many samples to show that other links do not.
 const SHORT_PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The least time between two connections of a lane, in case each breaks at once.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-
-/// The pause after a lane could not be connected although the link is up.
-const LANE_PAUSE: Duration = Duration::from_secs(1);
+/// The least time between two connections of a lane or two streams on it, in case each breaks at once.
+pub(super) const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The log reports an outage after the first of these, and then at intervals of the second.
 const WARN: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(60));
@@ -141,7 +138,7 @@ async fn keep_lane(
             Err(failure) => {
                 tracing::debug!(member = link.member, ?lane, %failure, "a lane shares the control connection");
                 share();
-                sleep(LANE_PAUSE).await;
+                sleep(PROBE_INTERVAL).await;
             }
         }
     }

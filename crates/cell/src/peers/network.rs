@@ -36,6 +36,7 @@ use self::heartbeats::Heartbeats;
 use self::snapshots::DamageCheck;
 use super::addresses::PeerAddresses;
 use super::codec::MAX_MESSAGE_BYTES;
+use super::keeper::RECONNECT_PAUSE;
 use super::link::Lane;
 use super::links::Links;
 use super::messages::{Body, HeartbeatAnswer};
@@ -43,9 +44,6 @@ use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::disk::Disk;
 use crate::storage::log::{Log, LogProgress};
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
-
-/// How long a replica that can't be reached is left alone.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a whole snapshot may take on its way before it is begun again where it stopped.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(600);
@@ -109,7 +107,8 @@ impl PeerNetwork {
         if planted::is(Bug::VoteWaitsForLookup) {
             self.links.local.transport.connect(&self.links.to(voter)?.address()).await?;
         }
-        let message = PeerMessage { only_asks: !writes, ..self.message(voter, rpc.to_body()) };
+        let only_asks = !writes && !planted::is(Bug::MinorityWritesVote);
+        let message = PeerMessage { only_asks, ..self.message(voter, rpc.to_body()) };
         let answer = self.client(voter, Lane::Control).await?.pre_vote(message).await?.into_inner();
         Ok((Body::from_body(&answer.body)?, answer.not_yet))
     }
@@ -323,6 +322,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     fn backoff(&self) -> Option<Backoff> {
         // A replica that comes back should be found at once: connecting in vain to a port nobody listens on
         // is cheap.
-        Some(Backoff::new(std::iter::repeat(RETRY_PAUSE)))
+        Some(Backoff::new(std::iter::repeat(RECONNECT_PAUSE)))
     }
 }

@@ -31,8 +31,9 @@ pub(crate) use self::follower::{is_loyal, round_allowance};
 use self::leader::Tenure;
 pub(crate) use self::limits::LARGE_BYTES;
 use self::limits::{PROBATION, REPORT_AGE};
-use self::serving::Serving;
+use self::serving::Outages;
 pub(crate) use self::verdict::{Action, Stance, Verdict};
+pub use self::verdict::{Hindrance, Serving};
 pub(crate) use self::view::{Condition, Disk, Heard, Log, Peer, Role, State, View};
 use crate::consensus::ReplicaId;
 
@@ -45,7 +46,7 @@ pub(crate) struct Policy {
     damper: Damper,
     tenure: Option<Tenure>,
     follower: Follower,
-    serving: Serving,
+    outages: Outages,
     background: Background,
     /// The last leader that this replica named, with its term.
     named: Option<(u64, ReplicaId)>,
@@ -76,7 +77,7 @@ impl Policy {
         if let Some(leader) = leader {
             self.note_leader(view, leader);
         }
-        self.verdict.outage = self.serving.outage(view, leader.is_some(), &mut self.damper);
+        self.verdict.outage = self.outages.outage(view, leader.is_some(), &mut self.damper);
         // Throttling comes back with the next snapshot, and two missed KeepAlives end a lease.
         let was_throttled = view.state.throttled_ago.is_some_and(|ago| ago < PROBATION);
         self.verdict.sheds_sessions = was_throttled && self.verdict.stance != Stance::Lead;

@@ -9,17 +9,17 @@ use super::view::{Role, View};
 
 /// What the previous round saw. A problem counts from the second round that sees it.
 #[derive(Default)]
-pub(super) struct Serving {
+pub(super) struct Outages {
     had_leader: bool,
     applied: u64,
     was_held_up: bool,
 }
 
-impl Serving {
+impl Outages {
     pub(super) fn outage(&mut self, view: &View, has_leader: bool, damper: &mut Damper) -> Option<Outage> {
         let obstacle = obstacle(view);
         let seen =
-            Serving { had_leader: has_leader, applied: view.log.applied, was_held_up: obstacle.is_some() };
+            Outages { had_leader: has_leader, applied: view.log.applied, was_held_up: obstacle.is_some() };
         let last = std::mem::replace(self, seen);
         let leaderless = damper.weigh(Concern::Leaderless, !has_leader && !last.had_leader);
         // Slow progress does not help the clients of a replica that falls further behind.

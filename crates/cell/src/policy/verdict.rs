@@ -17,8 +17,46 @@ pub(crate) struct Verdict {
     /// How long a sync took, if the disk was slow recently.
     pub(crate) slow_sync: Option<Duration>,
     pub(crate) outage: Option<Outage>,
-    /// This follower is likely to miss renewals, so sessions should move to another replica.
-    pub(crate) sheds_sessions: bool,
+    pub(super) sheds_sessions: bool,
+}
+
+/// Whether clients should use a replica. Each front end only translates this.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Serving {
+    /// Load balancers may send it clients. An ordinary election does not change that.
+    pub is_serving: bool,
+    /// What is wrong at this moment, also during an election.
+    pub hindrance: Option<Hindrance>,
+    /// It is likely to miss renewals, so sessions should move to another replica.
+    pub sheds_sessions: bool,
+}
+
+/// What keeps a replica from answering. It displays as a sentence in ASCII.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct Hindrance(Why);
+
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+enum Why {
+    #[error("this replica is stopping")]
+    Stopping,
+    #[error("{0}")]
+    Stall(Outage),
+    #[error("{0}")]
+    NoLeader(NoLeader),
+}
+
+impl Verdict {
+    pub(crate) fn serving(&self, own: ReplicaId, is_stopping: bool) -> Serving {
+        let stall = self.outage.filter(Outage::is_stall).map(Why::Stall);
+        let no_leader = self.stance.leader(own).err().map(Why::NoLeader);
+        Serving {
+            is_serving: !is_stopping && self.elections > 0 && self.outage.is_none(),
+            hindrance: is_stopping.then_some(Why::Stopping).or(stall).or(no_leader).map(Hindrance),
+            sheds_sessions: self.sheds_sessions,
+        }
+    }
 }
 
 /// Who leads, and what this replica does about it.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
@@ -240,7 +241,9 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
                 Ok(applied) => snapshots.adopt(&snapshot).map(|()| applied),
                 // The kernel would otherwise kill the replica at this point after every start.
                 Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
-                    snapshots.adopt(&snapshot).and(Err(io::Error::new(error.kind(), RESTART_TO_INSTALL)))
+                    snapshots.adopt(&snapshot)?;
+                    machine.needs_restart.store(true, Ordering::Relaxed);
+                    Err(io::Error::new(error.kind(), RESTART_TO_INSTALL))
                 }
                 Err(error) => Err(error),
             }

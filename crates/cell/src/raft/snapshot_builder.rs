@@ -29,8 +29,8 @@ pub(crate) async fn run_paced<R: Send + 'static>(
     disk: &Arc<dyn Disk>,
     work: impl FnOnce(&dyn Fn(u64) -> io::Result<bool>) -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
+    let _scanning = machine.scans.begin();
     let (machine, before, blocks) = (Arc::clone(machine), machine.pressure.applied_bytes(), disk.blocks());
-    let _scanning = Arc::clone(&machine.scans);
     let (caller, _waiting) = oneshot::channel::<()>();
     let may_pause = move |done: u64| match caller.is_closed() {
         true => Err(io::Error::other("the work was cancelled")),

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::long_entries::LongEntries;
 use super::state_capture::StateCapture;
+use crate::activity::Activity;
 use crate::clock::LastTime;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::entry_times::EntryTimes;
@@ -105,8 +106,10 @@ pub(crate) struct StateMachine {
     is_applying_long: watch::Sender<bool>,
     /// When a client last called this replica as a follower.
     last_call: LastTime,
-    /// Each scan of the whole state holds a clone.
-    pub(super) scans: Arc<()>,
+    /// Snapshots and digests that read the whole state.
+    pub(crate) scans: Activity,
+    /// Whether a snapshot was stored that only a restart can load.
+    pub(crate) needs_restart: AtomicBool,
     has_begun_transfer: AtomicBool,
     /// The snapshot that is about to be installed, if it has been decoded already.
     pub(super) preloaded: Mutex<Option<AppliedState>>,
@@ -202,11 +205,6 @@ impl StateMachine {
         &self.applications
     }
 
-    /// Whether a snapshot or a digest is reading the whole state.
-    pub(crate) fn is_scanned(&self) -> bool {
-        Arc::strong_count(&self.scans) > 1
-    }
-
     /// Length of the newest snapshot.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.snapshot_bytes.load(Ordering::Relaxed)
@@ -234,7 +232,8 @@ impl StateMachine {
             time_advanced: LastTime::default(),
             is_applying_long: watch::Sender::new(false),
             last_call: LastTime::default(),
-            scans: Arc::default(),
+            scans: Activity::default(),
+            needs_restart: AtomicBool::new(false),
             has_begun_transfer: AtomicBool::new(false),
             preloaded: Mutex::default(),
         }

@@ -57,9 +57,6 @@ const BYTES_PER_INTERVAL: u64 = 64 << 20;
 /// A digest is expected to be at least this fast.
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// How long a replica may take to hear that its state is wrong.
-const TELL_LIMIT: Duration = Duration::from_secs(5);
-
 /// Computes the digests of this replica's state, and hears if one is wrong.
 pub(crate) struct StateDigests {
     machine: Arc<StateMachine>,
@@ -280,7 +277,7 @@ async fn tell(replica: &Replica, own: &StateDigests, id: ReplicaId, report: Diff
         let mut client = network.client(id, Lane::Sessions).await?;
         client.differ(report).await
     };
-    if let Ok(Err(status)) = timeout(TELL_LIMIT, telling).await {
+    if let Err(status) = replica.network.answer_of(id, telling).await {
         tracing::error!(replica = id, %status, "could not notify a replica that its state is wrong; trying again after the next comparison");
     }
 }

@@ -19,7 +19,7 @@ pub(crate) use self::contact::StreamId;
 use crate::config::Tuning;
 use crate::consensus::TypeConfig;
 use crate::peers::{Link, PeerNetwork};
-use crate::policy::{Disk, Log, Peer, Role, State, View};
+use crate::policy::{Ailment, Disk, Log, Peer, Role, State, View};
 use crate::raft::CellRaft;
 use crate::storage::log::Space;
 
@@ -133,6 +133,12 @@ impl Vitals {
         }
     }
 
+    /// Needs no whole view, whose locks a caller of [`Cell::status`](crate::Cell::status) may hold.
+    pub(crate) fn ailment(&self) -> Option<Ailment> {
+        View { tuning: Arc::clone(&self.tuning), disk: self.disk(), state: self.state(), ..View::default() }
+            .ailment()
+    }
+
     fn disk(&self) -> Disk {
         let log = &self.network.log;
         let shortage = match log.space() {
@@ -174,12 +180,12 @@ impl Vitals {
             bytes,
             snapshot_bytes: machine.snapshot_bytes(),
             snapshot_is_damaged: self.network.snapshots.damage().is_some(),
-            is_scanned: machine.is_scanned(),
+            is_scanned: machine.scans.is_under_way(),
             is_swept,
             applies_long_entry: machine.long_entries().is_applying(),
             throttled_for: machine.pressure.throttled_for(),
             throttled_ago: machine.pressure.throttled_ago(),
-            entry_waits: machine.pressure.has_waiting_entry(),
+            entry_waits: machine.pressure.waiting_entries.is_under_way(),
         }
     }
 

@@ -182,6 +182,13 @@ impl Front {
         *self.outage.borrow()
     }
 
+    /// For health checks whose format has no room for the cause.
+    pub(crate) fn cause_header(&self) -> http::HeaderMap {
+        let cause = bramah_cell::internal::serving(&self.cell).hindrance;
+        let value = cause.and_then(|cause| cause.to_string().parse().ok());
+        value.map(|value| (http::HeaderName::from_static("bramah-cause"), value)).into_iter().collect()
+    }
+
     /// Completes when this replica has an outage that `matters` to the caller.
     pub(crate) async fn until_outage(&self, matters: impl Fn(&Outage) -> bool) -> Outage {
         let mut outage = self.outage.clone();

@@ -3,6 +3,7 @@
 //! `calls` executes single calls for gRPC and for the HTTP API. `translate` turns messages into commands, and outcomes
 //! into messages.
 
+pub(crate) mod keep_alive_batcher;
 pub(crate) mod dns_directory;
 pub(crate) mod connection;
 pub(crate) mod pinned;

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use bramah_cell::internal::serving;
 use bramah_wire::grpc_health::health_check_response::ServingStatus;
 use bramah_wire::grpc_health::health_server::{Health, HealthServer};
 use bramah_wire::grpc_health::{HealthCheckRequest, HealthCheckResponse};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use tonic::{Request, Response, Status};
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Response, Status};
 
 use crate::front::calls::Front;
 
@@ -24,9 +26,7 @@ impl HealthService {
         if !service.is_empty() {
             return ServingStatus::ServiceUnknown;
         }
-        let cell = &self.0.cell;
-        let has_seen_leader = cell.leadership().borrow().elections > 0;
-        match has_seen_leader && self.0.outage().is_none() && !cell.is_stopping() {
+        match serving(&self.0.cell).is_serving {
             true => ServingStatus::Serving,
             false => ServingStatus::NotServing,
         }
@@ -61,7 +61,11 @@ impl Health for HealthService {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         match self.status(&request.get_ref().service) {
             ServingStatus::ServiceUnknown => Err(Status::not_found("use the empty service name")),
-            status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
+            status => {
+                let (cause, response) =
+                    (self.0.cause_header(), HealthCheckResponse { status: status.into() });
+                Ok(Response::from_parts(MetadataMap::from_headers(cause), response, Extensions::new()))
+            }
         }
     }
 

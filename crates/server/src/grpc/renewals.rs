@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::front::calls::Front;
+use crate::front::keep_alive_batcher::MAX_BATCH;
 use crate::identity::authenticator::same_secret;
-use crate::keep_alive_batcher::MAX_BATCH;
 use crate::metrics::{RequestKind, RequestOutcome};
 
 /// How long a batch waits for the leader. Its KeepAlives are answered in any case, because a client takes a second of

@@ -51,7 +51,9 @@ pub(super) async fn health(etcd: &Etcd, head: &Parts) -> Response {
             None => (StatusCode::OK, "true", String::new()),
             Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, "false", reason),
         };
-    respond(status, JSON, json!({ "health": health, "reason": reason }).to_string())
+    let mut response = respond(status, JSON, json!({ "health": health, "reason": reason }).to_string());
+    response.headers_mut().extend(etcd.front.cause_header());
+    response
 }
 
 pub(super) async fn call(etcd: &Arc<Etcd>, method: Method, head: &Parts, body: RequestBody) -> Response {

@@ -5,6 +5,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use bramah_cell::internal::serving;
 use bramah_cell::{Cell, Outage};
 use http::StatusCode;
 use http::request::Parts;
@@ -45,9 +46,11 @@ pub(super) async fn ready(front: &Front, is_corrupt: bool, head: &Parts, only: O
     let problem = match front.outage().filter(Outage::is_stall) {
         _ if !needs_read => None,
         Some(stall) => Some(stall.to_string()),
-        None => {
-            front.cell.read_barrier(Instant::now() + READ_LIMIT).await.err().map(|error| error.to_string())
-        }
+        None => front.cell.read_barrier(Instant::now() + READ_LIMIT).await.err().map(|error| {
+            serving(&front.cell)
+                .hindrance
+                .map_or_else(|| error.to_string(), |cause| format!("{cause}; {error}"))
+        }),
     };
     checks.push(Check { name: READ, problem });
     report("readyz", head, only, checks)

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::standing::{self, Reports, Standing};
-use crate::keep_alive_batcher::KeepAliveBatcher;
+use crate::front::keep_alive_batcher::KeepAliveBatcher;
 
 /// How long a batch waits for its leases. A replica gives up a little earlier.
 const RENEW_LIMIT: Duration = Duration::from_millis(800);

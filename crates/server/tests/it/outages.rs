@@ -105,6 +105,7 @@ struct Waiters {
     etcd_lock: JoinHandle<Result<pb::LockResponse, Status>>,
     http_watch: Events,
     http_waits: [JoinHandle<Answer>; 2],
+    address: String,
     health: Streaming<HealthCheckResponse>,
 }
 
@@ -144,12 +145,13 @@ impl Waiters {
             etcd_lock,
             http_watch,
             http_waits: [poll, http_lock],
+            address: replica.address.clone(),
             health,
         }
     }
 
-    /// Waits until all have been told, with this cause.
-    async fn are_told(&mut self, cause: &str) {
+    /// Waits until all have been told, with this cause. The health checks name one of the `hindrances`.
+    async fn are_told(&mut self, cause: &str, hindrances: &[&str]) {
         let errors = [
             in_time(self.etcd_watch.1.next()).await.unwrap_err(),
             in_time(self.etcd_observer.next()).await.unwrap_err(),
@@ -163,8 +165,13 @@ impl Waiters {
         for wait in &mut self.http_waits {
             wait.await.unwrap().fails(503, "");
         }
-        for probe in ["GET /readyz", "GET /health"] {
-            assert_eq!(self.api.ask(probe).await.status, 503, "{probe}");
+        let (ready, health) = (self.api.ask("GET /readyz").await, self.api.ask("GET /health").await);
+        assert_eq!((ready.status, health.status), (503, 503));
+        let checked =
+            HealthClient::new(channel(&self.address)).check(HealthCheckRequest::default()).await.unwrap();
+        let by_grpc = checked.metadata().get("bramah-cause").unwrap().to_str().unwrap();
+        for said in [str::from_utf8(&ready.body).unwrap(), health.header("bramah-cause"), by_grpc] {
+            assert!(hindrances.iter().any(|hindrance| said.contains(hindrance)), "{said}");
         }
         until_health(&mut self.health, ServingStatus::NotServing).await;
     }
@@ -225,7 +232,7 @@ async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     assert_eq!(renewed(kept).await, 600);
     assert_eq!(renewed(revoked).await, 0, "although this replica still has it");
 
-    waiters.are_told("its disk is stalled").await;
+    waiters.are_told("its disk is stalled", &["its disk is stalled"]).await;
     assert!(put(&at_hung).await.unwrap_err().message.contains("use another replica"));
     assert!(hung.cell.status().trouble.contains("disk"));
     while in_time(reports.message()).await.unwrap().unwrap().leader != 0 {}
@@ -250,7 +257,9 @@ async fn clients_of_a_replica_without_a_leader_are_told() {
     }
     let error = renew(&etcd, lease).await.unwrap_err();
     assert!(error.message.contains("knows no leader"), "{error}");
-    waiters.are_told("knows no leader").await;
+    waiters
+        .are_told("knows no leader", &["the last leader, replica", "no majority", "has not heard from"])
+        .await;
 }
 
 /// Snapshots may throttle a follower too briefly for an outage, but during each KeepAlive of a session.

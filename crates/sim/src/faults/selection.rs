@@ -36,7 +36,10 @@ impl Plan {
     /// Selects the fault that reveals a planted bug, where a random selection seldom would.
     pub fn show(&mut self, bug: Bug) {
         let faults: &[&str] = match bug {
-            Bug::LeaderRestore => &["returning leader"],
+            Bug::MinorityWritesVote => {
+                (self.replicas, self.far_apart) = (5, false);
+                &["false alarms"]
+            }
             Bug::ChecksumIgnored => &["flipped bit", "power cut", "rolling restart"],
             Bug::LockDelayIgnored | Bug::EphemeralStays => &["applications die"],
             Bug::KeylessRepeated => &["reset connections"],

@@ -1,21 +1,18 @@
 //! Answers the KeepAlives of streams.
 
-use std::time::Duration;
-
 use bramah_cell::Cell;
+use bramah_cell::internal::serving;
 use bramah_machine::SessionId;
 use bramah_wire::v1::failure::Code;
 
 use super::completion_queue::CompletionQueue;
 use super::replies::{Outbox, Outgoing};
+use crate::front::keep_alive_batcher::KeepAliveBatcher;
 use crate::front::opening::expired;
 use crate::front::translate::failure;
 use crate::grpc::renewals;
-use crate::keep_alive_batcher::KeepAliveBatcher;
 use crate::metrics::{Arrival, RequestKind};
 
-/// A follower that was throttled within this time is likely to miss the next KeepAlive too, which would end the lease.
-const THROTTLING_RETURNS: Duration = Duration::from_secs(10);
 const THROTTLED: &str = "this replica cannot renew leases in time near its memory limit; use another replica";
 
 /// The KeepAlives of all streams.
@@ -43,7 +40,7 @@ impl KeepAlives {
 async fn answer_all(cell: Cell, completions: CompletionQueue, batch: Vec<KeepAlive>) {
     let sessions: Vec<_> = batch.iter().map(|keep_alive| keep_alive.session).collect();
     let mut leases = renewals::renew(&cell, &sessions).await.into_iter().flatten();
-    let is_unreliable = cell.was_throttled_within(THROTTLING_RETURNS) && !cell.leadership().borrow().here;
+    let is_unreliable = serving(&cell).sheds_sessions;
     for KeepAlive { session, out, arrival } in batch {
         let lease_ms = leases.next();
         arrival.count_now(RequestKind::KeepAlive, renewals::outcome(lease_ms));
