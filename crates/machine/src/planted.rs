@@ -63,7 +63,7 @@ pub enum Bug {
     DeletedShown,
     /// Confirmations in KeepAlives are ignored.
     ConfirmationIgnored,
-    /// A heartbeat is answered only when everything that the follower received is on its disk.
+    /// A heartbeat is answered only after a sync of the follower's disk.
     HeartbeatWaits,
     /// All outcomes of the requests of a follower are sent in one message.
     OutcomesUnbounded,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::PeerMessage;
 use bramah_wire::v1::peer_heartbeats_server::PeerHeartbeats;
 use futures_util::{StreamExt, TryStreamExt};
@@ -9,9 +10,9 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::votes::follow;
 use super::{PeerService, Replies, message_of};
 use crate::consensus::TypeConfig;
+use crate::peers::codec::internal;
 use crate::peers::{Body, HeartbeatAnswer};
 use crate::vitals::StreamId;
 
@@ -25,7 +26,11 @@ impl PeerService {
         let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
         self.elections.vitals.hear(&rpc.vote, message.resigned, on);
-        let answer = HeartbeatAnswer::of(follow(&self.raft, &self.network.log, rpc).await?);
+        if planted::is(Bug::HeartbeatWaits) {
+            tokio::time::sleep(self.network.log.longest_sync()).await;
+        }
+        // openraft answers without waiting for later entries to reach the disk, so no disk delays a read (guarantee G-8).
+        let answer = HeartbeatAnswer::of(self.raft.append_entries(rpc).await.map_err(internal)?);
         Ok(message_of(self.network.cell_id, &answer))
     }
 }

@@ -7,7 +7,6 @@ mod forwarded;
 mod fuzz;
 mod listener;
 mod probes;
-mod votes;
 mod heartbeats;
 
 use std::io;
@@ -33,14 +32,13 @@ use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
 use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::append::{at_pace_of_disk, check_space, end_when_disk_is_full, without_repeats};
 use self::forwarded::{Leader, answer_forwarded};
 use self::heartbeats::HeartbeatStreams;
 use self::listener::{MAX_SILENT, PeerListener};
-use self::votes::is_ready_to_vote;
 use crate::caches::{CacheLinks, answer_relayed};
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
@@ -55,6 +53,10 @@ use crate::upkeep::StateDigests;
 
 /// How often a silent connection is asked whether it still works, and how long the answer may take.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// How long the answer to a pre-vote waits for the vote to be on the disk. A good disk is done by then, and nobody has to
+/// ask again.
+const READY_WAIT: Duration = Duration::from_millis(20);
 
 /// Larger than the window of one stream, so that a stream that is not read cannot block the others of its lane.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
@@ -134,6 +136,12 @@ impl PeerService {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether the vote is on this disk. If not, it is being written, and a later question finds it there.
+    async fn is_ready_to_vote(&self, vote: &VoteOf<TypeConfig>) -> Result<bool, Status> {
+        let prepared = timeout(READY_WAIT, self.network.log.prepare_vote(vote)).await;
+        prepared.map_or(Ok(false), |prepared| prepared.map(|()| true).map_err(internal))
     }
 
     fn reply(&self, body: &impl Body) -> Result<Response<PeerMessage>, Status> {
@@ -273,13 +281,13 @@ impl PeerApi for PeerService {
         self.check_candidate(&rpc)?;
         let (vote, cell_id, log) = (rpc.vote, self.network.cell_id, &self.network.log);
         if message.hand_over {
-            let not_yet = !is_ready_to_vote(log, &vote).await?;
+            let not_yet = !self.is_ready_to_vote(&vote).await?;
             return Ok(Response::new(PeerMessage { cell_id, not_yet, ..PeerMessage::default() }));
         }
         let answer = self.elections.pre_vote(&rpc).await.map_err(internal)?;
         let not_yet = match message.only_asks {
             true => answer.vote_granted && !log.has_prepared(&vote),
-            false => answer.vote_granted && !is_ready_to_vote(log, &vote).await?,
+            false => answer.vote_granted && !self.is_ready_to_vote(&vote).await?,
         };
         Ok(Response::new(PeerMessage { not_yet, ..message_of(cell_id, &answer) }))
     }

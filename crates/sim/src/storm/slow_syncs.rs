@@ -20,6 +20,8 @@ const SLOW_ALONE_MS: u64 = 400;
 /// When another replica must lead, even if this one handed over just before, or if the disks of the others
 /// were slow, too.
 const REPLACED_MS: u64 = 25_000;
+/// Half a sync of this length is still far more than a read needs between near replicas.
+const NOTICEABLE_MS: u64 = 200;
 /// The interval between reads.
 const LOOK: Duration = Duration::from_millis(300);
 
@@ -38,12 +40,15 @@ impl Storm {
     pub fn serve_with_slow_syncs(&mut self, fault: &'static str) {
         let members: Vec<usize> = self.members().map(|replica| replica.number as usize - 1).collect();
         let over = Arc::new(AtomicBool::new(false));
+        let is_noticeable = self.sync_ms >= NOTICEABLE_MS && self.has_default_timing();
+        let read_limit = if is_noticeable { Duration::from_millis(self.sync_ms / 2) } else { Duration::MAX };
         let mut temporary_hosts = Vec::new();
         for replica in members {
             temporary_hosts.push(self.start_client(Some(replica), write_steadily));
             let over = Arc::clone(&over);
-            temporary_hosts
-                .push(self.start_client(Some(replica), |application| expect_service(application, over)));
+            temporary_hosts.push(self.start_client(Some(replica), move |application| {
+                expect_service(application, over, read_limit)
+            }));
         }
         let before = self.reign();
         self.run_for(WRITES_MS);
@@ -105,14 +110,18 @@ async fn write_steadily(application: Application) {
 }
 
 /// Reads at intervals, and reports an anomaly if a read fails or the session ends.
-async fn expect_service(application: Application, over: Arc<AtomicBool>) {
+/// No read waits for a disk, so most must take less than `read_limit`.
+async fn expect_service(application: Application, over: Arc<AtomicBool>, read_limit: Duration) {
     let mut random = StdRng::seed_from_u64(application.seed);
     let client = application.connect(Route::Fixed(0), &mut random).await;
     let id =
         || client.session().filter(|session| !session.lease_left.is_zero()).map(|session| session.session);
     let begun = id();
+    let mut times = Vec::new();
     while !over.load(Ordering::Relaxed) {
+        let asked = tokio::time::Instant::now();
         let read = client.counter("/steady").get().await;
+        times.push(asked.elapsed());
         let is_served = matches!(read, Ok(_) | Err(bramah_client::Error::NotFound { .. }));
         let is_well = is_served && id() == begun;
         if !(is_well || over.load(Ordering::Relaxed)) {
@@ -124,5 +133,10 @@ async fn expect_service(application: Application, over: Arc<AtomicBool>) {
             return;
         }
         tokio::time::sleep(LOOK).await;
+    }
+    times.sort();
+    if let Some(median) = times.get(times.len() / 2).filter(|median| **median >= read_limit) {
+        let who = &application.addresses[0];
+        application.watch.report(format!("reads at {who} wait for the disks: their median is {median:?}"));
     }
 }

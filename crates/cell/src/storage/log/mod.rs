@@ -317,11 +317,6 @@ impl Log {
         low
     }
 
-    /// Whether this exact entry is on disk or has been purged.
-    pub(crate) fn has_on_disk(&self, log_id: record::LogId) -> bool {
-        self.handle.shared.tail.lock().has_on_disk(log_id)
-    }
-
     /// Whether the entry with this index has been purged.
     pub(crate) fn is_purged(&self, index: u64) -> bool {
         self.handle.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)

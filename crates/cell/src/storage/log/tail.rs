@@ -147,15 +147,6 @@ impl Tail {
         Some(LogId { leader_id: leader_id(slot.term, slot.leader), index })
     }
 
-    /// Whether this exact entry is on disk or has been purged.
-    pub(super) fn has_on_disk(&self, log_id: LogId) -> bool {
-        match log_id.index.checked_sub(self.first) {
-            None => true,
-            Some(_) if self.log_id(log_id.index) != Some(log_id) => self.purged == Some(log_id),
-            Some(at) => self.slots[at as usize].place != Place::NOWHERE,
-        }
-    }
-
     /// The size of the entries from `index` on.
     pub(super) fn bytes_since(&self, index: u64) -> u64 {
         let at = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
