@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::str::FromStr;
 
 use super::error::BackupError;
+use crate::storage::head::{self, u32_at};
 
 const VERSION: u32 = 1;
 /// The bytes before the text. They are the same in every format.
@@ -26,14 +27,7 @@ impl Head {
         if text.lines().count() != lines.len() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the cell name contains a line break"));
         }
-        let mut bytes = vec![0; START_BYTES];
-        bytes[..8].copy_from_slice(magic);
-        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        bytes[16..20].copy_from_slice(&(text.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(text.as_bytes());
-        let checksum = checksum(&bytes);
-        bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-        Ok(bytes)
+        Ok(head::encode(magic, VERSION, &[&(text.len() as u32).to_le_bytes(), &[0; 4], text.as_bytes()]))
     }
 
     pub(super) fn read(magic: &[u8; 8], input: &mut impl Read) -> Result<Self, BackupError> {
@@ -46,8 +40,7 @@ impl Head {
         if bytes.len() < START_BYTES {
             return Err(BackupError::CutShort { bytes: bytes.len() as u64 });
         }
-        let number = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-        let (found, expected, length) = (number(8), number(12), number(16));
+        let length = u32_at(&bytes, 16);
         if length > MAX_TEXT_BYTES {
             return Err(damaged("the header does not match its checksum"));
         }
@@ -55,9 +48,7 @@ impl Head {
         if bytes.len() < START_BYTES + length as usize {
             return Err(BackupError::CutShort { bytes: bytes.len() as u64 });
         }
-        if checksum(&bytes) != expected {
-            return Err(damaged("the header does not match its checksum"));
-        }
+        let found = head::checked_version(&bytes).ok_or(damaged("the header does not match its checksum"))?;
         if found != VERSION {
             return Err(BackupError::Version { found, known: VERSION });
         }
@@ -77,10 +68,6 @@ impl Head {
 
 const fn damaged(what: &'static str) -> BackupError {
     BackupError::Damaged { offset: 0, what }
-}
-
-fn checksum(head: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&head[..12]), &head[16..])
 }
 
 #[cfg(test)]

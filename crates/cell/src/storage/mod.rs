@@ -2,6 +2,7 @@
 
 pub mod disk;
 pub(crate) mod pacing;
+pub(crate) mod head;
 pub mod log;
 pub mod snapshots;
 pub mod data_folder;

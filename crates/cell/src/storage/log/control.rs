@@ -17,6 +17,7 @@ use super::segment::{PAGE_BYTES, check_owner};
 use super::{Identity, LogError};
 use crate::consensus::TypeConfig;
 use crate::storage::disk::{self, Access, Disk, DiskFile};
+use crate::storage::head::{self, u64_at};
 
 pub(super) type Vote = VoteOf<TypeConfig>;
 
@@ -164,22 +165,12 @@ fn encode(identity: Identity, generation: u64, data: &ControlData) -> Vec<u8> {
     let purged = data
         .purged
         .map_or([0; 3], |purged| [purged.index + 1, purged.leader_id.term, purged.leader_id.node_id]);
-    let mut page = vec![0; PAGE_BYTES];
-    page[..8].copy_from_slice(MAGIC);
-    page[8..12].copy_from_slice(&VERSION.to_le_bytes());
     let fields = [identity.cell_id, identity.replica, generation, data.first_segment, data.last_segment];
-    let fields = fields.into_iter().chain(vote).chain(purged);
-    for (field, place) in fields.zip(page[16..COPY_BYTES].chunks_exact_mut(8)) {
-        place.copy_from_slice(&field.to_le_bytes());
-    }
-    let checksum = checksum(&page);
-    page[12..16].copy_from_slice(&checksum.to_le_bytes());
+    let fields: Vec<u8> = fields.into_iter().chain(vote).chain(purged).flat_map(u64::to_le_bytes).collect();
+    let mut page = head::encode(MAGIC, VERSION, &[&fields]);
+    page.resize(PAGE_BYTES, 0);
     page.copy_within(..COPY_BYTES, TWIN);
     page
-}
-
-fn checksum(page: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&page[..12]), &page[16..COPY_BYTES])
 }
 
 /// Returns a page's data and its generation, or `None` if neither copy is intact.
@@ -209,17 +200,13 @@ fn read_copy(
     }
     let mut page = [0; COPY_BYTES];
     file.read_exact_at(&mut page, offset).map_err(LogError::io("read", path))?;
-    let u32_at = |at: usize| u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]);
-    let field = |number: usize| {
-        let at = 16 + number * 8;
-        u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32
-    };
-    if &page[..8] != MAGIC || u32_at(12) != checksum(&page) {
+    let (true, Some(version)) = (page.starts_with(MAGIC), head::checked_version(&page)) else {
         return Ok(None);
+    };
+    if version != VERSION {
+        return Err(LogError::Version { path: path.to_owned(), found: version, known: VERSION });
     }
-    if u32_at(8) != VERSION {
-        return Err(LogError::Version { path: path.to_owned(), found: u32_at(8), known: VERSION });
-    }
+    let field = |number: usize| u64_at(&page, 16 + number * 8);
     check_owner(path, identity, field(0), field(1))?;
     if [2, 3, 4, 8].into_iter().any(|number| field(number) > MAX_COUNT) {
         return Err(LogError::damaged(path, offset, "a number is out of range"));

@@ -67,7 +67,7 @@ fn decode(wanted: &OnDisk, record: Bytes) -> io::Result<Entry> {
     let mut bytes = [0; HEADER_BYTES];
     bytes.copy_from_slice(&record[..HEADER_BYTES]);
     let payload = record.slice(HEADER_BYTES..HEADER_BYTES + wanted.place.length as usize);
-    let header = parse(segment.seed, &bytes).filter(|header| header.log_id() == wanted.log_id);
+    let header = parse(segment.seed, &bytes).filter(|header| header.log_id == wanted.log_id);
     let Some(header) = header.filter(|_| verify(segment.seed, &bytes, &payload)) else {
         return Err(damaged(format!("the record of entry {} does not match its checksum", wanted.log_id)));
     };

@@ -11,6 +11,7 @@ use openraft::type_config::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf};
 
 use super::{Identity, LogError};
 use crate::consensus::{EncodedBatch, TypeConfig};
+use crate::storage::head::{u32_at, u64_at};
 
 pub(super) type Entry = EntryOf<TypeConfig>;
 pub(super) type LogId = LogIdOf<TypeConfig>;
@@ -75,19 +76,11 @@ pub(super) struct Header {
     /// The size of the payload without padding.
     pub(super) length: u32,
     pub(super) kind: Kind,
-    pub(super) index: u64,
-    pub(super) term: u64,
-    pub(super) leader: u64,
+    pub(super) log_id: LogId,
     /// The newest index that was known to be committed when the record was written, plus one. 0 means none.
     pub(super) committed: u64,
     /// The segment had been synced up to this offset before the record was written.
     pub(super) durable: u32,
-}
-
-impl Header {
-    pub(super) fn log_id(&self) -> LogId {
-        LogId { leader_id: leader_id(self.term, self.leader), index: self.index }
-    }
 }
 
 pub(super) fn leader_id(term: u64, node_id: u64) -> CommittedLeaderIdOf<TypeConfig> {
@@ -131,9 +124,9 @@ pub(super) fn encode(buffer: &mut Vec<u8>, seed: Seed, header: Header, payload: 
     bytes[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
     bytes[SEGMENT_FIELD..12].copy_from_slice(&seed.segment.to_le_bytes());
     bytes[12] = header.kind as u8;
-    bytes[16..24].copy_from_slice(&header.index.to_le_bytes());
-    bytes[24..32].copy_from_slice(&header.term.to_le_bytes());
-    bytes[32..40].copy_from_slice(&header.leader.to_le_bytes());
+    bytes[16..24].copy_from_slice(&header.log_id.index.to_le_bytes());
+    bytes[24..32].copy_from_slice(&header.log_id.leader_id.term.to_le_bytes());
+    bytes[32..40].copy_from_slice(&header.log_id.leader_id.node_id.to_le_bytes());
     bytes[40..48].copy_from_slice(&header.committed.to_le_bytes());
     bytes[48..52].copy_from_slice(&header.durable.to_le_bytes());
     let checksum = seed.checksum(&bytes, payload);
@@ -145,29 +138,20 @@ pub(super) fn encode(buffer: &mut Vec<u8>, seed: Seed, header: Header, payload: 
 
 /// Reads a header if the bytes look like one of this segment. [`verify`] decides whether it is one.
 pub(super) fn parse(seed: Seed, bytes: &[u8; HEADER_BYTES]) -> Option<Header> {
-    let u32_at = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-    let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
-    if u32_at(SEGMENT_FIELD) != seed.segment || u32_at(0) as usize > MAX_PAYLOAD_BYTES {
+    let (length, index, committed) = (u32_at(bytes, 0), u64_at(bytes, 16), u64_at(bytes, 40));
+    if u32_at(bytes, SEGMENT_FIELD) != seed.segment || length as usize > MAX_PAYLOAD_BYTES {
         return None;
     }
-    if u64_at(16).max(u64_at(40)) > MAX_COUNT {
+    if index.max(committed) > MAX_COUNT {
         return None;
     }
-    Some(Header {
-        length: u32_at(0),
-        kind: Kind::from_byte(bytes[12])?,
-        index: u64_at(16),
-        term: u64_at(24),
-        leader: u64_at(32),
-        committed: u64_at(40),
-        durable: u32_at(48),
-    })
+    let log_id = LogId { leader_id: leader_id(u64_at(bytes, 24), u64_at(bytes, 32)), index };
+    Some(Header { length, kind: Kind::from_byte(bytes[12])?, log_id, committed, durable: u32_at(bytes, 48) })
 }
 
 /// Whether a record is complete and belongs to this segment.
 pub(super) fn verify(seed: Seed, header: &[u8; HEADER_BYTES], payload: &[u8]) -> bool {
-    let stored = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
-    stored == seed.checksum(header, payload) || planted::is(Bug::ChecksumIgnored)
+    u32_at(header, CHECKSUM_FIELD) == seed.checksum(header, payload) || planted::is(Bug::ChecksumIgnored)
 }
 
 /// Whether inverting one bit would make a record valid that is not. `payload` returns that many bytes after
@@ -190,8 +174,7 @@ pub(super) fn is_one_bit_off(
     if let Some(found) = &as_it_is
         && let Some(payload) = read(found)?
     {
-        let stored = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
-        let off = stored ^ seed.checksum(header, &payload);
+        let off = u32_at(header, CHECKSUM_FIELD) ^ seed.checksum(header, &payload);
         let turned = match off.is_power_of_two() {
             true => Some(CHECKSUM_FIELD + off.trailing_zeros() as usize / 8),
             // The checksum covers the record without the checksum itself.
@@ -257,7 +240,7 @@ pub(super) fn decode_entry(header: &Header, payload: Bytes) -> Result<Entry, Str
         ),
         other => return Err(format!("a record of kind {other:?} where an entry was expected")),
     };
-    Ok(Entry { log_id: header.log_id(), payload })
+    Ok(Entry { log_id: header.log_id, payload })
 }
 
 /// Roughly how much space an entry takes on disk and in memory. The same entry always has the same weight.

@@ -250,12 +250,12 @@ impl Recovery {
     ) -> Result<(), LogError> {
         self.committed = self.committed.max(header.committed);
         match header.kind {
-            Kind::Truncate => self.tail.truncate(header.index),
-            Kind::Purge => self.tail.purge(header.log_id()),
+            Kind::Truncate => self.tail.truncate(header.log_id.index),
+            Kind::Purge => self.tail.purge(header.log_id),
             kind if kind.is_entry() => {
                 let place = Place { segment: segment.sequence, offset: offset as u32, length: header.length };
-                segment.note_entry(header.index);
-                let taken = self.tail.push(header.log_id(), bytes, place);
+                segment.note_entry(header.log_id.index);
+                let taken = self.tail.push(header.log_id, bytes, place);
                 taken.map_err(|what| LogError::damaged(&segment.path, offset, what))?;
             }
             _ => {}

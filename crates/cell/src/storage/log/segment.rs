@@ -10,6 +10,7 @@ use super::record::{
 };
 use super::{Identity, LogError};
 use crate::storage::disk::DiskFile;
+use crate::storage::head::{self, u64_at};
 
 /// The size of the first page. Records begin after it.
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -66,20 +67,10 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
 
 /// The first page of a segment whose first entry will have `next_index`.
 pub(super) fn encode_head(identity: Identity, sequence: u64, next_index: u64, size: u64) -> Vec<u8> {
-    let mut page = vec![0; PAGE_BYTES];
-    page[..8].copy_from_slice(MAGIC);
-    page[8..12].copy_from_slice(&VERSION.to_le_bytes());
-    let fields = [identity.cell_id, identity.replica, sequence, next_index, size];
-    for (field, place) in fields.iter().zip(page[16..HEAD_BYTES].chunks_exact_mut(8)) {
-        place.copy_from_slice(&field.to_le_bytes());
-    }
-    let checksum = head_checksum(&page);
-    page[12..16].copy_from_slice(&checksum.to_le_bytes());
+    let fields = [identity.cell_id, identity.replica, sequence, next_index, size].map(u64::to_le_bytes);
+    let mut page = head::encode(MAGIC, VERSION, &[fields.as_flattened()]);
+    page.resize(PAGE_BYTES, 0);
     page
-}
-
-fn head_checksum(page: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&page[..12]), &page[16..HEAD_BYTES])
 }
 
 /// Opens a segment that has been written before. The index is that of its first entry.
@@ -91,35 +82,31 @@ pub(super) fn open(
 ) -> Result<(Segment, u64), LogError> {
     let length = file.length().map_err(LogError::io("read", path))?;
     if length < PAGE_BYTES as u64 {
-        return Err(LogError::damaged(
-            path,
-            length,
-            format!("the file ends within its first {PAGE_BYTES} bytes"),
-        ));
+        let what = format!("the file ends within its first {PAGE_BYTES} bytes");
+        return Err(LogError::damaged(path, length, what));
     }
     let mut page = [0; HEAD_BYTES];
     file.read_exact_at(&mut page, 0).map_err(LogError::io("read", path))?;
     if &page[..8] != MAGIC {
         return Err(LogError::damaged(path, 0, "this is not a log segment"));
     }
-    let u32_at = |at: usize| u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]);
-    let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
-    if u32_at(12) != head_checksum(&page) {
+    let Some(version) = head::checked_version(&page) else {
         return Err(LogError::damaged(path, 0, "the first page does not match its checksum"));
+    };
+    if version != VERSION {
+        return Err(LogError::Version { path: path.to_owned(), found: version, known: VERSION });
     }
-    if u32_at(8) != VERSION {
-        return Err(LogError::Version { path: path.to_owned(), found: u32_at(8), known: VERSION });
-    }
-    check_owner(path, identity, u64_at(16), u64_at(24))?;
-    if u64_at(32) != sequence {
-        let what = format!("the file is named as segment {sequence}, but contains segment {}", u64_at(32));
+    let [cell, replica, found, next_index, size] = [16, 24, 32, 40, 48].map(|at| u64_at(&page, at));
+    check_owner(path, identity, cell, replica)?;
+    if found != sequence {
+        let what = format!("the file is named as segment {sequence}, but contains segment {found}");
         return Err(LogError::damaged(path, 32, what));
     }
-    if u64_at(48) != length {
-        let what = format!("the file should have {} bytes, but has {length}", u64_at(48));
+    if size != length {
+        let what = format!("the file should have {size} bytes, but has {length}");
         return Err(LogError::damaged(path, length, what));
     }
-    Ok((Segment::new(identity, sequence, length, path.to_owned(), file), u64_at(40)))
+    Ok((Segment::new(identity, sequence, length, path.to_owned(), file), next_index))
 }
 
 pub(super) fn check_owner(path: &Path, identity: Identity, cell: u64, replica: u64) -> Result<(), LogError> {

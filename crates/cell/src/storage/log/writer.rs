@@ -277,15 +277,8 @@ impl Writer {
     }
 
     fn push(&mut self, kind: Kind, log_id: LogId, payload: &[u8]) {
-        let header = Header {
-            length: payload.len() as u32,
-            kind,
-            index: log_id.index,
-            term: log_id.leader_id.term,
-            leader: log_id.leader_id.node_id,
-            committed: self.committed,
-            durable: self.durable as u32,
-        };
+        let (length, durable) = (payload.len() as u32, self.durable as u32);
+        let header = Header { length, kind, log_id, committed: self.committed, durable };
         encode(&mut self.group.bytes, self.segment.seed, header, payload);
     }
 

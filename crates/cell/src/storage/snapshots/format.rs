@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::{Meta, SnapshotError};
 use crate::storage::disk::DiskFile;
+use crate::storage::head::{self, u32_at, u64_at};
 
 pub(super) const HEAD_BYTES: usize = 32;
 pub(crate) const CHUNK_HEAD_BYTES: usize = 8;
@@ -21,30 +22,11 @@ const MAGIC: &[u8; 8] = b"bramsnp\n";
 const END_MAGIC: &[u8; 8] = b"bramend\n";
 const VERSION: u32 = 1;
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
-}
-
 /// The head, followed by the meta data.
 pub(super) fn encode_head(cell_id: u64, meta: &Meta) -> Result<Vec<u8>, postcard::Error> {
     let meta = postcard::to_stdvec(meta)?;
-    let mut bytes = vec![0; HEAD_BYTES];
-    bytes[..8].copy_from_slice(MAGIC);
-    bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
-    bytes[16..24].copy_from_slice(&cell_id.to_le_bytes());
-    bytes[24..28].copy_from_slice(&(meta.len() as u32).to_le_bytes());
-    bytes.extend_from_slice(&meta);
-    let checksum = head_checksum(&bytes);
-    bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-    Ok(bytes)
-}
-
-pub(super) fn head_checksum(bytes: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&bytes[..12]), &bytes[16..])
+    let length = (meta.len() as u32).to_le_bytes();
+    Ok(head::encode(MAGIC, VERSION, &[&cell_id.to_le_bytes(), &length, &[0; 4], &meta]))
 }
 
 pub(crate) fn encode_chunk_head(number: u64, data: &[u8]) -> [u8; CHUNK_HEAD_BYTES] {
@@ -123,12 +105,11 @@ impl SnapshotReader {
         }
         head.resize(HEAD_BYTES + meta_bytes as usize, 0);
         reader.read(&mut head)?;
-        if u32_at(&head, 12) != head_checksum(&head) {
+        let Some(version) = head::checked_version(&head) else {
             return Err(reader.damaged("the header does not match its checksum"));
-        }
-        if u32_at(&head, 8) != VERSION {
-            let (path, found) = (path.to_owned(), u32_at(&head, 8));
-            return Err(SnapshotError::Version { path, found, known: VERSION });
+        };
+        if version != VERSION {
+            return Err(SnapshotError::Version { path: path.to_owned(), found: version, known: VERSION });
         }
         if u64_at(&head, 16) != cell_id {
             let (path, found) = (path.to_owned(), u64_at(&head, 16));

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use bramah_fuzz::{fuzz, within_bytes};
 use bramah_machine::NEWEST_VERSION;
 
-use super::format::{CHUNK_HEAD_BYTES, END_BYTES, HEAD_BYTES, encode_chunk_head, encode_end, head_checksum};
+use super::format::{CHUNK_HEAD_BYTES, END_BYTES, HEAD_BYTES, encode_chunk_head, encode_end};
 use super::{Meta, SnapshotFile, SnapshotStore};
 use crate::events::Bounds;
 use crate::raft::StateMachineAdapter;
 use crate::storage::disk::simulated::{Inline, NoFaults, SimulatedDisk};
 use crate::storage::disk::{Access, Disk};
+use crate::storage::head::{self, u32_at};
 use crate::storage::log::Identity;
 
 const IDENTITY: Identity = Identity { cell_id: 0x00c0_ffee_0000_0001, replica: 2 };
@@ -34,10 +35,6 @@ fn files() {
     });
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
 /// The same file with correct checksums wherever there could be one.
 fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
     if bytes.len() < HEAD_BYTES + END_BYTES {
@@ -46,7 +43,7 @@ fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
     let meta_bytes = u32_at(&bytes, 24) as usize;
     let end = bytes.len() - END_BYTES;
     let Some(head) = bytes[..end].get_mut(..HEAD_BYTES.saturating_add(meta_bytes)) else { return bytes };
-    let checksum = head_checksum(head);
+    let checksum = head::checksum(head);
     head[12..16].copy_from_slice(&checksum.to_le_bytes());
     let (mut at, mut chunks, mut body_bytes) = (head.len(), 0, 0);
     while at + CHUNK_HEAD_BYTES < end {
