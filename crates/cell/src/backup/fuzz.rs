@@ -62,7 +62,7 @@ fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
         bytes[at..data].copy_from_slice(&head);
         (at, chunks, body_bytes) = (data + length, chunks + 1, body_bytes + length as u64);
     }
-    let (last, _) = encode_end(body_bytes, chunks, crc32c::crc32c(&bytes[..at]));
+    let last = encode_end(body_bytes, chunks, crc32c::crc32c(&bytes[..at]));
     bytes.truncate(at);
     bytes.extend_from_slice(&last);
     bytes

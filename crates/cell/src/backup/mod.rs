@@ -7,7 +7,6 @@ mod error;
 mod head;
 mod header;
 mod read;
-mod write;
 mod file;
 mod segment;
 mod replay;
@@ -28,8 +27,8 @@ pub use self::progress::BackupProgress;
 use self::read::ChunkReader;
 pub use self::replay::{Changes, Replay, ReplayError, Until};
 pub use self::segment::Segment;
-use self::write::ChunkWriter;
 use crate::pressure::ViewPermit;
+use crate::storage::snapshots::format::ChunkWriter;
 
 /// The state of a cell at one revision, with its metadata. Writing it does not block the application of log
 /// entries.
@@ -74,14 +73,11 @@ impl Backup {
     ///
     /// # Errors
     /// Any error from `output`.
-    pub fn write(mut self, mut output: impl Write) -> io::Result<()> {
+    pub fn write(mut self, output: impl Write) -> io::Result<()> {
         self.state.remove_secrets();
-        let head = self.header.encode()?;
-        output.write_all(&head)?;
-        let mut body = ChunkWriter::after(&head, &mut output);
+        let mut body = ChunkWriter::begin(&self.header.encode()?, output)?;
         self.state.write_snapshot(&mut body)?;
-        body.finish()?;
-        output.flush()
+        body.finish().map(drop)
     }
 
     /// Reads and checks a whole file. Blocks. This takes as much memory as a replica with this state.

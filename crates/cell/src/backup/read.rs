@@ -3,21 +3,16 @@
 use std::io::{self, Read};
 
 use super::error::BackupError;
-use crate::storage::snapshots::format::{
-    CHUNK_HEAD_BYTES, END_BYTES, MAX_CHUNK_BYTES, encode_chunk_head, encode_end,
-};
+use crate::storage::head::u32_at;
+use crate::storage::snapshots::format::{CHUNK_HEAD_BYTES, END_BYTES, MAX_CHUNK_BYTES, Position};
 
 /// The body of a backup. Only one chunk at a time is in memory.
 pub(super) struct ChunkReader<R> {
     input: R,
     /// How many bytes of the file were read.
-    position: u64,
-    /// The checksum of everything before the present chunk.
-    checksum: u32,
-    /// Where the present chunk begins in the file.
-    intact: u64,
-    chunks: u64,
-    body_bytes: u64,
+    file_bytes: u64,
+    /// How far the file was checked.
+    position: Position,
     chunk: Vec<u8>,
     /// How much of the chunk was handed on.
     read: usize,
@@ -28,19 +23,8 @@ pub(super) struct ChunkReader<R> {
 impl<R: Read> ChunkReader<R> {
     /// For a file of which the head was read.
     pub(super) fn after(head: &[u8], input: R) -> Self {
-        let position = head.len() as u64;
-        Self {
-            input,
-            position,
-            checksum: crc32c::crc32c(head),
-            intact: position,
-            chunks: 0,
-            body_bytes: 0,
-            chunk: Vec::new(),
-            read: 0,
-            ended: false,
-            failure: None,
-        }
+        let (file_bytes, position) = (head.len() as u64, Position::after(head));
+        Self { input, file_bytes, position, chunk: Vec::new(), read: 0, ended: false, failure: None }
     }
 
     /// Why reading failed, if the file is the reason.
@@ -66,7 +50,7 @@ impl<R: Read> ChunkReader<R> {
     fn next_chunk(&mut self) -> Result<bool, BackupError> {
         let mut head = [0; CHUNK_HEAD_BYTES];
         self.fill(&mut head)?;
-        let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
+        let length = u32_at(&head, 0);
         self.read = 0;
         self.chunk.clear();
         if length == 0 {
@@ -78,13 +62,9 @@ impl<R: Read> ChunkReader<R> {
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.resize(length as usize, 0);
         self.fill(&mut chunk)?;
-        if encode_chunk_head(self.chunks, &chunk) != head {
+        if !self.position.accept(head, &chunk) {
             return Err(self.damaged("a chunk does not match its checksum"));
         }
-        self.checksum = crc32c::crc32c_append(crc32c::crc32c_append(self.checksum, &head), &chunk);
-        self.intact = self.position;
-        self.chunks += 1;
-        self.body_bytes += u64::from(length);
         self.chunk = chunk;
         Ok(true)
     }
@@ -93,11 +73,10 @@ impl<R: Read> ChunkReader<R> {
         let mut end = [0; END_BYTES];
         end[..CHUNK_HEAD_BYTES].copy_from_slice(&head);
         self.fill(&mut end[CHUNK_HEAD_BYTES..])?;
-        let (expected, _) = encode_end(self.body_bytes, self.chunks, self.checksum);
-        if end != expected {
+        if end != self.position.end() {
             return Err(self.damaged("the trailer does not match the preceding data"));
         }
-        self.intact = self.position;
+        self.position.offset = self.file_bytes;
         match self.fill(&mut [0]) {
             Err(BackupError::CutShort { .. }) => Ok(()),
             Ok(()) => Err(self.damaged("unexpected data follows the trailer")),
@@ -109,18 +88,18 @@ impl<R: Read> ChunkReader<R> {
         let mut filled = 0;
         while filled < buffer.len() {
             match self.input.read(&mut buffer[filled..]) {
-                Ok(0) => return Err(BackupError::CutShort { bytes: self.position + filled as u64 }),
+                Ok(0) => return Err(BackupError::CutShort { bytes: self.file_bytes + filled as u64 }),
                 Ok(length) => filled += length,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        self.position += filled as u64;
+        self.file_bytes += filled as u64;
         Ok(())
     }
 
     fn damaged(&self, what: &'static str) -> BackupError {
-        BackupError::Damaged { offset: self.intact, what }
+        BackupError::Damaged { offset: self.position.offset, what }
     }
 }
 

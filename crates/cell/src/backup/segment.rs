@@ -10,8 +10,8 @@ use openraft::storage::RaftLogReader;
 use super::error::BackupError;
 use super::head::Head;
 use super::read::ChunkReader;
-use super::write::ChunkWriter;
 use crate::storage::log::Log;
+use crate::storage::snapshots::format::ChunkWriter;
 
 const MAGIC: &[u8; 8] = b"bramarc\n";
 
@@ -116,16 +116,13 @@ impl Segment {
         }
         let head = Head::encode(MAGIC, &lines)?;
         let length: usize = self.entries.iter().map(|entry| FRAME_BYTES + entry.batch.len()).sum();
-        let mut bytes = Vec::with_capacity(length + length / 1_000 + 1_000);
-        bytes.extend_from_slice(&head);
-        let mut body = ChunkWriter::after(&head, &mut bytes);
+        let mut body = ChunkWriter::begin(&head, Vec::with_capacity(length + length / 1_000 + 1_000))?;
         for Entry { term, batch } in &self.entries {
             body.write_all(&term.to_le_bytes())?;
             body.write_all(&(batch.len() as u32).to_le_bytes())?;
             body.write_all(batch)?;
         }
-        body.finish()?;
-        Ok(bytes.into())
+        Ok(body.finish()?.into())
     }
 
     /// Checks and decodes a whole file.

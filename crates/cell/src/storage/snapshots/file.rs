@@ -39,9 +39,8 @@ impl SnapshotFile {
     /// Opens a file and checks its beginning and end. The body is checked when it is read.
     pub(super) fn open(path: &Path, file: Arc<dyn DiskFile>, cell_id: u64) -> Result<Self, SnapshotError> {
         let (reader, meta) = SnapshotReader::begin(path, file, cell_id)?;
-        let end = reader.peek_end()?;
+        let (body_bytes, checksum) = reader.peek_end()?;
         let SnapshotReader { path, file, length, .. } = reader;
-        let (body_bytes, checksum) = (end.body_bytes, end.checksum);
         Ok(Self { inner: Arc::new(Inner { path, file, cell_id, meta, length, body_bytes, checksum }) })
     }
 
@@ -87,19 +86,16 @@ impl SnapshotFile {
 
     /// The body from the beginning. It is checked while it is read. Reading blocks.
     pub fn body(&self) -> io::Result<SnapshotBody> {
-        let (reader, _) =
-            SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
-        Ok(SnapshotBody::new(reader))
+        Ok(SnapshotBody::new(self.reader()?))
     }
 
     /// Reads the whole file and verifies all checksums. Blocks.
     pub fn verify(&self) -> Result<(), SnapshotError> {
-        let (mut reader, _) =
-            SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?;
-        let mut chunk = Vec::new();
-        while reader.chunk(&mut chunk)? {}
-        reader.end()?;
-        Ok(())
+        self.reader()?.skip_to_end()
+    }
+
+    fn reader(&self) -> Result<SnapshotReader, SnapshotError> {
+        Ok(SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?.0)
     }
 }
 
@@ -123,12 +119,9 @@ impl SnapshotBody {
 
     fn advance(&mut self) -> io::Result<()> {
         self.read = 0;
-        let begin = self.reader.offset;
-        if !self.reader.chunk(&mut self.chunk)? {
-            self.reader.end()?;
-            self.ended = true;
-        }
-        let [from, to] = [begin, self.reader.offset].map(|offset| offset - offset % EVICTION_BYTES);
+        let begin = self.reader.position.offset;
+        self.ended = !self.reader.chunk(&mut self.chunk)?;
+        let [from, to] = [begin, self.reader.position.offset].map(|offset| offset - offset % EVICTION_BYTES);
         self.reader.file.evict(from, to);
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! The format of a snapshot file: a head, the body in chunks with a checksum each, and an end.
 //!
 //! `docs/formats.md` shows the bytes. Other replicas receive the same file, so nothing in it identifies a
-//! replica.
+//! replica. Backups and segments of the archive have their own head, and the same chunks and end.
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ pub(super) const HEAD_BYTES: usize = 32;
 pub(crate) const CHUNK_HEAD_BYTES: usize = 8;
 pub(crate) const END_BYTES: usize = 40;
 /// The size of each chunk except the last one.
-pub(crate) const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// The largest chunk that is accepted. Without a limit, a damaged length could request any amount of memory.
 pub(crate) const MAX_CHUNK_BYTES: u32 = 4 << 20;
 const MAX_META_BYTES: u32 = 1 << 20;
@@ -30,27 +31,15 @@ pub(super) fn encode_head(cell_id: u64, meta: &Meta) -> Result<Vec<u8>, postcard
 }
 
 pub(crate) fn encode_chunk_head(number: u64, data: &[u8]) -> [u8; CHUNK_HEAD_BYTES] {
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), data);
     let mut bytes = [0; CHUNK_HEAD_BYTES];
     bytes[..4].copy_from_slice(&(data.len() as u32).to_le_bytes());
-    bytes[4..].copy_from_slice(&chunk_checksum(number, data).to_le_bytes());
+    bytes[4..].copy_from_slice(&checksum.to_le_bytes());
     bytes
 }
 
-fn chunk_checksum(number: u64, data: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), data)
-}
-
-/// What the end of a file contains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct End {
-    pub(crate) body_bytes: u64,
-    pub(crate) chunks: u64,
-    /// The checksum of all bytes before it.
-    pub(crate) checksum: u32,
-}
-
 /// Encodes the end. `checksum` covers all bytes before it and is continued over the first fields of the end.
-pub(crate) fn encode_end(body_bytes: u64, chunks: u64, checksum: u32) -> ([u8; END_BYTES], End) {
+pub(crate) fn encode_end(body_bytes: u64, chunks: u64, checksum: u32) -> [u8; END_BYTES] {
     let mut bytes = [0; END_BYTES];
     // An empty chunk ends the body.
     bytes[..CHUNK_HEAD_BYTES].copy_from_slice(&encode_chunk_head(chunks, &[]));
@@ -59,7 +48,97 @@ pub(crate) fn encode_end(body_bytes: u64, chunks: u64, checksum: u32) -> ([u8; E
     let checksum = crc32c::crc32c_append(checksum, &bytes[..24]);
     bytes[24..28].copy_from_slice(&checksum.to_le_bytes());
     bytes[32..].copy_from_slice(END_MAGIC);
-    (bytes, End { body_bytes, chunks, checksum })
+    bytes
+}
+
+/// Where a reader or a writer stands between two chunks.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Position {
+    /// Everything before this offset is intact.
+    pub(crate) offset: u64,
+    chunks: u64,
+    body_bytes: u64,
+    /// The checksum of everything before `offset`.
+    checksum: u32,
+}
+
+impl Position {
+    /// Before the first chunk of a file with this head.
+    pub(crate) fn after(head: &[u8]) -> Self {
+        Self { offset: head.len() as u64, checksum: crc32c::crc32c(head), ..Self::default() }
+    }
+
+    /// Moves past a chunk that was read, if it matches its head.
+    pub(crate) fn accept(&mut self, head: [u8; CHUNK_HEAD_BYTES], data: &[u8]) -> bool {
+        let is_intact = head == encode_chunk_head(self.chunks, data);
+        if is_intact {
+            self.pass(&head, data);
+        }
+        is_intact
+    }
+
+    fn pass(&mut self, head: &[u8], data: &[u8]) {
+        self.checksum = crc32c::crc32c_append(crc32c::crc32c_append(self.checksum, head), data);
+        self.offset += (head.len() + data.len()) as u64;
+        self.chunks += 1;
+        self.body_bytes += data.len() as u64;
+    }
+
+    /// The end of a file that has no more chunks.
+    pub(crate) fn end(&self) -> [u8; END_BYTES] {
+        encode_end(self.body_bytes, self.chunks, self.checksum)
+    }
+}
+
+/// Writes a file in this format, and turns what is written to it into the chunks.
+pub(crate) struct ChunkWriter<W> {
+    pub(super) output: W,
+    chunk: Vec<u8>,
+    position: Position,
+}
+
+impl<W: Write> ChunkWriter<W> {
+    /// Writes the head.
+    pub(crate) fn begin(head: &[u8], mut output: W) -> io::Result<Self> {
+        output.write_all(head)?;
+        Ok(Self { output, chunk: Vec::with_capacity(CHUNK_BYTES), position: Position::after(head) })
+    }
+
+    fn end_chunk(&mut self) -> io::Result<()> {
+        if self.chunk.is_empty() {
+            return Ok(());
+        }
+        let head = encode_chunk_head(self.position.chunks, &self.chunk);
+        self.output.write_all(&head)?;
+        self.output.write_all(&self.chunk)?;
+        self.position.pass(&head, &self.chunk);
+        self.chunk.clear();
+        Ok(())
+    }
+
+    /// Writes the last chunk and the end of the file, and flushes the output.
+    pub(crate) fn finish(mut self) -> io::Result<W> {
+        self.end_chunk()?;
+        self.output.write_all(&self.position.end())?;
+        self.output.flush()?;
+        Ok(self.output)
+    }
+}
+
+impl<W: Write> Write for ChunkWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = bytes.len().min(CHUNK_BYTES - self.chunk.len());
+        self.chunk.extend_from_slice(&bytes[..length]);
+        if self.chunk.len() == CHUNK_BYTES {
+            self.end_chunk()?;
+        }
+        Ok(length)
+    }
+
+    /// Does nothing, because chunks are written when they are full.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Reads a file from the beginning.
@@ -67,21 +146,7 @@ pub(super) struct SnapshotReader {
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) length: u64,
-    /// Everything before this offset is intact.
-    pub(super) offset: u64,
-    chunks: u64,
-    body_bytes: u64,
-    /// The checksum of everything before `offset`.
-    checksum: u32,
-}
-
-/// Where a reader stands between two chunks.
-#[derive(Clone, Copy)]
-pub(super) struct Position {
-    offset: u64,
-    chunks: u64,
-    body_bytes: u64,
-    checksum: u32,
+    pub(super) position: Position,
 }
 
 impl SnapshotReader {
@@ -92,8 +157,7 @@ impl SnapshotReader {
         cell_id: u64,
     ) -> Result<(Self, Meta), SnapshotError> {
         let length = file.length().map_err(SnapshotError::io("read", path))?;
-        let mut reader =
-            Self { path: path.to_owned(), file, length, offset: 0, chunks: 0, body_bytes: 0, checksum: 0 };
+        let mut reader = Self { path: path.to_owned(), file, length, position: Position::default() };
         let mut head = vec![0; HEAD_BYTES];
         reader.read(&mut head)?;
         if &head[..8] != MAGIC {
@@ -117,24 +181,11 @@ impl SnapshotReader {
         }
         let meta = postcard::from_bytes(&head[HEAD_BYTES..])
             .map_err(|error| reader.damaged(format!("the header cannot be read: {error}")))?;
-        reader.pass(&head);
+        reader.position = Position::after(&head);
         Ok((reader, meta))
     }
 
-    pub(super) fn position(&self) -> Position {
-        let Self { offset, chunks, body_bytes, checksum, .. } = *self;
-        Position { offset, chunks, body_bytes, checksum }
-    }
-
-    /// Continues where an earlier reader of the file stood, unless the file is shorter now.
-    pub(super) fn skip_to(&mut self, Position { offset, chunks, body_bytes, checksum }: Position) {
-        if offset <= self.length {
-            (self.offset, self.chunks, self.body_bytes, self.checksum) =
-                (offset, chunks, body_bytes, checksum);
-        }
-    }
-
-    /// Reads the next chunk into `data`. Returns false if there are no more.
+    /// Reads the next chunk into `data`. Returns false after the last one, when the end of the file is checked.
     pub(super) fn chunk(&mut self, data: &mut Vec<u8>) -> Result<bool, SnapshotError> {
         let mut head = [0; CHUNK_HEAD_BYTES];
         self.read(&mut head)?;
@@ -144,34 +195,35 @@ impl SnapshotReader {
         }
         data.resize(length as usize, 0);
         if length == 0 {
-            return Ok(false);
+            return self.check_end().map(|()| false);
         }
-        self.read_at(data, self.offset + CHUNK_HEAD_BYTES as u64)?;
-        if u32_at(&head, 4) != chunk_checksum(self.chunks, data) {
+        self.read_at(data, self.position.offset + CHUNK_HEAD_BYTES as u64)?;
+        if !self.position.accept(head, data) {
             return Err(self.damaged("a chunk does not match its checksum"));
         }
-        self.pass(&head);
-        self.pass(data);
-        self.chunks += 1;
-        self.body_bytes += u64::from(length);
         Ok(true)
     }
 
-    /// Reads the end. Call it after `chunk` has returned false.
-    pub(super) fn end(&mut self) -> Result<End, SnapshotError> {
-        let mut bytes = [0; END_BYTES];
-        self.read(&mut bytes)?;
-        let (expected, end) = encode_end(self.body_bytes, self.chunks, self.checksum);
-        if bytes != expected || self.length != self.offset + END_BYTES as u64 {
-            return Err(self.damaged("the trailer does not match the preceding data"));
-        }
-        Ok(end)
+    /// Checks the rest of the file.
+    pub(super) fn skip_to_end(&mut self) -> Result<(), SnapshotError> {
+        let mut chunk = Vec::new();
+        while self.chunk(&mut chunk)? {}
+        Ok(())
     }
 
-    /// Reads the end without reading what comes before it.
-    pub(super) fn peek_end(&self) -> Result<End, SnapshotError> {
+    fn check_end(&self) -> Result<(), SnapshotError> {
+        let mut bytes = [0; END_BYTES];
+        self.read(&mut bytes)?;
+        if bytes != self.position.end() || self.length != self.position.offset + END_BYTES as u64 {
+            return Err(self.damaged("the trailer does not match the preceding data"));
+        }
+        Ok(())
+    }
+
+    /// Reads the end without reading what comes before it. Returns the length of the body, and the file's checksum.
+    pub(super) fn peek_end(&self) -> Result<(u64, u32), SnapshotError> {
         let offset = self.length.saturating_sub(END_BYTES as u64);
-        if offset < self.offset {
+        if offset < self.position.offset {
             return Err(SnapshotError::damaged(&self.path, self.length, "the file ends too early"));
         }
         let mut bytes = [0; END_BYTES];
@@ -179,12 +231,12 @@ impl SnapshotReader {
         if &bytes[32..] != END_MAGIC {
             return Err(SnapshotError::damaged(&self.path, offset, "the end of the file is missing"));
         }
-        Ok(End { body_bytes: u64_at(&bytes, 8), chunks: u64_at(&bytes, 16), checksum: u32_at(&bytes, 24) })
+        Ok((u64_at(&bytes, 8), u32_at(&bytes, 24)))
     }
 
-    /// Reads at `offset` without moving it.
+    /// Reads at the position without moving it.
     fn read(&self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
-        self.read_at(buffer, self.offset)
+        self.read_at(buffer, self.position.offset)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<(), SnapshotError> {
@@ -194,12 +246,7 @@ impl SnapshotReader {
         self.file.read_exact_at(buffer, offset).map_err(SnapshotError::io("read", &self.path))
     }
 
-    fn pass(&mut self, bytes: &[u8]) {
-        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
-        self.offset += bytes.len() as u64;
-    }
-
     fn damaged(&self, what: impl Into<String>) -> SnapshotError {
-        SnapshotError::damaged(&self.path, self.offset, what)
+        SnapshotError::damaged(&self.path, self.position.offset, what)
     }
 }

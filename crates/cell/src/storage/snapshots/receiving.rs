@@ -202,22 +202,16 @@ impl ReceivingSnapshot {
         if meta != self.meta || reader.length > self.length {
             return Ok(0);
         }
-        if let Some(checked) = checked {
-            reader.skip_to(checked);
+        // Continues where an earlier attempt stood, unless the file is shorter now.
+        if let Some(checked) = checked.filter(|checked| checked.offset <= reader.length) {
+            reader.position = checked;
         }
-        let mut chunk = Vec::new();
-        let ended = loop {
-            match reader.chunk(&mut chunk) {
-                Ok(true) => {}
-                Ok(false) => break reader.end(),
-                Err(error) => break Err(error),
-            }
-        };
-        self.store.inner.arriving.lock().checked = Some(reader.position());
+        let ended = reader.skip_to_end();
+        self.store.inner.arriving.lock().checked = Some(reader.position);
         match ended {
             // The end must not be cut off, because an earlier attempt may be installing this file.
-            Ok(_) => Ok(reader.length),
-            Err(SnapshotError::Damaged { .. }) => Ok(reader.offset),
+            Ok(()) => Ok(reader.length),
+            Err(SnapshotError::Damaged { .. }) => Ok(reader.position.offset),
             Err(error) => Err(error),
         }
     }

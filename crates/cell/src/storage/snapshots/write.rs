@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::format::{CHUNK_BYTES, encode_chunk_head, encode_end, encode_head};
+use super::format::{ChunkWriter, encode_head};
 use super::{Meta, PARTIAL, SYNC_BYTES, SnapshotError, SnapshotFile, SnapshotStore, name_of, remove};
 use crate::storage::disk::{Access, DiskFile};
 
@@ -18,67 +18,60 @@ impl SnapshotStore {
         meta: Meta,
         fill: impl FnOnce(&mut SnapshotWriter) -> io::Result<()>,
     ) -> io::Result<SnapshotFile> {
-        let mut writer = self.writer(meta)?;
-        fill(&mut writer)?;
-        Ok(writer.finish()?)
-    }
-
-    fn writer(&self, meta: Meta) -> Result<SnapshotWriter, SnapshotError> {
         let number = self.inner.written.fetch_add(1, Ordering::Relaxed);
         let path = self.inner.folder.join(format!("{}.{number}{PARTIAL}", name_of(&meta)));
         let file = self.inner.disk.open(&path, Access::Create).map_err(SnapshotError::io("create", &path))?;
         let head = encode_head(self.inner.cell_id, &meta)
             .map_err(|error| SnapshotError::io("write", &path)(io::Error::other(error)))?;
-        let mut writer = SnapshotWriter {
-            store: self.clone(),
-            path,
-            file,
-            meta,
-            chunk: Vec::with_capacity(CHUNK_BYTES),
-            offset: 0,
-            synced: 0,
-            checksum: 0,
-            chunks: 0,
-            body_bytes: 0,
-            placed: false,
-        };
-        writer.write_out(&head)?;
-        Ok(writer)
+        let partial = PartialFile { store: self.clone(), path, file, offset: 0, synced: 0, placed: false };
+        let mut writer = SnapshotWriter(ChunkWriter::begin(&head, partial)?);
+        fill(&mut writer)?;
+        Ok(writer.0.finish()?.place()?)
     }
 }
 
 /// A snapshot that is being written. Dropping it before it is finished removes the file.
-pub struct SnapshotWriter {
-    store: SnapshotStore,
-    path: PathBuf,
-    file: Arc<dyn DiskFile>,
-    meta: Meta,
-    chunk: Vec<u8>,
-    offset: u64,
-    synced: u64,
-    checksum: u32,
-    chunks: u64,
-    body_bytes: u64,
-    placed: bool,
-}
+pub struct SnapshotWriter(ChunkWriter<PartialFile>);
 
 impl Write for SnapshotWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = bytes.len().min(CHUNK_BYTES - self.chunk.len());
-        self.chunk.extend_from_slice(&bytes[..length]);
-        if self.chunk.len() == CHUNK_BYTES {
-            self.end_chunk()?;
-        }
-        Ok(length)
+        self.0.write(bytes)
     }
 
     /// Syncs the chunks that are full.
     fn flush(&mut self) -> io::Result<()> {
-        Ok(self.sync()?)
+        self.0.output.flush()
     }
 }
 
-impl Drop for SnapshotWriter {
+/// The file of a snapshot under its temporary name. Flushing syncs it.
+struct PartialFile {
+    store: SnapshotStore,
+    path: PathBuf,
+    file: Arc<dyn DiskFile>,
+    offset: u64,
+    synced: u64,
+    placed: bool,
+}
+
+impl Write for PartialFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all_at(bytes, self.offset).map_err(SnapshotError::io("write", &self.path))?;
+        self.offset += bytes.len() as u64;
+        if self.offset - self.synced >= SYNC_BYTES {
+            self.flush()?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.sync_data().map_err(SnapshotError::io("sync", &self.path))?;
+        self.synced = self.offset;
+        Ok(())
+    }
+}
+
+impl Drop for PartialFile {
     fn drop(&mut self) {
         if !self.placed {
             remove(&*self.store.inner.disk, &self.path);
@@ -86,54 +79,17 @@ impl Drop for SnapshotWriter {
     }
 }
 
-impl SnapshotWriter {
-    fn end_chunk(&mut self) -> Result<(), SnapshotError> {
-        if self.chunk.is_empty() {
-            return Ok(());
-        }
-        let chunk = std::mem::take(&mut self.chunk);
-        self.write_out(&encode_chunk_head(self.chunks, &chunk))?;
-        self.write_out(&chunk)?;
-        self.chunks += 1;
-        self.body_bytes += chunk.len() as u64;
-        self.chunk = chunk;
-        self.chunk.clear();
-        Ok(())
-    }
-
-    fn write_out(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.file.write_all_at(bytes, self.offset).map_err(SnapshotError::io("write", &self.path))?;
-        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
-        self.offset += bytes.len() as u64;
-        if self.offset - self.synced >= SYNC_BYTES {
-            self.sync()?;
-        }
-        Ok(())
-    }
-
-    fn sync(&mut self) -> Result<(), SnapshotError> {
-        self.file.sync_data().map_err(SnapshotError::io("sync", &self.path))?;
-        self.synced = self.offset;
-        Ok(())
-    }
-
-    fn finish(mut self) -> Result<SnapshotFile, SnapshotError> {
-        self.end_chunk()?;
-        let (end, _) = encode_end(self.body_bytes, self.chunks, self.checksum);
-        self.write_out(&end)?;
-        self.sync()?;
-        let file = SnapshotFile::open(&self.path, Arc::clone(&self.file), self.store.inner.cell_id)?;
-        self.place(file)
-    }
-
-    fn place(&mut self, file: SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
-        let inner = Arc::clone(&self.store.inner);
+impl PartialFile {
+    /// The file must be complete and synced.
+    fn place(mut self) -> Result<SnapshotFile, SnapshotError> {
+        let inner = &*self.store.inner;
+        let file = SnapshotFile::open(&self.path, Arc::clone(&self.file), inner.cell_id)?;
         let _placing = inner.placing.lock();
-        let newest = inner.newest.lock().clone();
-        if newest.as_ref().is_some_and(|newest| newest.meta().last_log_id > self.meta.last_log_id) {
+        let newest = self.store.newest();
+        if newest.as_ref().is_some_and(|newest| newest.meta().last_log_id > file.meta().last_log_id) {
             return Ok(file);
         }
-        let path = inner.folder.join(name_of(&self.meta));
+        let path = inner.folder.join(name_of(file.meta()));
         inner.disk.rename(&self.path, &path).map_err(SnapshotError::io("rename", &self.path))?;
         self.placed = true;
         self.store.set_newest(path, &file, newest.as_ref())?;
