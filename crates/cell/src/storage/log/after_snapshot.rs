@@ -21,7 +21,7 @@ impl Log {
     /// If the log can't be written any more.
     pub async fn continue_after_snapshot(&mut self, last: LogId) -> io::Result<()> {
         let (found, purged, next, after_unread) = {
-            let mut tail = self.handle.shared.tail.lock();
+            let mut tail = self.shared.tail.lock();
             let has_unread = std::mem::take(&mut tail.has_unread_segments);
             (tail.log_id(last.index), tail.purged, tail.next(), tail.oldest().filter(|_| has_unread))
         };

@@ -35,14 +35,14 @@ use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::error::{LogError, REPLACE_OPTION};
 pub(crate) use self::recovery::Needed;
-use self::recovery::{Active, recover};
+use self::recovery::{Active, Recovered, recover};
 use self::segment::{PAGE_BYTES, Segment, encode_head, segment_name};
 use self::spares::{SpareMaker, Spares, URGENT_STEP_BYTES, ZeroFill};
 use self::sync_time::SyncTime;
 use self::tail::Tail;
-use self::writer::{Writer, WriterSetup};
+use self::writer::Writer;
 use crate::entry_times::EntryTimes;
-use crate::storage::disk::{Disk, Lock, Wake};
+use crate::storage::disk::{Disk, DiskFile, Lock, Wake};
 
 /// Which replica a log belongs to. A log of another cell or replica is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +133,7 @@ pub(crate) struct LogProgress {
 /// [`Log::close`], which also waits until it has closed.
 #[derive(Clone)]
 pub struct Log {
+    shared: Arc<Shared>,
     handle: Arc<Handle>,
     /// See [`Log::without_batches`].
     omits_batches: bool,
@@ -140,6 +141,10 @@ pub struct Log {
 
 /// The state that the handles share with the workers.
 struct Shared {
+    disk: Arc<dyn Disk>,
+    folder: PathBuf,
+    identity: Identity,
+    options: LogOptions,
     tail: Mutex<Tail>,
     spares: Mutex<Spares>,
     /// Notified of each change.
@@ -163,10 +168,9 @@ struct Shared {
     _guard: Option<Arc<dyn Lock>>,
 }
 
+/// Closes the log when it is dropped.
 struct Handle {
     shared: Arc<Shared>,
-    disk: Arc<dyn Disk>,
-    options: LogOptions,
     /// Each resolves when a worker has ended.
     gone: tokio::sync::Mutex<Vec<oneshot::Receiver<()>>>,
 }
@@ -199,13 +203,13 @@ impl Drop for Handle {
 impl Log {
     /// Reports each change of the newest appended and committed entries from now on.
     pub(crate) fn reached(&self) -> watch::Receiver<LogProgress> {
-        self.handle.shared.reached.subscribe()
+        self.shared.reached.subscribe()
     }
 
     /// Waits until the log can't be written any more, and returns the reason. Appends report it too; this is
     /// for a replica that has nothing to append.
     pub async fn broken(&self) -> String {
-        let mut broken = self.handle.shared.broken.subscribe();
+        let mut broken = self.shared.broken.subscribe();
         let why = broken.wait_for(Option::is_some).await.map(|why| why.clone().unwrap_or_default());
         match why {
             Ok(why) => why,
@@ -252,6 +256,10 @@ impl Log {
             None => first_segment(&*disk, folder, identity, &options, &mut recovered)?,
         };
         let shared = Arc::new(Shared {
+            disk,
+            folder: folder.to_owned(),
+            identity,
+            options,
             tail: Mutex::new(recovered.tail),
             spares: Mutex::new(spares),
             reached: watch::Sender::default(),
@@ -268,16 +276,23 @@ impl Log {
             maker: OnceLock::new(),
             _guard: guard,
         });
-        let places = (disk.clone(), folder.to_owned(), options.clone());
-        let gone = start_workers(&shared, places, identity, recovered.control, active)?;
-        let gone = tokio::sync::Mutex::new(gone);
-        Ok(Self { handle: Arc::new(Handle { shared, disk, options, gone }), omits_batches: false })
+        let ((writer_gone, writer_end), (maker_gone, maker_end)) = (oneshot::channel(), oneshot::channel());
+        let start = |name, worker| {
+            shared.disk.start(name, worker).map_err(LogError::io("start a thread for", folder))
+        };
+        let maker = SpareMaker { shared: Arc::clone(&shared), making: None, _gone: maker_gone };
+        let _ = shared.maker.set(start("log-maker", Box::new(maker))?);
+        let writer = Writer::new(Arc::clone(&shared), recovered.control, active, writer_gone);
+        let _ = shared.writer.set(start("log-writer", Box::new(writer))?);
+        let handle =
+            Arc::new(Handle { shared: Arc::clone(&shared), gone: vec![writer_end, maker_end].into() });
+        Ok(Self { shared, handle, omits_batches: false })
     }
 
     /// Whether the log can accept more. Costs little: check it before each proposal and before accepting
     /// entries from a leader.
     pub fn space(&self) -> Space {
-        let shared = &self.handle.shared;
+        let shared = &self.shared;
         let shortage = {
             let spares = shared.spares.lock();
             spares.shortage.filter(|_| spares.is_empty())
@@ -289,19 +304,18 @@ impl Log {
 
     /// Reports a full disk that can't hold the log's next file, even while the log can still accept more.
     pub(crate) fn shortage(&self) -> Option<Space> {
-        self.handle.shared.spares.lock().shortage
+        self.shared.spares.lock().shortage
     }
 
     /// The size of all files of the log, including spare ones.
     pub fn bytes_on_disk(&self) -> u64 {
-        let segments: u64 =
-            self.handle.shared.tail.lock().segments.values().map(|segment| segment.size).sum();
-        segments + self.handle.shared.spares.lock().bytes() + 2 * PAGE_BYTES as u64
+        let segments: u64 = self.shared.tail.lock().segments.values().map(|segment| segment.size).sum();
+        segments + self.shared.spares.lock().bytes() + 2 * PAGE_BYTES as u64
     }
 
     /// The size of the entries from `index` on.
     pub fn bytes_since(&self, index: u64) -> u64 {
-        self.handle.shared.tail.lock().bytes_since(index)
+        self.shared.tail.lock().bytes_since(index)
     }
 
     /// The last index up to `within.end` that has this many bytes of log behind it, or else `within.start`.
@@ -319,31 +333,31 @@ impl Log {
 
     /// Whether the entry with this index has been purged.
     pub(crate) fn is_purged(&self, index: u64) -> bool {
-        self.handle.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)
+        self.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)
     }
 
     /// The number of bytes waiting to be written to disk.
     pub fn bytes_waiting(&self) -> u64 {
-        self.handle.shared.tail.lock().queued_bytes
+        self.shared.tail.lock().queued_bytes
     }
 
     /// Shrinks the cache and the queue, or restores their sizes.
     pub(crate) fn save_memory(&self, saves: bool) {
-        let mut tail = self.handle.shared.tail.lock();
+        let mut tail = self.shared.tail.lock();
         tail.saves_memory = saves;
-        tail.shrink(self.handle.options.cache_bytes);
+        tail.shrink(self.shared.options.cache_bytes);
     }
 
     /// Whether new entries should wait, to save memory. `append` itself does not wait for this, because that would delay
     /// heartbeats and votes.
     pub(crate) fn is_congested(&self) -> bool {
-        let tail = self.handle.shared.tail.lock();
-        tail.saves_memory && tail.queued_bytes > self.handle.options.queue_bytes / SMALL_QUEUE_PART
+        let tail = self.shared.tail.lock();
+        tail.saves_memory && tail.queued_bytes > self.shared.options.queue_bytes / SMALL_QUEUE_PART
     }
 
     pub(crate) async fn wait_while_congested(&self) {
         loop {
-            let room = self.handle.shared.room.notified();
+            let room = self.shared.room.notified();
             if !self.is_congested() {
                 return;
             }
@@ -353,42 +367,41 @@ impl Log {
 
     /// How long the oldest unwritten data has been waiting for the disk.
     pub fn longest_wait(&self) -> Duration {
-        self.handle.shared.tail.lock().waiting.since().map_or(Duration::ZERO, |since| since.elapsed())
+        self.shared.tail.lock().waiting.since().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// How long it usually takes to sync appended entries.
     pub fn sync_time(&self) -> Duration {
-        self.handle.shared.sync_time.lock().usual()
+        self.shared.sync_time.lock().usual()
     }
 
     /// How long each write and sync of appended entries took since the log was opened.
     pub fn sync_times(&self) -> HistogramValues {
-        self.handle.shared.sync_times.values()
+        self.shared.sync_times.values()
     }
 
     /// When the latest entries were written and synced.
     pub(crate) fn entry_syncs(&self) -> &EntryTimes {
-        &self.handle.shared.entry_syncs
+        &self.shared.entry_syncs
     }
 
     /// The longest recent sync, including one in progress.
     pub fn longest_sync(&self) -> Duration {
-        self.handle.shared.sync_time.lock().longest()
+        self.shared.sync_time.lock().longest()
     }
 
     /// What the log has done so far.
     pub fn counts(&self) -> LogCounts {
-        let shared = &self.handle.shared;
         LogCounts {
-            syncs: shared.syncs.load(Ordering::Relaxed),
-            written_bytes: shared.written_bytes.load(Ordering::Relaxed),
+            syncs: self.shared.syncs.load(Ordering::Relaxed),
+            written_bytes: self.shared.written_bytes.load(Ordering::Relaxed),
         }
     }
 
     /// Writes what is queued and releases the folder. Later calls fail. On a full disk, data that does not
     /// fit stays unwritten, and its callbacks report that.
     pub async fn close(&self) {
-        self.handle.shared.close();
+        self.shared.close();
         for gone in self.handle.gone.lock().await.drain(..) {
             // An error means that the sender has been dropped, which is what this waits for.
             let _ = gone.await;
@@ -407,11 +420,11 @@ fn first_segment(
     folder: &Path,
     identity: Identity,
     options: &LogOptions,
-    recovered: &mut recovery::Recovered,
+    recovered: &mut Recovered,
 ) -> Result<Active, LogError> {
     let size = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
     let (new, path) = (folder.join("segment.partial"), folder.join(segment_name(1)));
-    let make = || -> io::Result<Arc<dyn crate::storage::disk::DiskFile>> {
+    let make = || -> io::Result<Arc<dyn DiskFile>> {
         let mut making = ZeroFill::begin(disk, new.clone(), size)?;
         while !making.step(URGENT_STEP_BYTES)? {}
         let spare = making.into_spare();
@@ -427,38 +440,4 @@ fn first_segment(
     let segment = Arc::new(Segment::new(identity, 1, size, path, file));
     recovered.tail.segments.insert(1, Arc::clone(&segment));
     Ok(Active { segment, end: PAGE_BYTES as u64, sealed: false })
-}
-
-fn start_workers(
-    shared: &Arc<Shared>,
-    (disk, folder, options): (Arc<dyn Disk>, PathBuf, LogOptions),
-    identity: Identity,
-    control: control::Control,
-    active: Active,
-) -> Result<Vec<oneshot::Receiver<()>>, LogError> {
-    let ((writer_gone, writer_end), (maker_gone, maker_end)) = (oneshot::channel(), oneshot::channel());
-    let maker = SpareMaker {
-        shared: Arc::clone(shared),
-        disk: disk.clone(),
-        folder: folder.clone(),
-        options: options.clone(),
-        making: None,
-        _gone: maker_gone,
-    };
-    let setup = WriterSetup {
-        shared: Arc::clone(shared),
-        disk: disk.clone(),
-        folder: folder.clone(),
-        identity,
-        options,
-        control,
-        gone: writer_gone,
-    };
-    let started =
-        disk.start("log-maker", Box::new(maker)).map_err(LogError::io("start a thread for", &folder))?;
-    let _ = shared.maker.set(started);
-    let writer = Box::new(Writer::new(setup, active));
-    let started = disk.start("log-writer", writer).map_err(LogError::io("start a thread for", &folder))?;
-    let _ = shared.writer.set(started);
-    Ok(vec![writer_end, maker_end])
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::segment::Segment;
-use super::{LogError, LogOptions, Shared, Space};
+use super::{LogError, Shared, Space};
 use crate::storage::disk::{Access, Disk, DiskFile, Turn, Worker, is_no_space};
 
 /// How many spares are kept. Others are removed.
@@ -164,9 +164,6 @@ impl ZeroFill {
 /// The worker that creates spares.
 pub(super) struct SpareMaker {
     pub(super) shared: Arc<Shared>,
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) folder: PathBuf,
-    pub(super) options: LogOptions,
     pub(super) making: Option<ZeroFill>,
     /// Dropped last, which signals that the folder is no longer in use.
     pub(super) _gone: oneshot::Sender<()>,
@@ -190,7 +187,7 @@ impl Worker for SpareMaker {
             Ok(false) => Turn::WaitAtMost(PAUSE),
             Err(error) => {
                 self.report(&error, size);
-                Turn::WaitAtMost(self.options.retry_interval)
+                Turn::WaitAtMost(self.shared.options.retry_interval)
             }
         }
     }
@@ -202,9 +199,9 @@ impl SpareMaker {
             self.give_up();
         }
         if self.making.is_none() {
-            let path = self.shared.spares.lock().new_path(&self.folder);
+            let path = self.shared.spares.lock().new_path(&self.shared.folder);
             let partial = path.with_extension(&PARTIAL[1..]);
-            self.making = Some(ZeroFill::begin(&*self.disk, partial, size)?);
+            self.making = Some(ZeroFill::begin(&*self.shared.disk, partial, size)?);
         }
         let Some(making) = &mut self.making else {
             return Ok(false);
@@ -215,7 +212,7 @@ impl SpareMaker {
             return Ok(false);
         }
         let whole = making.path.with_extension("");
-        self.disk.rename(&making.path, &whole)?;
+        self.shared.disk.rename(&making.path, &whole)?;
         if let Some(making) = self.making.take() {
             let mut spares = self.shared.spares.lock();
             spares.ready.push(Spare { path: whole, ..making.into_spare() });
@@ -228,13 +225,13 @@ impl SpareMaker {
     /// A full disk is not a failure: the maker tries again until there is space (guarantee G-8).
     fn report(&mut self, error: &io::Error, size: u64) {
         self.give_up();
-        let free = self.disk.free_bytes(&self.folder).unwrap_or(0);
+        let free = self.shared.disk.free_bytes(&self.shared.folder).unwrap_or(0);
         let shortage = Space::Short { free, needed: size };
         let mut spares = self.shared.spares.lock();
         if spares.shortage.is_none() {
             let reason =
                 if is_no_space(error) { "the disk is full" } else { "cannot create a spare segment" };
-            tracing::warn!(folder = %self.folder.display(), %error, free, needed = size, "{reason}: this replica will soon stop accepting writes; free some space, no restart is needed");
+            tracing::warn!(folder = %self.shared.folder.display(), %error, free, needed = size, "{reason}: this replica will soon stop accepting writes; free some space, no restart is needed");
         }
         spares.shortage = Some(shortage);
         drop(spares);
@@ -243,7 +240,7 @@ impl SpareMaker {
 
     fn give_up(&mut self) {
         if let Some(making) = self.making.take() {
-            Spares::discard(&*self.disk, &making.path);
+            Spares::discard(&*self.shared.disk, &making.path);
         }
     }
 }

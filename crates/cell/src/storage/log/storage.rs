@@ -14,16 +14,16 @@ use openraft::{EntryPayload, LogState, OptionalSend};
 use super::control::Vote;
 use super::record::{Entry, LogId, weight};
 use super::tail::{Job, Tail};
-use super::{Handle, Log, reader};
+use super::{Log, Shared, reader};
 use crate::consensus::TypeConfig;
 use crate::storage::disk;
 
-impl Handle {
+impl Shared {
     /// Changes the log in memory and queues what the writer has to do for it. Nothing is queued if `change`
     /// returns `None`.
     pub(super) fn queue(&self, change: impl FnOnce(&mut Tail) -> io::Result<Option<Job>>) -> io::Result<()> {
         let must_wake = {
-            let mut tail = self.shared.tail.lock();
+            let mut tail = self.tail.lock();
             if let Some(why) = &tail.failed {
                 return Err(io::Error::other(why.clone()));
             }
@@ -37,7 +37,7 @@ impl Handle {
             }
         };
         if must_wake {
-            self.shared.wake_writer();
+            self.wake_writer();
         }
         Ok(())
     }
@@ -46,9 +46,9 @@ impl Handle {
     /// down, and [`Log::space`] reports a full one long before the queue is full.
     async fn wait_for_room(&self) {
         loop {
-            let room = self.shared.room.notified();
+            let room = self.room.notified();
             {
-                let tail = self.shared.tail.lock();
+                let tail = self.tail.lock();
                 if tail.queued_bytes <= self.options.queue_bytes || tail.failed.is_some() {
                     return;
                 }
@@ -58,7 +58,7 @@ impl Handle {
     }
 
     async fn read(&self, range: Range<u64>, limit: u64) -> io::Result<Vec<Entry>> {
-        let plan = self.shared.tail.lock().plan(range, limit);
+        let plan = self.tail.lock().plan(range, limit);
         if plan.on_disk.is_empty() {
             return Ok(plan.cached);
         }
@@ -98,12 +98,12 @@ impl RaftLogReader<TypeConfig> for Log {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        self.handle.read(bounds(&range), u64::MAX).await
+        self.shared.read(bounds(&range), u64::MAX).await
     }
 
     /// The result is empty if `start` has been purged, because later entries would be mistaken for those asked for.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let mut entries = self.handle.read(start..end, self.handle.options.read_bytes).await?;
+        let mut entries = self.shared.read(start..end, self.shared.options.read_bytes).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }
@@ -116,13 +116,13 @@ impl RaftLogReader<TypeConfig> for Log {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (handle, omits_batches) = (Arc::clone(&self.handle), self.omits_batches);
+        let (shared, omits_batches) = (Arc::clone(&self.shared), self.omits_batches);
         let begin = (bounds(&range), VecDeque::<Entry>::new());
         futures_util::stream::try_unfold(begin, move |(range, mut piece)| {
-            let handle = Arc::clone(&handle);
+            let shared = Arc::clone(&shared);
             async move {
                 if piece.is_empty() && !range.is_empty() {
-                    piece = handle.read(range.clone(), handle.options.read_bytes).await?.into();
+                    piece = shared.read(range.clone(), shared.options.read_bytes).await?.into();
                 }
                 Ok(piece.pop_front().map(|mut entry| {
                     if omits_batches && let EntryPayload::Normal(batch) = &mut entry.payload {
@@ -136,12 +136,12 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.handle.shared.tail.lock().vote)
+        Ok(self.shared.tail.lock().vote)
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let (first, last) = (range.start().index, range.end().index);
-        let keys = self.handle.shared.tail.lock().key_log_ids(first, last);
+        let keys = self.shared.tail.lock().key_log_ids(first, last);
         keys.ok_or_else(|| {
             io::Error::other(format!("the log does not contain all entries from {first} to {last}"))
         })
@@ -152,7 +152,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Log;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let tail = self.handle.shared.tail.lock();
+        let tail = self.shared.tail.lock();
         Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last() })
     }
 
@@ -161,22 +161,22 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.handle.save_vote(vote).await
+        self.give_vote(vote).await
     }
 
     /// The index reaches the disk with the next record. After a restart it only serves to restore the state
     /// as it was, so an older one does no harm.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let mut tail = self.handle.shared.tail.lock();
+        let mut tail = self.shared.tail.lock();
         tail.committed = tail.committed.max(committed);
         let committed = tail.committed.map_or(0, |log_id| log_id.index);
         drop(tail);
-        self.handle.shared.reached.send_modify(|reached| reached.committed = committed);
+        self.shared.reached.send_modify(|reached| reached.committed = committed);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.handle.shared.tail.lock().committed)
+        Ok(self.shared.tail.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -185,16 +185,16 @@ impl RaftLogStorage<TypeConfig> for Log {
         I::IntoIter: OptionalSend,
     {
         let entries: VecDeque<Entry> = entries.into_iter().collect();
-        self.handle.wait_for_room().await;
+        self.shared.wait_for_room().await;
         let last = entries.back().map(|entry| entry.log_id.index);
-        self.handle.queue(|tail| {
+        self.shared.queue(|tail| {
             let bytes: u64 = entries.iter().map(weight).sum();
             let serial =
                 tail.append(&entries).map_err(|what| io::Error::new(io::ErrorKind::InvalidInput, what))?;
             tail.queued_bytes += bytes;
             Ok(Some(Job::Append { serial, entries, callback: Some(callback) }))
         })?;
-        self.handle.shared.reached.send_modify(|reached| reached.last = last.unwrap_or(reached.last));
+        self.shared.reached.send_modify(|reached| reached.last = last.unwrap_or(reached.last));
         Ok(())
     }
 
@@ -203,7 +203,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     /// [`Log::continue_after_snapshot`].
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let next = last_log_id.map_or(0, |log_id| log_id.index + 1);
-        self.handle.queue(|tail| {
+        self.shared.queue(|tail| {
             if next >= tail.next() {
                 return Ok(None);
             }
@@ -214,7 +214,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     /// Does not wait for the disk: if a crash loses the purge, the entries exist a while longer.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.handle.queue(|tail| {
+        self.shared.queue(|tail| {
             if tail.purged.is_some_and(|purged| purged.index >= upto.index) {
                 return Ok(None);
             }

@@ -19,20 +19,20 @@ use bramah_machine::planted::{self, Bug};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::Log;
 use super::control::Vote;
 use super::tail::{Job, Tail};
 use super::writer::{WriteError, Writer};
-use super::{Handle, Log};
 
 impl Log {
     /// The latest vote that this replica has given. It changes before anybody else learns of it.
     pub(crate) fn vote(&self) -> Option<Vote> {
-        self.handle.shared.tail.lock().vote
+        self.shared.tail.lock().vote
     }
 
     /// Whether [`Log::prepare_vote`] would return at once.
     pub(crate) fn has_prepared(&self, vote: &Vote) -> bool {
-        self.handle.shared.tail.lock().is_prepared(vote)
+        self.shared.tail.lock().is_prepared(vote)
     }
 
     /// Returns once `vote` is durable: a replica that starts from this disk would behave as if it had cast
@@ -41,15 +41,13 @@ impl Log {
         if self.has_prepared(vote) {
             return Ok(());
         }
-        self.handle.have_written(|done| Job::Prepare { vote: *vote, done: Some(done) }).await
+        self.have_written(|done| Job::Prepare { vote: *vote, done: Some(done) }).await
     }
-}
 
-impl Handle {
     /// Saves a vote that is given. This returns at once if the vote was prepared and nothing that was
     /// appended before it still waits for the disk: openraft takes a vote on disk as a sign that those
     /// appends are there, too.
-    pub(super) async fn save_vote(&self, vote: &Vote) -> io::Result<()> {
+    pub(super) async fn give_vote(&self, vote: &Vote) -> io::Result<()> {
         {
             let mut tail = self.shared.tail.lock();
             if tail.failed.is_none() && tail.queued_bytes == 0 && tail.is_prepared(vote) {
@@ -62,7 +60,7 @@ impl Handle {
 
     async fn have_written(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
         let (done, saved) = oneshot::channel();
-        self.queue(|_| Ok(Some(job(done))))?;
+        self.shared.queue(|_| Ok(Some(job(done))))?;
         saved.await.map_err(|_| io::Error::other("the log was closed before the vote was saved"))?
     }
 }
@@ -111,7 +109,7 @@ impl Writer {
         }
         let since = *self.unsettled.get_or_insert_with(Instant::now);
         // By then, the election is over.
-        Some((self.options.mark_delay * 100).saturating_sub(since.elapsed()))
+        Some((self.shared.options.mark_delay * 100).saturating_sub(since.elapsed()))
     }
 
     /// Takes the next step towards that, which needs one sync.

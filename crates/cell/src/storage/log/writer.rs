@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -23,9 +22,9 @@ use super::recovery::Active;
 use super::segment::{MAX_SEGMENT_BYTES, PAGE_BYTES, Segment, encode_head, segment_name};
 use super::spares::Spare;
 use super::tail::{Job, Place};
-use super::{Identity, LogError, LogOptions, Shared};
+use super::{LogError, Shared};
 use crate::consensus::TypeConfig;
-use crate::storage::disk::{self, Disk, Turn, Worker, is_no_space};
+use crate::storage::disk::{self, Turn, Worker, is_no_space};
 
 /// A group that has reached this size is written, even if more is queued.
 const GROUP_BYTES: usize = 8 << 20;
@@ -80,10 +79,6 @@ struct PlacedEntry {
 
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) folder: PathBuf,
-    pub(super) identity: Identity,
-    pub(super) options: LogOptions,
     pub(super) control: Control,
     segment: Arc<Segment>,
     /// The segment has been synced up to this offset. The group will follow there.
@@ -108,26 +103,15 @@ pub(super) struct Writer {
     _gone: oneshot::Sender<()>,
 }
 
-/// The state in which a writer starts.
-pub(super) struct WriterSetup {
-    pub(super) shared: Arc<Shared>,
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) folder: PathBuf,
-    pub(super) identity: Identity,
-    pub(super) options: LogOptions,
-    pub(super) control: Control,
-    pub(super) gone: oneshot::Sender<()>,
-}
-
 impl Worker for Writer {
     fn turn(&mut self, rested: bool) -> Turn {
         match self.work(rested) {
             Ok(turn) => turn,
-            Err(WriteError::Waiting) => Turn::WaitAtMost(self.options.retry_interval),
+            Err(WriteError::Waiting) => Turn::WaitAtMost(self.shared.options.retry_interval),
             // While the log is being closed, there may never be space again, and somebody waits for the end.
             Err(WriteError::NoSpace(error)) if !self.shared.tail.lock().closing => {
                 self.hold(&error);
-                Turn::WaitAtMost(self.options.retry_interval)
+                Turn::WaitAtMost(self.shared.options.retry_interval)
             }
             Err(WriteError::NoSpace(error) | WriteError::Failed(error)) => {
                 self.fail(&error);
@@ -146,15 +130,15 @@ impl Drop for Writer {
 }
 
 impl Writer {
-    pub(super) fn new(setup: WriterSetup, active: Active) -> Self {
-        let WriterSetup { shared, disk, folder, identity, options, control, gone } = setup;
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        control: Control,
+        active: Active,
+        gone: oneshot::Sender<()>,
+    ) -> Self {
         let next_index = shared.tail.lock().next();
         let writer = Self {
             shared,
-            disk,
-            folder,
-            identity,
-            options,
             control,
             segment: active.segment,
             durable: active.end,
@@ -333,7 +317,7 @@ impl Writer {
         for placed in group.placed.drain(..) {
             tail.place(placed.index, placed.serial, placed.place);
         }
-        tail.shrink(self.options.cache_bytes);
+        tail.shrink(self.shared.options.cache_bytes);
         tail.queued_bytes = tail.queued_bytes.saturating_sub(group.weight);
         drop(tail);
         (group.weight, self.held) = (0, false);
@@ -375,7 +359,7 @@ impl Writer {
     /// The segments of a new log double in size until they reach the full size, because filling them takes
     /// time on the disk.
     fn next_size(&self) -> u64 {
-        self.options.segment_bytes.min(self.segment.size * 2)
+        self.shared.options.segment_bytes.min(self.segment.size * 2)
     }
 
     fn take_spare(&mut self, wanted: u64, needed: u64) -> Result<Spare, WriteError> {
@@ -397,7 +381,7 @@ impl Writer {
     /// control file records it after that, so that the log can be opened after a crash between any two steps.
     fn activate(&mut self) -> Result<Segment, WriteError> {
         let sequence = self.segment.sequence + 1;
-        let path = self.folder.join(segment_name(sequence));
+        let path = self.shared.folder.join(segment_name(sequence));
         let next_index = self.next_index;
         let Some((spare, renamed)) = &mut self.activating else {
             return Err(WriteError::Failed(io::Error::other("there is no spare segment to continue in")));
@@ -405,16 +389,18 @@ impl Writer {
         if !*renamed {
             // The old records of a reused file may be cached in large folios, of which each append would dirty one.
             spare.file.evict(0, spare.size);
-            spare.file.write_all_at(&encode_head(self.identity, sequence, next_index, spare.size), 0)?;
+            spare
+                .file
+                .write_all_at(&encode_head(self.shared.identity, sequence, next_index, spare.size), 0)?;
             spare.file.sync_data()?;
-            self.disk.rename(&spare.path, &path)?;
+            self.shared.disk.rename(&spare.path, &path)?;
             *renamed = true;
         }
-        self.disk.sync_directory(&self.folder)?;
+        self.shared.disk.sync_directory(&self.shared.folder)?;
         let (file, size) = (Arc::clone(&spare.file), spare.size);
         self.control.data.last_segment = sequence;
         self.control.save()?;
-        Ok(Segment::new(self.identity, sequence, size, path, file))
+        Ok(Segment::new(self.shared.identity, sequence, size, path, file))
     }
 
     /// Puts away segments whose entries have all been purged, after the control file says that they don't
@@ -443,7 +429,12 @@ impl Writer {
         };
         let mut spares = self.shared.spares.lock();
         for segment in retired {
-            spares.retire(&*self.disk, &self.folder, segment, self.options.segment_bytes);
+            spares.retire(
+                &*self.shared.disk,
+                &self.shared.folder,
+                segment,
+                self.shared.options.segment_bytes,
+            );
         }
         Ok(())
     }
@@ -458,14 +449,14 @@ impl Writer {
             return Ok(Turn::Again);
         }
         if !self.marked && !rested && !closing {
-            return Ok(Turn::WaitAtMost(self.options.mark_delay));
+            return Ok(Turn::WaitAtMost(self.shared.options.mark_delay));
         }
         if !self.marked && !self.sealed && self.room() >= HEADER_BYTES + SEAL_BYTES {
             self.push(Kind::Mark, index_only(0), &[]);
             self.flush()?;
         }
         self.marked = true;
-        if self.control.took < self.options.mark_delay {
+        if self.control.took < self.shared.options.mark_delay {
             // On a fast disk, this delays no election.
             self.control.complete()?;
         }
@@ -498,7 +489,7 @@ impl Writer {
     fn hold(&mut self, error: &io::Error) {
         if !self.held {
             self.held = true;
-            tracing::warn!(folder = %self.folder.display(), %error, "the disk is full and the log's reserved space is used up: writes wait until there is space");
+            tracing::warn!(folder = %self.shared.folder.display(), %error, "the disk is full and the log's reserved space is used up: writes wait until there is space");
         }
     }
 
@@ -517,7 +508,7 @@ impl Writer {
                 tail.failed = Some(error.to_string());
                 if !tail.closing {
                     self.shared.broken.send_replace(Some(error.to_string()));
-                    tracing::error!(folder = %self.folder.display(), %error, "the log can no longer be written; this replica must be stopped");
+                    tracing::error!(folder = %self.shared.folder.display(), %error, "the log can no longer be written; this replica must be stopped");
                 }
             }
             std::mem::take(&mut tail.queue)
