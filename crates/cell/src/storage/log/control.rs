@@ -135,10 +135,7 @@ impl Control {
     /// Brings the second page up to date.
     pub(super) fn complete(&mut self) -> Result<(), LogError> {
         if self.is_behind {
-            let page = std::mem::take(&mut self.saved);
-            let written = self.write(&page, 1 - self.newest);
-            self.saved = page;
-            written?;
+            self.write(&self.saved.clone(), 1 - self.newest)?;
             self.is_behind = false;
         }
         Ok(())

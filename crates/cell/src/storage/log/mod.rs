@@ -91,9 +91,6 @@ impl Default for LogOptions {
 const FIRST_SEGMENT_BYTES: u64 = 8 << 20;
 const LEAST_SEGMENT_BYTES: u64 = 16 << 10;
 
-/// While the log saves memory, its queue has one part in this many of its size.
-const SMALL_QUEUE_PART: u64 = 32;
-
 /// Whether the log can accept more entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released")]
@@ -351,18 +348,11 @@ impl Log {
     /// Whether new entries should wait, to save memory. `append` itself does not wait for this, because that would delay
     /// heartbeats and votes.
     pub(crate) fn is_congested(&self) -> bool {
-        let tail = self.shared.tail.lock();
-        tail.saves_memory && tail.queued_bytes > self.shared.options.queue_bytes / SMALL_QUEUE_PART
+        self.shared.tail.lock().is_congested(self.shared.options.queue_bytes)
     }
 
     pub(crate) async fn wait_while_congested(&self) {
-        loop {
-            let room = self.shared.room.notified();
-            if !self.is_congested() {
-                return;
-            }
-            room.await;
-        }
+        self.shared.until(|tail| !tail.is_congested(self.shared.options.queue_bytes)).await;
     }
 
     /// How long the oldest unwritten data has been waiting for the disk.

@@ -22,36 +22,27 @@ impl Shared {
     /// Changes the log in memory and queues what the writer has to do for it. Nothing is queued if `change`
     /// returns `None`.
     pub(super) fn queue(&self, change: impl FnOnce(&mut Tail) -> io::Result<Option<Job>>) -> io::Result<()> {
-        let must_wake = {
-            let mut tail = self.tail.lock();
-            if let Some(why) = &tail.failed {
-                return Err(io::Error::other(why.clone()));
-            }
-            match change(&mut tail)? {
-                Some(job) => {
-                    tail.queue.push(job);
-                    tail.waiting.queue();
-                    tail.queue.len() == 1
-                }
-                None => false,
-            }
-        };
+        let mut tail = self.tail.lock();
+        if let Some(why) = &tail.failed {
+            return Err(io::Error::other(why.clone()));
+        }
+        let Some(job) = change(&mut tail)? else { return Ok(()) };
+        tail.queue.push(job);
+        tail.waiting.queue();
+        let must_wake = tail.queue.len() == 1;
+        drop(tail);
         if must_wake {
             self.wake_writer();
         }
         Ok(())
     }
 
-    /// Waits until the queue has room. This takes as long as the disk needs: a slow disk slows its replica
-    /// down, and [`Log::space`] reports a full one long before the queue is full.
-    async fn wait_for_room(&self) {
+    /// Waits until the queue meets a condition, which is checked whenever it becomes shorter.
+    pub(super) async fn until(&self, condition: impl Fn(&Tail) -> bool) {
         loop {
             let room = self.room.notified();
-            {
-                let tail = self.tail.lock();
-                if tail.queued_bytes <= self.options.queue_bytes || tail.failed.is_some() {
-                    return;
-                }
+            if condition(&self.tail.lock()) {
+                return;
             }
             room.await;
         }
@@ -185,7 +176,10 @@ impl RaftLogStorage<TypeConfig> for Log {
         I::IntoIter: OptionalSend,
     {
         let entries: VecDeque<Entry> = entries.into_iter().collect();
-        self.shared.wait_for_room().await;
+        // This takes as long as the disk needs: a slow disk slows its replica down, and `Log::space` reports a full
+        // one long before the queue is full.
+        let limit = self.shared.options.queue_bytes;
+        self.shared.until(|tail| tail.queued_bytes <= limit || tail.failed.is_some()).await;
         let last = entries.back().map(|entry| entry.log_id.index);
         self.shared.queue(|tail| {
             let bytes: u64 = entries.iter().map(weight).sum();

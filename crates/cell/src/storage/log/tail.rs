@@ -9,16 +9,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
+use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::control::Vote;
-use super::record::{Entry, LogId, leader_id, weight};
+use super::record::{Entry, LogId, weight};
 use super::segment::Segment;
 use crate::consensus::TypeConfig;
 
 /// While the log saves memory, its cache has one part in this many of its size.
 const SMALL_CACHE_PART: u64 = 4;
+/// The same for its queue.
+const SMALL_QUEUE_PART: u64 = 32;
 
 /// Where an entry's record is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +40,7 @@ impl Place {
 /// What is kept in memory for each entry: 40 bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
-    term: u64,
-    leader: u64,
+    leader_id: CommittedLeaderIdOf<TypeConfig>,
     /// How many bytes were appended before this entry. The number only grows, so it also distinguishes the
     /// entry from one that had the same index before a truncation.
     pub(super) serial: u64,
@@ -50,8 +52,7 @@ pub(super) enum Job {
     Append { serial: u64, entries: VecDeque<Entry>, callback: Option<IOFlushed<TypeConfig>> },
     Truncate { next: u64 },
     Purge { upto: LogId },
-    Vote { vote: Vote, done: Option<oneshot::Sender<io::Result<()>>> },
-    Prepare { vote: Vote, done: Option<oneshot::Sender<io::Result<()>>> },
+    Vote { vote: Vote, is_given: bool, done: Option<oneshot::Sender<io::Result<()>>> },
 }
 
 /// An entry that has to be read from disk.
@@ -144,7 +145,7 @@ impl Tail {
 
     pub(super) fn log_id(&self, index: u64) -> Option<LogId> {
         let slot = self.slots.get(usize::try_from(index.checked_sub(self.first)?).ok()?)?;
-        Some(LogId { leader_id: leader_id(slot.term, slot.leader), index })
+        Some(LogId { leader_id: slot.leader_id, index })
     }
 
     /// The size of the entries from `index` on.
@@ -178,8 +179,7 @@ impl Tail {
         if self.slots.is_empty() {
             self.first = log_id.index;
         }
-        let (term, leader) = (log_id.leader_id.term, log_id.leader_id.node_id);
-        self.slots.push_back(Slot { term, leader, serial: self.appended_bytes, place });
+        self.slots.push_back(Slot { leader_id: log_id.leader_id, serial: self.appended_bytes, place });
         self.appended_bytes += bytes;
         Ok(())
     }
@@ -240,6 +240,11 @@ impl Tail {
         }
     }
 
+    /// Whether the log saves memory, and the queue exceeds its small part of `limit` bytes.
+    pub(super) fn is_congested(&self, limit: u64) -> bool {
+        self.saves_memory && self.queued_bytes > limit / SMALL_QUEUE_PART
+    }
+
     fn drop_oldest_cached(&mut self) {
         if let Some(entry) = self.recent.pop_front() {
             self.recent_bytes -= weight(&entry);
@@ -264,7 +269,7 @@ impl Tail {
             if index >= cached_from {
                 plan.cached.push(self.recent[(index - cached_from) as usize].clone());
             } else if let Some(segment) = self.segments.get(&slot.place.segment) {
-                let log_id = LogId { leader_id: leader_id(slot.term, slot.leader), index };
+                let log_id = LogId { leader_id: slot.leader_id, index };
                 plan.on_disk.push(OnDisk { log_id, place: slot.place, segment: Arc::clone(segment) });
             }
         }

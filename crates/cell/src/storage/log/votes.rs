@@ -41,7 +41,7 @@ impl Log {
         if self.has_prepared(vote) {
             return Ok(());
         }
-        self.have_written(|done| Job::Prepare { vote: *vote, done: Some(done) }).await
+        self.have_written(*vote, false).await
     }
 
     /// Saves a vote that is given. This returns at once if the vote was prepared and nothing that was
@@ -55,12 +55,12 @@ impl Log {
                 return Ok(());
             }
         }
-        self.have_written(|done| Job::Vote { vote: *vote, done: Some(done) }).await
+        self.have_written(*vote, true).await
     }
 
-    async fn have_written(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
+    async fn have_written(&self, vote: Vote, is_given: bool) -> io::Result<()> {
         let (done, saved) = oneshot::channel();
-        self.shared.queue(|_| Ok(Some(job(done))))?;
+        self.shared.queue(|_| Ok(Some(Job::Vote { vote, is_given, done: Some(done) })))?;
         saved.await.map_err(|_| io::Error::other("the log was closed before the vote was saved"))?
     }
 }

@@ -212,17 +212,12 @@ impl Writer {
                 self.retire_segments(*upto)?;
                 self.next_index = self.next_index.max(upto.index + 1);
             }
-            Job::Vote { vote, done } => {
+            Job::Vote { vote, is_given, done } => {
                 self.flush()?;
                 self.prepare(vote)?;
-                self.shared.tail.lock().vote = Some(*vote);
-                if let Some(done) = done.take() {
-                    let _ = done.send(Ok(()));
+                if *is_given {
+                    self.shared.tail.lock().vote = Some(*vote);
                 }
-            }
-            Job::Prepare { vote, done } => {
-                self.flush()?;
-                self.prepare(vote)?;
                 if let Some(done) = done.take() {
                     let _ = done.send(Ok(()));
                 }
@@ -273,7 +268,8 @@ impl Writer {
     /// Writes the group, syncs, and notifies everybody who has entries in it.
     fn flush(&mut self) -> Result<(), WriteError> {
         if self.group.bytes.is_empty() {
-            return self.complete_callbacks();
+            self.complete_callbacks();
+            return Ok(());
         }
         let length = self.group.bytes.len();
         // Writing whole pages saves the kernel from reading the old contents of a recycled file, and puts
@@ -303,7 +299,7 @@ impl Writer {
         self.shared.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
         self.settle();
         self.note_room();
-        self.complete_callbacks()?;
+        self.complete_callbacks();
         if self.segment.sequence < self.control.data.first_segment + EVICTED_SEGMENTS {
             self.segment.file.evict(begin - begin % EVICTION_BYTES, end - end % EVICTION_BYTES);
         }
@@ -326,11 +322,10 @@ impl Writer {
         self.shared.room.notify_waiters();
     }
 
-    fn complete_callbacks(&mut self) -> Result<(), WriteError> {
+    fn complete_callbacks(&mut self) {
         for callback in self.group.callbacks.drain(..) {
             callback.io_completed(Ok(()));
         }
-        Ok(())
     }
 
     /// Seals the segment and continues in the next one, which has room for a record of at least `size` bytes.
@@ -344,12 +339,12 @@ impl Writer {
         if needed > MAX_SEGMENT_BYTES {
             return Err(WriteError::Failed(io::ErrorKind::FileTooLarge.into()));
         }
-        if self.activating.is_none() {
-            let spare = self.take_spare(needed.max(self.next_size()), needed)?;
-            self.activating = Some((spare, false));
-        }
-        let segment = Arc::new(self.activate()?);
-        self.activating = None;
+        let (spare, mut renamed) = match self.activating.take() {
+            Some(interrupted) => interrupted,
+            None => (self.take_spare(needed.max(self.next_size()), needed)?, false),
+        };
+        let activated = self.activate(&spare, &mut renamed);
+        let segment = Arc::new(activated.inspect_err(|_| self.activating = Some((spare, renamed)))?);
         self.shared.tail.lock().segments.insert(segment.sequence, Arc::clone(&segment));
         (self.segment, self.durable, self.sealed) = (segment, PAGE_BYTES as u64, false);
         self.note_room();
@@ -379,28 +374,23 @@ impl Writer {
 
     /// Turns a spare into the newest segment. The file gets its name after its first page is written, and the
     /// control file records it after that, so that the log can be opened after a crash between any two steps.
-    fn activate(&mut self) -> Result<Segment, WriteError> {
+    fn activate(&mut self, spare: &Spare, renamed: &mut bool) -> Result<Segment, WriteError> {
         let sequence = self.segment.sequence + 1;
         let path = self.shared.folder.join(segment_name(sequence));
-        let next_index = self.next_index;
-        let Some((spare, renamed)) = &mut self.activating else {
-            return Err(WriteError::Failed(io::Error::other("there is no spare segment to continue in")));
-        };
         if !*renamed {
             // The old records of a reused file may be cached in large folios, of which each append would dirty one.
             spare.file.evict(0, spare.size);
             spare
                 .file
-                .write_all_at(&encode_head(self.shared.identity, sequence, next_index, spare.size), 0)?;
+                .write_all_at(&encode_head(self.shared.identity, sequence, self.next_index, spare.size), 0)?;
             spare.file.sync_data()?;
             self.shared.disk.rename(&spare.path, &path)?;
             *renamed = true;
         }
         self.shared.disk.sync_directory(&self.shared.folder)?;
-        let (file, size) = (Arc::clone(&spare.file), spare.size);
         self.control.data.last_segment = sequence;
         self.control.save()?;
-        Ok(Segment::new(self.shared.identity, sequence, size, path, file))
+        Ok(Segment::new(self.shared.identity, sequence, spare.size, path, Arc::clone(&spare.file)))
     }
 
     /// Puts away segments whose entries have all been purged, after the control file says that they don't
@@ -520,9 +510,7 @@ impl Writer {
         for job in self.jobs.drain(..).chain(queued) {
             match job {
                 Job::Append { callback: Some(callback), .. } => callback.io_completed(Err(again())),
-                Job::Vote { done: Some(done), .. } | Job::Prepare { done: Some(done), .. } => {
-                    drop(done.send(Err(again())));
-                }
+                Job::Vote { done: Some(done), .. } => drop(done.send(Err(again()))),
                 _ => {}
             }
         }
