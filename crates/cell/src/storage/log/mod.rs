@@ -417,7 +417,7 @@ fn first_segment(
     let make = || -> io::Result<Arc<dyn DiskFile>> {
         let mut making = ZeroFill::begin(disk, new.clone(), size)?;
         while !making.step(URGENT_STEP_BYTES)? {}
-        let spare = making.into_spare();
+        let spare = making.spare;
         spare.file.write_all_at(&encode_head(identity, 1, 0, size), 0)?;
         spare.file.sync_data()?;
         disk.rename(&new, &path)?;

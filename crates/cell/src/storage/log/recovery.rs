@@ -25,6 +25,8 @@ pub(super) struct Recovered {
     pub(super) active: Option<Active>,
     /// Segments that no longer belong to the log.
     pub(super) retired: Vec<Arc<Segment>>,
+    /// The highest value of [`Header::committed`] in any record.
+    committed: u64,
 }
 
 pub(super) struct Active {
@@ -79,28 +81,32 @@ pub(super) fn recover(
             let what = "the control file, which holds the vote, is missing";
             return Err(LogError::damaged(&folder.join(CONTROL_NAME), 0, what));
         }
-        let control = Control::create(disk, folder, identity)?;
-        return Ok(Recovered { tail: Tail::default(), control, active: None, retired: Vec::new() });
+        return Control::create(disk, folder, identity).map(Recovered::new);
     }
-    let mut control = Control::open(disk, folder, identity)?;
-    let live = live_segments(disk, folder, &mut control, &sequences)?;
-    let mut recovery = Recovery { tail: Tail::default(), committed: 0, active: None };
-    (recovery.tail.vote, recovery.tail.vote_on_disk) = (control.data.vote, control.data.vote);
+    let mut log = Recovered::new(Control::open(disk, folder, identity)?);
+    let live = live_segments(disk, folder, &mut log.control, &sequences)?;
     let segments = live.iter().map(|sequence| open_segment(disk, folder, identity, *sequence));
     let segments = segments.collect::<Result<Vec<_>, _>>()?;
     let first = needed.map_or(0, |needed| needed.first_of(&segments));
-    recovery.tail.has_unread_segments = first > 0;
+    log.tail.has_unread_segments = first > 0;
     for (at, (segment, next_index)) in segments.into_iter().enumerate() {
         let segment = Arc::new(segment);
         if at >= first {
-            recovery.read_segment(&segment, next_index, at + 1 == live.len())?;
+            log.read_segment(&segment, next_index, at + 1 == live.len())?;
         }
-        recovery.tail.segments.insert(segment.sequence, segment);
+        log.tail.segments.insert(segment.sequence, segment);
     }
-    let retired = retired_segments(disk, folder, identity, &sequences, control.data.first_segment);
+    log.retired = retired_segments(disk, folder, identity, &sequences, log.control.data.first_segment);
     // A rename that this process can see may not be on disk yet.
     disk.sync_directory(folder).map_err(LogError::io("sync", folder))?;
-    recovery.finish(control, retired)
+    if let Some(purged) = log.control.data.purged {
+        log.tail.purge(purged);
+    }
+    // The committed index is stored with the next record, so it is never higher than the log's last index. It may
+    // be lower than the purge point.
+    log.tail.committed =
+        log.committed.checked_sub(1).and_then(|index| log.tail.log_id(index).or(log.tail.purged));
+    Ok(log)
 }
 
 /// The sequence numbers of the segments that belong to the log. None of them may be missing.
@@ -162,12 +168,6 @@ fn retired_segments(
     retired
 }
 
-struct Recovery {
-    tail: Tail,
-    committed: u64,
-    active: Option<Active>,
-}
-
 /// What was found in a segment.
 struct Records {
     /// Where the last record ends.
@@ -178,7 +178,14 @@ struct Records {
     durable: u64,
 }
 
-impl Recovery {
+impl Recovered {
+    /// A log of which no segment has been read yet.
+    fn new(control: Control) -> Self {
+        let mut tail = Tail::default();
+        (tail.vote, tail.vote_on_disk) = (control.data.vote, control.data.vote);
+        Self { tail, control, active: None, retired: Vec::new(), committed: 0 }
+    }
+
     fn read_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -212,7 +219,7 @@ impl Recovery {
         let mut scanner = Scanner::new(segment);
         let mut offset = PAGE_BYTES as u64;
         let mut durable = 0;
-        loop {
+        let what = loop {
             match scanner.at(offset)? {
                 Found::Record { header, next } => {
                     durable = durable.max(u64::from(header.durable));
@@ -222,23 +229,15 @@ impl Recovery {
                         return Ok(Records { end: offset, sealed: true, durable });
                     }
                 }
-                Found::Nothing | Found::Garbage { .. } if offset < durable => {
-                    let what = "a record that had been synced does not match its checksum";
-                    return Err(LogError::damaged(&segment.path, offset, what));
-                }
-                Found::Nothing | Found::Garbage { .. } if !is_last => {
-                    let what = "a record does not match its checksum, and later segments follow";
-                    return Err(LogError::damaged(&segment.path, offset, what));
-                }
+                _ if offset < durable => break "a record that had been synced does not match its checksum",
+                _ if !is_last => break "a record does not match its checksum, and later segments follow",
                 Found::Garbage { .. } if scanner.is_one_bit_off(offset)? => {
-                    let what = "one bit of a record differs from what was written";
-                    return Err(LogError::damaged(&segment.path, offset, what));
+                    break "one bit of a record differs from what was written";
                 }
-                Found::Nothing | Found::Garbage { .. } => {
-                    return Ok(Records { end: offset, sealed: false, durable });
-                }
+                _ => return Ok(Records { end: offset, sealed: false, durable }),
             }
-        }
+        };
+        Err(LogError::damaged(&segment.path, offset, what))
     }
 
     fn take_up(
@@ -261,19 +260,6 @@ impl Recovery {
             _ => {}
         }
         Ok(())
-    }
-
-    fn finish(mut self, control: Control, retired: Vec<Arc<Segment>>) -> Result<Recovered, LogError> {
-        if let Some(purged) = control.data.purged {
-            self.tail.purge(purged);
-        }
-        self.tail.committed = match self.committed.checked_sub(1) {
-            // The committed index is stored with the next record, so it is never higher than the log's last
-            // index. It may be lower than the purge point.
-            Some(index) => self.tail.log_id(index).or(self.tail.purged),
-            None => None,
-        };
-        Ok(Recovered { tail: self.tail, control, active: self.active, retired })
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) const URGENT_STEP_BYTES: u64 = 8 << 20;
 /// The pause between steps, so that filling a spare takes only part of the disk's time.
 const PAUSE: Duration = Duration::from_millis(5);
 const PREFIX: &str = "spare-";
-const PARTIAL: &str = ".partial";
+const PARTIAL: &str = "partial";
 
 /// A file that can become a segment. It contains zeros, or old records that no longer count.
 pub(super) struct Spare {
@@ -123,9 +123,7 @@ impl Spares {
 
 /// Fills a file with zeros step by step.
 pub(super) struct ZeroFill {
-    path: PathBuf,
-    file: Arc<dyn DiskFile>,
-    size: u64,
+    pub(super) spare: Spare,
     filled: u64,
 }
 
@@ -136,28 +134,24 @@ impl ZeroFill {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let file = disk.open(&path, Access::Create)?;
-        Ok(Self { path, file, size, filled: 0 })
+        Ok(Self { spare: Spare { path, file, size }, filled: 0 })
     }
 
     /// Writes this many more bytes. Returns true when the whole file has been filled and synced.
     pub(super) fn step(&mut self, bytes: u64) -> io::Result<bool> {
-        let to = self.size.min(self.filled + bytes);
-        self.file.fill_with_zeros(self.filled, to)?;
-        self.file.sync_data()?;
+        let to = self.spare.size.min(self.filled + bytes);
+        self.spare.file.fill_with_zeros(self.filled, to)?;
+        self.spare.file.sync_data()?;
         // Cached zeros would be in large folios, and each small append would then dirty a whole one.
-        self.file.evict(self.filled, to);
+        self.spare.file.evict(self.filled, to);
         self.filled = to;
-        Ok(self.filled == self.size)
+        Ok(self.filled == self.spare.size)
     }
 
     /// Only reserves the rest of the file.
     fn allocate(&self) -> io::Result<()> {
-        self.file.allocate(self.filled, self.size)?;
-        self.file.sync_data()
-    }
-
-    pub(super) fn into_spare(self) -> Spare {
-        Spare { path: self.path, file: self.file, size: self.size }
+        self.spare.file.allocate(self.filled, self.spare.size)?;
+        self.spare.file.sync_data()
     }
 }
 
@@ -195,27 +189,26 @@ impl Worker for SpareMaker {
 
 impl SpareMaker {
     fn advance(&mut self, size: u64, step: u64) -> io::Result<bool> {
-        if self.making.as_ref().is_some_and(|making| making.size < size) {
+        if self.making.as_ref().is_some_and(|making| making.spare.size < size) {
             self.give_up();
         }
-        if self.making.is_none() {
-            let path = self.shared.spares.lock().new_path(&self.shared.folder);
-            let partial = path.with_extension(&PARTIAL[1..]);
-            self.making = Some(ZeroFill::begin(&*self.shared.disk, partial, size)?);
-        }
-        let Some(making) = &mut self.making else {
-            return Ok(false);
+        let making = match &mut self.making {
+            Some(making) => making,
+            None => {
+                let path = self.shared.spares.lock().new_path(&self.shared.folder);
+                self.making.insert(ZeroFill::begin(&*self.shared.disk, path.with_extension(PARTIAL), size)?)
+            }
         };
         if self.shared.spares.lock().is_bulk {
             making.allocate()?;
         } else if !making.step(step)? {
             return Ok(false);
         }
-        let whole = making.path.with_extension("");
-        self.shared.disk.rename(&making.path, &whole)?;
+        let whole = making.spare.path.with_extension("");
+        self.shared.disk.rename(&making.spare.path, &whole)?;
         if let Some(making) = self.making.take() {
             let mut spares = self.shared.spares.lock();
-            spares.ready.push(Spare { path: whole, ..making.into_spare() });
+            spares.ready.push(Spare { path: whole, ..making.spare });
             (spares.wanted, spares.urgent, spares.shortage) = (None, false, None);
         }
         self.shared.wake_writer();
@@ -240,7 +233,7 @@ impl SpareMaker {
 
     fn give_up(&mut self) {
         if let Some(making) = self.making.take() {
-            Spares::discard(&*self.shared.disk, &making.path);
+            Spares::discard(&*self.shared.disk, &making.spare.path);
         }
     }
 }
