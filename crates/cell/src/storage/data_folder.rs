@@ -176,6 +176,13 @@ pub enum FolderError {
     },
 }
 
+impl FolderError {
+    /// Whether a file or folder does not exist.
+    fn is_missing(&self) -> bool {
+        matches!(self, FolderError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+}
+
 /// How a replica with an empty folder joins its cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released")]
@@ -275,11 +282,7 @@ impl DataFolder {
     /// Returns the replica that the folder belongs to, or `None` if the folder is empty or missing. Takes no
     /// lock.
     pub fn owner_of(disk: &dyn Disk, path: &Path) -> Result<Option<Owner>, FolderError> {
-        match read_identity(disk, path) {
-            Ok((owner, _)) => Ok(Some(owner)),
-            Err(FolderError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(find_identity(disk, path)?.map(|(owner, _)| owner))
     }
 
     /// Locks the folder and checks that it belongs to this replica of this cell. An empty or missing folder
@@ -309,20 +312,12 @@ impl DataFolder {
     ) -> Result<Self, FolderError> {
         disk.create_directory(path).map_err(io_error("create", path))?;
         let lock = lock(&*disk, path)?;
-        let known = match read_identity(&*disk, path) {
-            Ok((found, _)) if found != owner => return Err(foreign(path, found, owner)),
-            Ok((_, Stage::Removed)) => return Err(FolderError::Removed { path: path.to_owned(), owner }),
-            Ok((_, Stage::Differs(index))) => {
-                return Err(FolderError::Differs { path: path.to_owned(), owner, index });
-            }
-            Ok((_, stage)) => Some(stage == Stage::New),
-            Err(FolderError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                check_is_empty(&*disk, path)?;
-                None
-            }
-            Err(error) => return Err(error),
-        };
-        let new = known.unwrap_or(true);
+        let known = find_identity(&*disk, path)?;
+        match &known {
+            Some((found, stage)) => check_is_usable(path, found, *stage, owner.clone())?,
+            None => check_is_empty(&*disk, path)?,
+        }
+        let new = matches!(known, None | Some((_, Stage::New)));
         match sync_path(&*disk, path) {
             Err(error) if new => return Err(error),
             // The path was synced before the folder was first used. Directories above it may be on another
@@ -517,15 +512,22 @@ fn check_is_empty(disk: &dyn Disk, path: &Path) -> Result<(), FolderError> {
     }
 }
 
-fn foreign(path: &Path, found: Owner, owner: Owner) -> FolderError {
-    FolderError::Foreign {
-        path: path.to_owned(),
-        found_cell: found.cell,
-        found_cell_id: found.cell_id,
-        found_replica: found.replica,
-        cell: owner.cell,
-        cell_id: owner.cell_id,
-        replica: owner.replica,
+/// Checks that `owner` may use a folder whose identity file says `found` and `stage`.
+fn check_is_usable(path: &Path, found: &Owner, stage: Stage, owner: Owner) -> Result<(), FolderError> {
+    let path = path.to_owned();
+    match stage {
+        _ if *found != owner => Err(FolderError::Foreign {
+            path,
+            found_cell: found.cell.clone(),
+            found_cell_id: found.cell_id,
+            found_replica: found.replica,
+            cell: owner.cell,
+            cell_id: owner.cell_id,
+            replica: owner.replica,
+        }),
+        Stage::Removed => Err(FolderError::Removed { path, owner }),
+        Stage::Differs(index) => Err(FolderError::Differs { path, owner, index }),
+        Stage::New | Stage::InUse => Ok(()),
     }
 }
 
@@ -573,6 +575,14 @@ fn encode(owner: &Owner, stage: Stage) -> String {
     );
     let checksum = crc32c::crc32c(text.as_bytes());
     format!("{text}checksum: {checksum:08x}\n")
+}
+
+/// `None` if the folder or its identity file is missing.
+fn find_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<(Owner, Stage)>, FolderError> {
+    match read_identity(disk, folder) {
+        Err(error) if error.is_missing() => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 fn read_identity(disk: &dyn Disk, folder: &Path) -> Result<(Owner, Stage), FolderError> {

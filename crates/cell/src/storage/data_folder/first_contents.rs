@@ -26,7 +26,7 @@ impl EmptyFolder {
     /// If it contains anything.
     pub(crate) fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, FolderError> {
         let created = match check(&*disk, path) {
-            Err(FolderError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => true,
+            Err(error) if error.is_missing() => true,
             checked => checked.map(|()| false)?,
         };
         disk.create_directory(path).map_err(io_error("create", path))?;

@@ -1,9 +1,8 @@
 //! Looks at a data folder without locking or changing it.
 
-use std::io;
 use std::path::Path;
 
-use super::{DataFolder, FolderError, Owner, Stage, check_is_empty, foreign, read_identity};
+use super::{DataFolder, FolderError, Owner, check_is_empty, check_is_usable, find_identity};
 use crate::storage::disk::Disk;
 
 impl DataFolder {
@@ -18,30 +17,15 @@ impl DataFolder {
         cell: &str,
         replica: u64,
     ) -> Result<Option<Owner>, FolderError> {
-        match read_identity(disk, path) {
-            Ok((found, _)) if found.cell != cell || found.replica != replica => {
-                // The number of the cell is not in the settings.
-                let owner = Owner { cell: cell.to_owned(), cell_id: found.cell_id, replica };
-                Err(foreign(path, found, owner))
-            }
-            Ok((owner, Stage::Removed)) => Err(FolderError::Removed { path: path.to_owned(), owner }),
-            Ok((owner, Stage::Differs(index))) => {
-                Err(FolderError::Differs { path: path.to_owned(), owner, index })
-            }
-            Ok((owner, Stage::New | Stage::InUse)) => Ok(Some(owner)),
-            Err(error) if is_missing(&error) => match check_is_empty(disk, path) {
-                Err(error) if !is_missing(&error) => Err(error),
+        let Some((found, stage)) = find_identity(disk, path)? else {
+            return match check_is_empty(disk, path) {
+                Err(error) if !error.is_missing() => Err(error),
                 _ => Ok(None),
-            },
-            Err(error) => Err(error),
-        }
-    }
-}
-
-fn is_missing(error: &FolderError) -> bool {
-    match error {
-        FolderError::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
-        _ => false,
+            };
+        };
+        // The number of the cell is not in the settings.
+        let owner = Owner { cell: cell.to_owned(), cell_id: found.cell_id, replica };
+        check_is_usable(path, &found, stage, owner).map(|()| Some(found))
     }
 }
 
