@@ -20,14 +20,10 @@ const PAGE: &[u8] = &[0x5a; 4_096];
 /// # Errors
 /// If the folder cannot be written to.
 pub fn sync_times(folder: &Path, syncs: usize, limit: Duration) -> io::Result<Vec<Duration>> {
-    sync_times_on(&RealDisk, folder, syncs, limit)
-}
-
-fn sync_times_on(disk: &dyn Disk, folder: &Path, syncs: usize, limit: Duration) -> io::Result<Vec<Duration>> {
     let began = Instant::now();
     let path = folder.join(format!(".sync-times-{}", std::process::id()));
-    let file = disk.open(&path, Access::Create)?;
-    disk.remove(&path)?;
+    let file = RealDisk.open(&path, Access::Create)?;
+    RealDisk.remove(&path)?;
     let syncs = syncs.clamp(1, MAX_SYNCS);
     file.fill_with_zeros(0, (syncs * PAGE.len()) as u64)?;
     file.sync_data()?;

@@ -9,10 +9,10 @@ use openraft::Membership;
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 
-use super::RecoveryError;
+use super::{RecoveryError, blocking};
 use crate::consensus::{Member, TypeConfig};
 use crate::storage::data_folder::{DataFolder, Owner};
-use crate::storage::disk::{self, Disk};
+use crate::storage::disk::RealDisk;
 use crate::storage::log::LogOptions;
 
 /// What the cell begins with.
@@ -27,15 +27,14 @@ pub(crate) struct InitialState {
 
 impl InitialState {
     /// Writes everything to a new data folder.
-    pub(crate) async fn write(self, disk: &Arc<dyn Disk>, path: PathBuf) -> Result<(), RecoveryError> {
+    pub(crate) async fn write(self, path: PathBuf) -> Result<(), RecoveryError> {
         let InitialState { owner, member, state, after } = self;
         let replica = owner.replica;
         let membership =
             Membership::new(vec![BTreeSet::from([replica])], BTreeMap::from([(replica, member)]))
                 .map_err(|error| RecoveryError::Engine(error.to_string()))?;
-        let shared = Arc::clone(disk);
         let make = move || {
-            let mut folder = DataFolder::open_by(shared, &path, owner, None)?;
+            let mut folder = DataFolder::open_by(Arc::new(RealDisk), &path, owner, None)?;
             let log = folder.open_log(LogOptions::default())?;
             let meta = SnapshotMetaOf::<TypeConfig> {
                 last_log_id: Some(after),
@@ -44,21 +43,18 @@ impl InitialState {
             let snapshots = folder.open_snapshots();
             let written = snapshots
                 .and_then(|all| all.write(meta, |mut body| state.write_snapshot(&mut body)).map(drop));
-            Ok::<_, RecoveryError>((log, written))
+            Ok((log, written))
         };
-        let (mut log, written) = disk::run(disk, move || Ok(make())).await??;
-        if let Err(error) = written {
-            // The folder may be removed next, so the log must not write any more.
-            log.close().await;
-            return Err(error.into());
-        }
+        let (mut log, written) = blocking(make).await?;
         // The next election then has a later term than any entry.
         let vote = VoteOf::<TypeConfig>::new(after.leader_id.term, replica);
         let noted = async {
+            written?;
             log.purge(after).await?;
             log.save_vote(&vote).await
         };
         let noted = noted.await;
+        // After an error the folder may be removed next, so the log must not write any more.
         log.close().await;
         Ok(noted?)
     }

@@ -25,7 +25,7 @@ use crate::events::Bounds;
 use crate::raft::{AppliedState, StateMachineAdapter};
 use crate::storage::data_folder::{DataFolder, FolderError};
 pub use crate::storage::data_folder::{Owner, Succession};
-use crate::storage::disk::{self, Disk, RealDisk};
+use crate::storage::disk::RealDisk;
 use crate::storage::log::{Log, LogError, LogOptions};
 
 /// Why a replica's data can't become a new cell.
@@ -107,7 +107,6 @@ pub struct SurvivingData {
 
 /// The data folder of a replica that is not running.
 pub struct Survivor {
-    disk: Arc<dyn Disk>,
     folder: DataFolder,
     log: Log,
     applied: AppliedState,
@@ -120,22 +119,17 @@ impl Survivor {
     /// # Errors
     /// If the replica is running, or if the folder is damaged or empty.
     pub async fn open(path: &Path) -> Result<Survivor, RecoveryError> {
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let (shared, place) = (Arc::clone(&disk), path.to_owned());
+        let (disk, path) = (Arc::new(RealDisk), path.to_owned());
         let open = move || {
-            let owner = DataFolder::owner_of(&*shared, &place)?;
-            let owner = owner.ok_or_else(|| RecoveryError::Nothing(place.display().to_string()))?;
-            let mut folder = DataFolder::open_by(Arc::clone(&shared), &place, owner.clone(), None)?;
+            let owner = DataFolder::owner_of(&RealDisk, &path)?;
+            let owner = owner.ok_or_else(|| RecoveryError::Nothing(path.display().to_string()))?;
+            let mut folder = DataFolder::open_by(disk.clone(), &path, owner.clone(), None)?;
             let log = folder.open_log(LogOptions::default())?;
-            let store = StateMachineAdapter::open(
-                shared,
-                folder.open_snapshots()?,
-                Bounds::default(),
-                NEWEST_VERSION,
-            )?;
-            Ok::<_, RecoveryError>((owner, folder, log, store))
+            let snapshots = folder.open_snapshots()?;
+            let store = StateMachineAdapter::open(disk, snapshots, Bounds::default(), NEWEST_VERSION)?;
+            Ok((owner, folder, log, store))
         };
-        let (owner, folder, mut log, mut store) = disk::run(&disk, move || Ok(open())).await??;
+        let (owner, folder, mut log, mut store) = blocking(open).await?;
         let committed = log.read_committed().await?;
         let snapshot = store.applied_state().await?.0;
         if let Some(last) = snapshot {
@@ -159,7 +153,7 @@ impl Survivor {
             incomplete: folder.entrance().is_some(),
             owner,
         };
-        Ok(Survivor { disk, folder, log, applied, remains })
+        Ok(Survivor { folder, log, applied, remains })
     }
 
     /// What the folder contains.
@@ -173,18 +167,17 @@ impl Survivor {
     /// # Errors
     /// Before anything was changed, or during the last steps, which [`finish`] can repeat.
     pub async fn begin_new_cell(self) -> Result<Succession, RecoveryError> {
-        let Survivor { disk, folder, log, applied, remains: SurvivingData { owner, members, .. } } = self;
+        let Survivor { folder, log, applied, remains: SurvivingData { owner, members, .. } } = self;
         log.close().await;
-        let mut state = applied.state;
-        let state = disk::run(&disk, move || Ok(begin_history(&mut state).map(|()| state))).await??;
+        let state = blocking(move || begin_history(applied.state)).await?;
         let member = members.into_iter().find(|(id, ..)| *id == owner.replica);
         let (Some((_, member, _)), Some(after)) = (member, applied.last) else {
             return Err(RecoveryError::Empty { replica: owner.replica });
         };
         let owner = Owner { cell_id: rand::random(), ..owner };
         let prepared = folder.prepare_successor()?;
-        InitialState { owner, member, state, after }.write(&disk, prepared).await?;
-        Ok(disk::run(&disk, move || Ok(folder.succeed())).await??)
+        InitialState { owner, member, state, after }.write(prepared).await?;
+        blocking(move || Ok(folder.succeed()?)).await
     }
 }
 
@@ -194,14 +187,14 @@ impl Survivor {
 /// If the folder cannot be read.
 pub async fn has_data(path: &Path) -> Result<bool, RecoveryError> {
     finish(path).await?;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let path = path.to_owned();
-    Ok(disk::run(&disk, move || Ok(DataFolder::owner_of(&RealDisk, &path))).await??.is_some())
+    blocking(move || Ok(DataFolder::owner_of(&RealDisk, &path)?.is_some())).await
 }
 
 /// Blocks.
-fn begin_history(state: &mut State) -> Result<(), Refusal> {
-    state.begin_history(rand::random_range(1..=u64::MAX), WallClock::system().now_ms())
+fn begin_history(mut state: State) -> Result<State, RecoveryError> {
+    state.begin_history(rand::random_range(1..=u64::MAX), WallClock::system().now_ms())?;
+    Ok(state)
 }
 
 /// Completes a recovery that was interrupted while it put the new cell in place. Returns `None` if there was
@@ -210,7 +203,13 @@ fn begin_history(state: &mut State) -> Result<(), Refusal> {
 /// # Errors
 /// If the operating system refuses an operation.
 pub async fn finish(path: &Path) -> Result<Option<Succession>, RecoveryError> {
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let (shared, path) = (Arc::clone(&disk), path.to_owned());
-    Ok(disk::run(&disk, move || Ok(DataFolder::finish_succession(&shared, &path))).await??)
+    let path = path.to_owned();
+    blocking(move || Ok(DataFolder::finish_succession(&RealDisk, &path)?)).await
+}
+
+/// Runs work on a thread where blocking is allowed.
+async fn blocking<R: Send + 'static>(
+    work: impl FnOnce() -> Result<R, RecoveryError> + Send + 'static,
+) -> Result<R, RecoveryError> {
+    tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)?
 }

@@ -7,11 +7,11 @@ use bramah_machine::State;
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf};
 
 use super::beginning::InitialState;
-use super::{Owner, RecoveryError, Survivor, begin_history};
+use super::{Owner, RecoveryError, Survivor, begin_history, blocking};
 use crate::backup::Backup;
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::data_folder::EmptyFolder;
-use crate::storage::disk::{self, Disk, RealDisk};
+use crate::storage::disk::RealDisk;
 
 /// The first replica of a restored cell.
 #[derive(Clone, Debug)]
@@ -45,30 +45,27 @@ pub async fn rehearse(backup: Backup, path: &Path) -> Result<(), RecoveryError> 
     let member = Member { peer_address: "localhost:2".to_owned(), client_address: "localhost:1".to_owned() };
     let into = Restored { cell: backup.header().cell.clone(), replica: 1, member };
     let (_, written) = fill(backup, into, path).await?;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let expected = disk::run(&disk, move || Ok(written.digest())).await?;
+    let expected = blocking(move || Ok(written.digest())).await?;
     let Survivor { log, applied, .. } = Survivor::open(path).await?;
     log.close().await;
-    let found = disk::run(&disk, move || Ok(applied.state.digest())).await?;
+    let found = blocking(move || Ok(applied.state.digest())).await?;
     if found == expected { Ok(()) } else { Err(RecoveryError::Differs { found, expected }) }
 }
 
 /// Also returns the state that it has written.
 async fn fill(backup: Backup, into: Restored, path: &Path) -> Result<(Owner, State), RecoveryError> {
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let Restored { cell, replica, member } = into;
-    let (header, mut state) = backup.into_parts();
-    let (shared, path) = (Arc::clone(&disk), path.to_owned());
+    let (header, state) = backup.into_parts();
+    let path = path.to_owned();
     let prepare = move || {
-        let folder = EmptyFolder::open(shared, &path)?;
-        begin_history(&mut state)?;
-        let prepared = folder.prepare()?;
-        Ok::<_, RecoveryError>((folder, prepared, state))
+        let folder = EmptyFolder::open(Arc::new(RealDisk), &path)?;
+        let state = begin_history(state)?;
+        Ok((folder.prepare()?, folder, state))
     };
-    let (folder, prepared, state) = disk::run(&disk, move || Ok(prepare())).await??;
+    let (prepared, folder, state) = blocking(prepare).await?;
     let owner = Owner { cell, cell_id: rand::random(), replica };
     let leader_id = CommittedLeaderIdOf::<TypeConfig> { term: header.term, node_id: replica };
     let after = LogIdOf::<TypeConfig> { leader_id, index: header.index };
-    InitialState { owner, member, state: state.clone(), after }.write(&disk, prepared).await?;
-    Ok((disk::run(&disk, move || Ok(folder.fill())).await??, state))
+    InitialState { owner, member, state: state.clone(), after }.write(prepared).await?;
+    Ok((blocking(move || Ok(folder.fill()?)).await?, state))
 }

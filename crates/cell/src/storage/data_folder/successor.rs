@@ -7,7 +7,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::{
     DataFolder, FolderError, IDENTITY, LOCK, LOG, Owner, REPLACING, SNAPSHOTS, io_error, lock, read_identity,
@@ -48,16 +47,12 @@ impl DataFolder {
     }
 
     /// Completes a replacement that a crash interrupted. Returns `None` if there was none. Blocks.
-    pub(crate) fn finish_succession(
-        disk: &Arc<dyn Disk>,
-        path: &Path,
-    ) -> Result<Option<Succession>, FolderError> {
-        let has_identity = || DataFolder::owner_of(&**disk, path).map(|owner| owner.is_some());
-        if !is_ready(&**disk, path) || has_identity()? {
+    pub(crate) fn finish_succession(disk: &dyn Disk, path: &Path) -> Result<Option<Succession>, FolderError> {
+        if !is_ready(disk, path) || DataFolder::owner_of(disk, path)?.is_some() {
             return Ok(None);
         }
-        let _lock = lock(&**disk, path)?;
-        take_place(&**disk, path).map(Some)
+        let _lock = lock(disk, path)?;
+        take_place(disk, path).map(Some)
     }
 }
 
@@ -117,6 +112,8 @@ fn take_place(disk: &dyn Disk, folder: &Path) -> Result<Succession, FolderError>
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::storage::disk::RealDisk;
     use crate::storage::log::LogOptions;
@@ -164,8 +161,7 @@ mod tests {
                     assert!(matches!(refused, Some(FolderError::HalfRecovered { .. })), "{refused:?}");
                 }
             }
-            let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-            let done = DataFolder::finish_succession(&disk, path).expect("it can be finished");
+            let done = DataFolder::finish_succession(&RealDisk, path).expect("it can be finished");
             assert_eq!(done.is_some(), is_half);
             let now = if steps == 0 { 1 } else { 2 };
             assert!(open(path, now).expect("it is whole").open_log(LogOptions::default()).is_ok());
