@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Batch, Change, Command, Event, LogEntry, Outcome, RaiseVersion, Request};
+use bramah_machine::{Batch, Change, Command, Event, LogEntry, RaiseVersion, Request};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftLogReader, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
@@ -110,20 +110,6 @@ impl StateMachineAdapter {
         planted::is(Bug::SkippedEntry) && (index ^ self.machine.snapshot_bytes()).is_multiple_of(61)
     }
 
-    /// Applies an entry on another thread, so that heartbeats go on meanwhile.
-    async fn apply_long(
-        &self,
-        log_id: LogIdOf<TypeConfig>,
-        batch: LogEntry,
-        events: &mut Vec<Event>,
-    ) -> io::Result<Vec<Outcome>> {
-        let (machine, mut own) = (self.machine(), Vec::new());
-        let apply = move || Ok((machine.apply_long_batch(log_id, batch, &mut own), own));
-        let (outcomes, own) = disk::run(&self.disk, apply).await?;
-        events.extend(own);
-        Ok(outcomes)
-    }
-
     /// Applies an entry and answers its callers. Returns whether somebody follows its events.
     async fn apply_one(&self, (entry, responder): EntryResponder<TypeConfig>) -> io::Result<bool> {
         let log_id = entry.log_id;
@@ -136,9 +122,8 @@ impl StateMachineAdapter {
         }
         let term = log_id.committed_leader_id().term;
         let began = self.machine.applications().begin();
-        let mut events = Vec::new();
-        let outcomes = match entry.payload {
-            EntryPayload::Blank => self.machine.apply(log_id, |_| Vec::new()),
+        let (outcomes, events) = match entry.payload {
+            EntryPayload::Blank => self.machine.apply(log_id, |_| Default::default()),
             EntryPayload::Normal(batch) => {
                 self.machine.pressure.admit(batch.0.len() as u64).await;
                 let batch = LogEntry::decode(&batch.0).map_err(|error| {
@@ -148,17 +133,19 @@ impl StateMachineAdapter {
                 planted::program_knows(self.newest_version);
                 match self.skips(log_id.index) {
                     true => self.machine.apply(log_id, |applied| {
-                        applied.state.clone().apply_decoded(batch.batch, term, &mut Vec::new())
+                        (applied.state.clone().apply_decoded(batch.batch, term, &mut Vec::new()), Vec::new())
                     }),
                     false if self.machine.read(|state| state.may_take_long(&batch.batch)) => {
-                        self.apply_long(log_id, batch, &mut events).await?
+                        // On another thread, so that heartbeats go on meanwhile.
+                        let machine = self.machine();
+                        disk::run(&self.disk, move || Ok(machine.apply_long_batch(log_id, batch))).await?
                     }
-                    false => self.machine.apply_batch(log_id, batch, &mut events),
+                    false => self.machine.apply_batch(log_id, batch),
                 }
             }
             EntryPayload::Membership(membership) => self.machine.apply(log_id, |applied| {
                 applied.set_membership(StoredMembershipOf::<TypeConfig>::new(Some(log_id), membership));
-                Vec::new()
+                Default::default()
             }),
         };
         // After the state shows the change (guarantee E-2).

@@ -266,17 +266,16 @@ impl StateMachine {
         &self,
         log_id: LogIdOf<TypeConfig>,
         entry: LogEntry,
-        events: &mut Vec<Event>,
-    ) -> Vec<Outcome> {
+    ) -> (Vec<Outcome>, Vec<Event>) {
         self.apply(log_id, |AppliedState { state, .. }| {
-            let mut effects = self.no_effects();
+            let (mut events, mut effects) = (Vec::new(), self.no_effects());
             // The first entry of a new leader may have the time of the state, however long the election took.
             if entry.batch.time_ms >= state.time_ms() {
                 self.time_advanced.now();
             }
-            let outcomes = state.apply_entry(entry, log_id.leader_id.term, events, &mut effects);
+            let outcomes = state.apply_entry(entry, log_id.leader_id.term, &mut events, &mut effects);
             self.publish_effects(effects, state);
-            outcomes
+            (outcomes, events)
         })
     }
 
@@ -285,11 +284,11 @@ impl StateMachine {
         &self,
         log_id: LogIdOf<TypeConfig>,
         entry: LogEntry,
-        events: &mut Vec<Event>,
-    ) -> Vec<Outcome> {
+    ) -> (Vec<Outcome>, Vec<Event>) {
         self.is_applying_long.send_replace(true);
         let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
-        let outcomes = changed.apply_entry(entry, log_id.leader_id.term, events, &mut effects);
+        let mut events = Vec::new();
+        let outcomes = changed.apply_entry(entry, log_id.leader_id.term, &mut events, &mut effects);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {
             if changed.time_ms() > state.time_ms() {
                 self.time_advanced.at(began);
@@ -300,7 +299,7 @@ impl StateMachine {
         // Freeing it takes long, too.
         drop(replaced);
         self.is_applying_long.send_replace(false);
-        outcomes
+        (outcomes, events)
     }
 
     fn no_effects(&self) -> Effects {
@@ -332,9 +331,7 @@ impl StateMachine {
             self.capture.applied(index, &installed.state);
             self.hub.reset(installed.state.revision());
             self.time_advanced.now();
-            if let Some(mailbox) = self.keyspace.get() {
-                mailbox.post(Effects::default(), &installed.state);
-            }
+            self.publish_effects(Effects::default(), &installed.state);
         }
         self.note_acl_change();
         self.publish_index(index);

@@ -117,12 +117,15 @@ mod tests {
     use super::super::{SYNC_BYTES, SnapshotStore};
     use super::*;
     use crate::storage::disk::RealDisk;
+    use crate::storage::log::Identity;
 
     #[test]
     fn a_reader_begins_before_the_end_and_notices_damage_and_interruptions() {
         for (is_damaged, is_interrupted) in [(false, false), (true, false), (false, true)] {
             let folder = tempfile::tempdir().unwrap();
-            let store = SnapshotStore::open_folder(Arc::new(RealDisk), folder.path(), 1).unwrap();
+            let store =
+                SnapshotStore::open(Arc::new(RealDisk), folder.path(), Identity { cell_id: 1, replica: 1 })
+                    .unwrap();
             let body = vec![7; SYNC_BYTES as usize + 1_000];
             let sent = store.write(Meta::default(), |writer| writer.write_all(&body)).unwrap();
             let mut bytes = sent.read_at(0, usize::MAX).unwrap();

@@ -73,10 +73,7 @@ impl SnapshotStore {
     /// Opens the folder, which is created if necessary, and its newest snapshot. Removes files that a crash
     /// left behind.
     pub fn open(disk: Arc<dyn Disk>, folder: &Path, identity: Identity) -> io::Result<Self> {
-        Ok(Self::open_folder(disk, folder, identity.cell_id)?)
-    }
-
-    fn open_folder(disk: Arc<dyn Disk>, folder: &Path, cell_id: u64) -> Result<Self, SnapshotError> {
+        let cell_id = identity.cell_id;
         disk::make_folder(&*disk, folder).map_err(SnapshotError::io("create", folder))?;
         let names = disk.list(folder).map_err(SnapshotError::io("list", folder))?;
         for name in names.iter().filter(|name| name.ends_with(PARTIAL)) {
@@ -162,21 +159,13 @@ impl SnapshotStore {
 
     /// How many more bytes can be written to the disk. Check this before writing a snapshot that could wait.
     pub fn free_bytes(&self) -> io::Result<u64> {
-        let folder = &self.inner.folder;
-        Ok(self
-            .inner
-            .disk
-            .free_bytes(folder)
-            .map_err(SnapshotError::io("check the free space in", folder))?)
+        let Inner { disk, folder, .. } = &*self.inner;
+        Ok(disk.free_bytes(folder).map_err(SnapshotError::io("check the free space in", folder))?)
     }
 
     /// Makes a received snapshot the newest one and removes older ones. Does nothing if it already is. A
     /// snapshot older than the newest one is refused.
     pub fn adopt(&self, file: &SnapshotFile) -> io::Result<()> {
-        Ok(self.put_in_place(file)?)
-    }
-
-    fn put_in_place(&self, file: &SnapshotFile) -> Result<(), SnapshotError> {
         let inner = &*self.inner;
         let _placing = inner.placing.lock();
         let newest = inner.newest.lock().clone();
@@ -186,12 +175,12 @@ impl SnapshotStore {
             }
             if newest.meta().last_log_id > file.meta().last_log_id {
                 let message = format!("{file:?} is older than {newest:?}, which is in use");
-                return Err(SnapshotError::Refused(message));
+                return Err(SnapshotError::Refused(message).into());
             }
         }
         let path = inner.folder.join(name_of(file.meta()));
         inner.disk.rename(file.path(), &path).map_err(SnapshotError::io("rename", file.path()))?;
-        self.set_newest(path, file, newest.as_ref())
+        Ok(self.set_newest(path, file, newest.as_ref())?)
     }
 
     /// The file already has its name. The folder is synced before the older snapshot is removed.

@@ -53,11 +53,14 @@ mod tests {
     use super::super::{Meta, SnapshotStore};
     use super::*;
     use crate::storage::disk::RealDisk;
+    use crate::storage::log::Identity;
 
     #[test]
     fn a_large_body_arrives_whole_or_with_its_damage() {
         let folder = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::open_folder(Arc::new(RealDisk), folder.path(), 1).unwrap();
+        let store =
+            SnapshotStore::open(Arc::new(RealDisk), folder.path(), Identity { cell_id: 1, replica: 1 })
+                .unwrap();
         let body = b"seven b".repeat(LEAST_BYTES as usize / 7 + 1);
         let file = store.write(Meta::default(), |writer| writer.write_all(&body)).unwrap();
         assert!(file.read_body(|body| io::read_to_string(body)).unwrap().as_bytes() == body);
