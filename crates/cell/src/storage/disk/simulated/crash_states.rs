@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::contents::{self, Contents};
-use super::tree::{Change, FailedWriteback, File, Node, Tree};
+use super::tree::{File, Node, Tree};
 
 /// The unit that a disk writes completely or not at all, unless the sector is torn.
 pub const SECTOR_BYTES: u64 = 512;
@@ -55,9 +55,7 @@ impl CrashStates {
         let unsynced = tree.files.iter().filter(|(_, file)| file.is_loose());
         let loose = unsynced.map(|(id, file)| (*id, UnsyncedData::of(file))).collect();
         for file in tree.files.values_mut() {
-            file.now = file.durable.clone();
-            file.unsynced.clear();
-            file.stranded = FailedWriteback::default();
+            file.reset(file.durable.clone());
         }
         Self { tree, loose }
     }
@@ -91,12 +89,12 @@ impl CrashStates {
     pub(super) fn found(&self, names_kept: usize, choice: &mut dyn FnMut(&UnsyncedPiece) -> Fate) -> Tree {
         let mut tree = self.tree.clone();
         tree.names = self.names(names_kept);
-        for piece in self.files(names_kept) {
-            if let Some(file) = tree.files.get_mut(&piece.1) {
-                self.settle(file, &piece.0, piece.1, choice);
-            }
+        tree.durable_names.clone_from(&tree.names);
+        tree.unsynced_names.clear();
+        for (path, id) in self.files(names_kept) {
+            self.settle(tree.file(id), &path, id, choice);
         }
-        tree.settled()
+        tree.untouched()
     }
 
     fn settle(&self, file: &mut File, path: &Path, id: u64, choice: &mut dyn FnMut(&UnsyncedPiece) -> Fate) {
@@ -115,9 +113,7 @@ impl CrashStates {
             found.write(*offset, &sector);
         }
         found.set_length(length);
-        file.now = found.clone();
-        file.durable = found;
-        file.unsynced.clear();
+        file.reset(found);
     }
 
     fn names(&self, kept: usize) -> BTreeMap<PathBuf, Node> {
@@ -146,6 +142,13 @@ impl UnsyncedData {
     fn of(file: &File) -> Self {
         let mut lengths = vec![file.durable.length()];
         let mut touched: BTreeMap<u64, Vec<Sector>> = BTreeMap::new();
+        let mut note_sectors = |contents: &Contents, from: u64, to: u64| {
+            for sector in from / SECTOR_BYTES..to.div_ceil(SECTOR_BYTES) {
+                let versions =
+                    touched.entry(sector).or_insert_with(|| vec![sector_of(&file.durable, sector)]);
+                note(versions, sector_of(contents, sector));
+            }
+        };
         let mut passing = file.durable.clone();
         // Data that a failed sync should have written may have been written after all.
         if !file.stranded.pages.is_empty() {
@@ -154,23 +157,13 @@ impl UnsyncedData {
         }
         for (from, to) in file.stranded.pages.iter().map(|page| contents::range_of(*page)) {
             passing.take_over(&file.stranded.contents, from, to);
-            for sector in from / SECTOR_BYTES..to / SECTOR_BYTES {
-                let versions =
-                    touched.entry(sector).or_insert_with(|| vec![sector_of(&file.durable, sector)]);
-                note(versions, sector_of(&passing, sector));
-            }
+            note_sectors(&passing, from, to);
         }
         for change in &file.unsynced {
             let (from, to) = change.range(passing.length());
-            let first = from / SECTOR_BYTES;
-            for sector in first..to.div_ceil(SECTOR_BYTES) {
-                touched.entry(sector).or_insert_with(|| vec![sector_of(&file.durable, sector)]);
-            }
             change.apply(&mut passing);
             note(&mut lengths, passing.length());
-            for (sector, versions) in touched.range_mut(first..to.div_ceil(SECTOR_BYTES)) {
-                note(versions, sector_of(&passing, *sector));
-            }
+            note_sectors(&passing, from, to);
         }
         touched.retain(|_, versions| versions.len() > 1);
         let sectors = touched.into_iter().map(|(sector, versions)| (sector * SECTOR_BYTES, versions));
@@ -205,24 +198,4 @@ fn tear(synced: Sector, (written, bytes): (Sector, u64)) -> Sector {
     let bytes = bytes.min(SECTOR_BYTES) as usize;
     sector[..bytes].copy_from_slice(&written[..bytes]);
     sector
-}
-
-/// Inverts a bit of a file, also in its synced contents.
-pub(super) fn flip(file: &mut File, offset: u64, bit: u8) {
-    for contents in [&mut file.now, &mut file.durable, &mut file.stranded.contents] {
-        if offset < contents.length() {
-            let mut byte = [0];
-            contents.read(offset, &mut byte);
-            contents.write(offset, &[byte[0] ^ (1 << (bit % 8))]);
-        }
-    }
-}
-
-/// Replaces the contents of a file, including the synced ones.
-pub(super) fn replace(file: &mut File, bytes: &[u8]) {
-    let mut contents = Contents::default();
-    Change::Bytes { offset: 0, bytes: bytes.into() }.apply(&mut contents);
-    (file.now, file.durable) = (contents.clone(), contents);
-    file.unsynced.clear();
-    file.stranded = FailedWriteback::default();
 }

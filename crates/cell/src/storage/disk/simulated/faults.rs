@@ -1,6 +1,5 @@
 //! Faults of the simulated disk. Before every operation, the disk asks a [`Faults`] object what is to happen.
 
-use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -249,17 +248,10 @@ impl Faults for CutBefore {
 }
 
 /// The error of every operation after a power cut.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the power was cut")]
 #[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct PowerCut;
-
-impl fmt::Display for PowerCut {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the power was cut")
-    }
-}
-
-impl std::error::Error for PowerCut {}
 
 impl PowerCut {
     /// Whether this error of the disk means that the power was cut.

@@ -203,12 +203,12 @@ impl SimulatedDisk {
 
     /// Replaces the contents of a file, including the synced ones. Returns false if there is no such file.
     pub fn set_contents(&self, path: &Path, bytes: &[u8]) -> bool {
-        self.damage(path, |file| crash_states::replace(file, bytes))
+        self.damage(path, |file| file.replace(bytes))
     }
 
     /// Inverts a bit of a file, also in its synced contents. Returns false if there is no such file.
     pub fn flip(&self, path: &Path, offset: u64, bit: u8) -> bool {
-        self.damage(path, |file| crash_states::flip(file, offset, bit))
+        self.damage(path, |file| file.flip(offset, bit))
     }
 
     fn damage(&self, path: &Path, damage: impl FnOnce(&mut tree::File)) -> bool {
@@ -219,6 +219,12 @@ impl SimulatedDisk {
 
     fn tree(&self) -> MutexGuard<'_, Tree> {
         self.tree.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails once the power is cut.
+    fn powered_tree(&self) -> io::Result<MutexGuard<'_, Tree>> {
+        let tree = self.tree();
+        if tree.power_is_cut { Err(io::Error::other(PowerCut)) } else { Ok(tree) }
     }
 
     /// Carries out an operation that returns nothing, unless it is only to be pretended.
@@ -239,20 +245,16 @@ impl SimulatedDisk {
         operate: impl FnOnce(&mut Tree, InjectedFault) -> io::Result<R>,
     ) -> io::Result<R> {
         let serial = {
-            let mut tree = self.tree();
-            if tree.power_is_cut {
-                return Err(io::Error::other(PowerCut));
-            }
+            let mut tree = self.powered_tree()?;
             tree.serial += 1;
             tree.serial - 1
         };
         let verdict = self.faults.before(&Operation { serial, kind, path });
-        let mut tree = self.tree();
+        // Another thread, or the faults themselves, may have cut the power meanwhile.
+        let mut tree = self.powered_tree()?;
         let mut asked = InjectedFault::default();
         let mut told = Ok(());
         match verdict {
-            // Another thread, or the faults themselves, may have cut the power meanwhile.
-            _ if tree.power_is_cut => return Err(io::Error::other(PowerCut)),
             Verdict::Proceed => {}
             Verdict::Pretend => asked.pretend = true,
             Verdict::Flip { byte, bit } => asked.flip = Some((byte, bit)),
@@ -333,10 +335,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        let mut tree = self.tree();
-        if tree.power_is_cut {
-            return Err(io::Error::other(PowerCut));
-        }
+        let mut tree = self.powered_tree()?;
         let free = tree.free();
         let least = tree.told.entry(tidy(path)).or_insert(free);
         *least = free.min(*least);
@@ -444,12 +443,7 @@ impl DiskFile for SimulatedFile {
     }
 
     fn length(&self) -> io::Result<u64> {
-        let tree = self.disk.tree();
-        if tree.power_is_cut {
-            Err(io::Error::other(PowerCut))
-        } else {
-            Ok(tree.files[&self.id].now.length())
-        }
+        Ok(self.disk.powered_tree()?.files[&self.id].now.length())
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
@@ -466,8 +460,8 @@ impl DiskFile for SimulatedFile {
     fn sync_data(&self) -> io::Result<()> {
         self.change(Kind::SyncData, |tree, asked| {
             match asked.fails_after {
-                None => tree.sync_data(self.id),
-                Some(_) => tree.fail_sync(self.id),
+                None => tree.file(self.id).sync(),
+                Some(_) => tree.file(self.id).fail_sync(),
             }
             Ok(())
         })

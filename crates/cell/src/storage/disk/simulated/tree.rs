@@ -83,15 +83,40 @@ impl File {
         !self.unsynced.is_empty() || !self.stranded.pages.is_empty()
     }
 
-    fn sync(&mut self) {
+    /// Gives the file these contents, and leaves nothing unsynced.
+    pub(super) fn reset(&mut self, contents: Contents) {
+        (self.now, self.durable) = (contents.clone(), contents);
+        self.unsynced.clear();
+        self.stranded = FailedWriteback::default();
+    }
+
+    /// Replaces the contents, including the synced ones.
+    pub(super) fn replace(&mut self, bytes: &[u8]) {
+        let mut contents = Contents::default();
+        contents.write(0, bytes);
+        self.reset(contents);
+    }
+
+    /// Inverts a bit, also in the synced contents.
+    pub(super) fn flip(&mut self, offset: u64, bit: u8) {
+        for contents in [&mut self.now, &mut self.durable, &mut self.stranded.contents] {
+            if offset < contents.length() {
+                let mut byte = [0];
+                contents.read(offset, &mut byte);
+                contents.write(offset, &[byte[0] ^ (1 << (bit % 8))]);
+            }
+        }
+    }
+
+    pub(super) fn sync(&mut self) {
         let ranges = self.clean();
         self.durable.set_length(self.now.length());
         ranges.iter().for_each(|(from, to)| self.durable.take_over(&self.now, *from, *to));
         self.stranded.remove(self.now.length(), &ranges);
     }
 
-    /// The pages are marked as written, although they aren't.
-    fn fail_sync(&mut self) {
+    /// The pages are marked as written, although they aren't, so the next sync finds nothing to do.
+    pub(super) fn fail_sync(&mut self) {
         let ranges = self.clean();
         self.stranded.add(&self.now, &ranges);
     }
@@ -198,19 +223,20 @@ impl Tree {
         if self.is_folder(path) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
+    /// A file that has a name or is open.
+    pub(super) fn file(&mut self, id: u64) -> &mut File {
+        self.files.get_mut(&id).expect("only unreachable files are forgotten")
+    }
+
     pub(super) fn opened(&mut self, id: u64) -> u64 {
-        if let Some(file) = self.files.get_mut(&id) {
-            file.open += 1;
-        }
+        self.file(id).open += 1;
         id
     }
 
     pub(super) fn closed(&mut self, id: u64) {
-        if let Some(file) = self.files.get_mut(&id) {
-            file.open = file.open.saturating_sub(1);
-            if file.open == 0 {
-                self.forget_unreachable();
-            }
+        self.file(id).open -= 1;
+        if self.file(id).open == 0 {
+            self.forget_unreachable();
         }
     }
 
@@ -262,9 +288,7 @@ impl Tree {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let id = self.find(from)?;
         self.require_folder(to.parent().unwrap_or(to))?;
-        if let Some(file) = self.files.get_mut(&id) {
-            file.path = to.to_owned();
-        }
+        self.file(id).path = to.to_owned();
         self.change_names(NameChange::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
@@ -284,11 +308,9 @@ impl Tree {
     /// as in POSIX.
     pub(super) fn sync_folder(&mut self, folder: &Path) -> io::Result<()> {
         self.require_folder(folder)?;
-        let changes = std::mem::take(&mut self.unsynced_names);
-        let (synced, waiting) = changes.into_iter().partition(|change| change.is_in(folder));
-        self.unsynced_names = waiting;
-        let synced: Vec<NameChange> = synced;
-        synced.iter().for_each(|change| change.apply(&mut self.durable_names));
+        for change in self.unsynced_names.extract_if(.., |change| change.is_in(folder)) {
+            change.apply(&mut self.durable_names);
+        }
         self.forget_unreachable();
         Ok(())
     }
@@ -308,19 +330,6 @@ impl Tree {
         change.apply(&mut file.now);
         file.unsynced.push(change);
         Ok(())
-    }
-
-    pub(super) fn sync_data(&mut self, id: u64) {
-        if let Some(file) = self.files.get_mut(&id) {
-            file.sync();
-        }
-    }
-
-    /// A sync reports a failure only once: the next one finds nothing to do.
-    pub(super) fn fail_sync(&mut self, id: u64) {
-        if let Some(file) = self.files.get_mut(&id) {
-            file.fail_sync();
-        }
     }
 
     /// Drops files that are not open and that no name refers to, now or after a power cut.
@@ -344,16 +353,5 @@ impl Tree {
         self.power_is_cut = false;
         self.forget_unreachable();
         self
-    }
-
-    /// Treats the current contents as synced.
-    pub(super) fn settled(mut self) -> Self {
-        for file in self.files.values_mut() {
-            file.sync();
-            file.stranded = FailedWriteback::default();
-        }
-        self.durable_names.clone_from(&self.names);
-        self.unsynced_names.clear();
-        self.untouched()
     }
 }
