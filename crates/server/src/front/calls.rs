@@ -268,8 +268,9 @@ impl Front {
     }
 
     /// Completes when the replica stops serving clients.
-    pub(crate) async fn stopped(&self) {
-        let _ = self.stop.clone().wait_for(|stop| *stop).await;
+    pub(crate) fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stop = self.stop.clone();
+        async move { drop(stop.wait_for(|stop| *stop).await) }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bramah_cell::internal::serving;
 use bramah_wire::grpc_health::health_check_response::ServingStatus;
-use bramah_wire::grpc_health::health_server::{Health, HealthServer};
+use bramah_wire::grpc_health::health_server::Health;
 use bramah_wire::grpc_health::{HealthCheckRequest, HealthCheckResponse};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -15,13 +15,9 @@ use crate::front::calls::Front;
 
 /// Reports on the whole replica, which has the empty service name.
 #[derive(Clone)]
-pub(super) struct HealthService(Arc<Front>);
+pub(super) struct HealthService(pub(super) Arc<Front>);
 
 impl HealthService {
-    pub(super) fn server(front: Arc<Front>) -> HealthServer<Self> {
-        HealthServer::new(Self(front)).max_decoding_message_size(1 << 10)
-    }
-
     fn status(&self, service: &str) -> ServingStatus {
         if !service.is_empty() {
             return ServingStatus::ServiceUnknown;

@@ -1,9 +1,7 @@
 //! Tells clients who leads: on the streams of sessions, and by a service for those whose own replica is silent.
 
-use std::sync::Arc;
-
 use bramah_cell::{Cell, Leadership, Outage};
-use bramah_wire::leader::leadership_server::{self, LeadershipServer};
+use bramah_wire::leader::leadership_server;
 use bramah_wire::leader::{FollowRequest, LeaderReport};
 use bramah_wire::v1;
 use futures_util::StreamExt;
@@ -56,22 +54,13 @@ fn is_stall(outage: &Option<Outage>) -> bool {
 }
 
 /// Like the status, it needs no permission.
-pub(super) struct LeadershipService(Arc<Front>);
-
-impl LeadershipService {
-    pub(super) fn server(front: Arc<Front>) -> LeadershipServer<Self> {
-        LeadershipServer::new(Self(front)).max_decoding_message_size(1 << 10)
-    }
-}
-
 #[tonic::async_trait]
-impl leadership_server::Leadership for LeadershipService {
+impl leadership_server::Leadership for Front {
     type FollowStream = BoxStream<'static, Result<LeaderReport, Status>>;
 
     async fn follow(&self, _: Request<FollowRequest>) -> Result<Response<Self::FollowStream>, Status> {
-        let front = Arc::clone(&self.0);
-        let replica = front.cell.replica();
-        let mut named = NamedLeader::new(front.cell.clone());
+        let replica = self.cell.replica();
+        let mut named = NamedLeader::new(self.cell.clone());
         let first = named.current();
         let changes = stream::unfold(named, |mut named| async move { Some((named.next().await, named)) });
         let reports = stream::iter([first]).chain(changes).map(move |leader| {
@@ -82,6 +71,6 @@ impl leadership_server::Leadership for LeadershipService {
                 leader_address: leader.address,
             })
         });
-        Ok(Response::new(reports.take_until(async move { front.stopped().await }).boxed()))
+        Ok(Response::new(reports.take_until(self.stopped()).boxed()))
     }
 }

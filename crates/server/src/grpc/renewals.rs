@@ -1,12 +1,11 @@
 //! Has the leader renew the leases of many sessions at once, for the streams of this replica and for proxies.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Cell, ProposeError};
 use bramah_machine::{SessionId, State};
-use bramah_wire::leases::leases_server::{Leases, LeasesServer};
+use bramah_wire::leases::leases_server::Leases;
 use bramah_wire::leases::{KeepAlive, RenewReply, RenewRequest};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -20,8 +19,8 @@ use crate::metrics::{RequestKind, RequestOutcome};
 /// silence for a dead replica.
 const LIMIT: Duration = Duration::from_millis(700);
 
-/// Maximum size of an encoded KeepAlive.
-const KEEP_ALIVE_BYTES: usize = 42;
+/// Maximum size of a request: an encoded KeepAlive has at most 42 bytes.
+pub(super) const MAX_REQUEST_BYTES: usize = MAX_BATCH * 42;
 
 /// The new lease of each session in milliseconds; `None` if the session has ended.
 pub(super) async fn renew(cell: &Cell, sessions: &[SessionId]) -> Result<Vec<Option<u32>>, ProposeError> {
@@ -44,19 +43,10 @@ pub(super) fn outcome(lease_ms: Option<Option<u32>>) -> RequestOutcome {
 }
 
 /// The service by which proxies renew leases.
-pub(super) struct LeaseService(Arc<Front>);
-
-impl LeaseService {
-    pub(super) fn server(front: Arc<Front>) -> LeasesServer<Self> {
-        LeasesServer::new(Self(front)).max_decoding_message_size(MAX_BATCH * KEEP_ALIVE_BYTES)
-    }
-}
-
 #[tonic::async_trait]
-impl Leases for LeaseService {
+impl Leases for Front {
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
-        let (asked, cell, arrival) =
-            (request.into_inner().keep_alives, &self.0.cell, self.0.observer.arrival());
+        let (asked, cell, arrival) = (request.into_inner().keep_alives, &self.cell, self.observer.arrival());
         if asked.len() > MAX_BATCH {
             return Err(Status::invalid_argument("a call can have at most 16,384 KeepAlives"));
         }

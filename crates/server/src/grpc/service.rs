@@ -3,27 +3,31 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bramah_wire::backup::backup_server::BackupServer;
+use bramah_wire::grpc_health::health_server::HealthServer;
+use bramah_wire::leader::leadership_server::LeadershipServer;
+use bramah_wire::leases::leases_server::LeasesServer;
 use bramah_wire::limits::{MAX_MESSAGE_BYTES, MAX_REPLY_BYTES};
+use bramah_wire::sessions::sessions_server::SessionsServer;
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
 use futures_util::{Stream, StreamExt};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::backups::BackupService;
 use super::callers::{identify, refuse_strangers};
 use super::digests::Digests;
 use super::health::HealthService;
-use super::leader_reports::LeadershipService;
-use super::other_sessions::SessionService;
-use super::renewals::LeaseService;
-use super::session;
+use super::{renewals, session};
 use crate::audit::Sender;
 use crate::front::calls::{Deduplication, Front, SingleCall};
 use crate::front::connection::Connection;
 use crate::front::{members, translate};
 use crate::identity::authenticator::Identity;
 use crate::metrics::{RequestKind, RequestOutcome};
+
+/// Maximum size of a request that has only a few numbers or a name.
+const SMALL_BYTES: usize = 1 << 10;
 
 /// The gRPC services of the port for clients. Their tasks run on the present runtime.
 pub(crate) fn routes(front: &Arc<Front>) -> Routes {
@@ -33,12 +37,13 @@ pub(crate) fn routes(front: &Arc<Front>) -> Routes {
     let service = BramahServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_REPLY_BYTES);
+    let front = || Arc::clone(front);
     Routes::new(service)
-        .add_service(BackupService::server(Arc::clone(front)))
-        .add_service(LeaseService::server(Arc::clone(front)))
-        .add_service(LeadershipService::server(Arc::clone(front)))
-        .add_service(SessionService::server(Arc::clone(front)))
-        .add_service(HealthService::server(Arc::clone(front)))
+        .add_service(BackupServer::from_arc(front()))
+        .add_service(LeasesServer::from_arc(front()).max_decoding_message_size(renewals::MAX_REQUEST_BYTES))
+        .add_service(LeadershipServer::from_arc(front()).max_decoding_message_size(SMALL_BYTES))
+        .add_service(SessionsServer::from_arc(front()).max_decoding_message_size(SMALL_BYTES))
+        .add_service(HealthServer::new(HealthService(front())).max_decoding_message_size(SMALL_BYTES))
 }
 
 struct Service {
