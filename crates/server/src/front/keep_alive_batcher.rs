@@ -12,18 +12,11 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// Maximum number of KeepAlives in a batch. The next batch follows a full one at once.
 pub(crate) const MAX_BATCH: usize = 16_384;
 
-/// Takes KeepAlives. Clones share the batches. The queue needs no limit of its own, because each stream limits its
-/// unanswered KeepAlives.
+/// Takes KeepAlives. The queue needs no limit of its own, because each stream limits its unanswered KeepAlives.
 pub(crate) struct KeepAliveBatcher<K>(mpsc::UnboundedSender<K>);
 
-impl<K> Clone for KeepAliveBatcher<K> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
 impl<K: Send + 'static> KeepAliveBatcher<K> {
-    /// Starts a task that gives each batch to `renew`, until all clones are dropped.
+    /// Starts a task that gives each batch to `renew`, until the batcher is dropped.
     pub(crate) fn spawn<F>(renew: impl Fn(Vec<K>) -> F + Send + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,

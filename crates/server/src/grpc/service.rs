@@ -1,6 +1,5 @@
 //! gRPC for clients: the stream of a session, and single calls without a session.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bramah_wire::backup::backup_server::BackupServer;
@@ -11,7 +10,6 @@ use bramah_wire::limits::{MAX_MESSAGE_BYTES, MAX_REPLY_BYTES};
 use bramah_wire::sessions::sessions_server::SessionsServer;
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
-use futures_util::{Stream, StreamExt};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -21,7 +19,6 @@ use super::health::HealthService;
 use super::{renewals, session};
 use crate::audit::Sender;
 use crate::front::calls::{Deduplication, Front, SingleCall};
-use crate::front::connection::Connection;
 use crate::front::{members, translate};
 use crate::identity::authenticator::Identity;
 use crate::metrics::{RequestKind, RequestOutcome};
@@ -31,9 +28,8 @@ const SMALL_BYTES: usize = 1 << 10;
 
 /// The gRPC services of the port for clients. Their tasks run on the present runtime.
 pub(crate) fn routes(front: &Arc<Front>) -> Routes {
-    let completions = session::CompletionQueue::spawn(Arc::clone(&front.admission.congestion));
-    let keep_alives = session::KeepAlives::new(front.cell.clone(), completions.clone());
-    let service = Service { front: Arc::clone(front), completions, keep_alives, digests: Digests::default() };
+    let streams = session::StreamContext::spawn(front);
+    let service = Service { front: Arc::clone(front), streams, digests: Digests::default() };
     let service = BramahServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_REPLY_BYTES);
@@ -48,30 +44,19 @@ pub(crate) fn routes(front: &Arc<Front>) -> Routes {
 
 struct Service {
     front: Arc<Front>,
-    completions: session::CompletionQueue,
-    keep_alives: session::KeepAlives,
+    streams: Arc<session::StreamContext>,
     digests: Digests,
 }
 
 #[tonic::async_trait]
 impl Bramah for Service {
-    type SessionStream = Pin<Box<dyn Stream<Item = Result<v1::SessionReply, Status>> + Send>>;
+    type SessionStream = session::Replies;
 
     async fn session(
         &self,
         request: Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let identity = identify(&self.front, &request).map(|(identity, _)| identity);
-        let context = session::StreamContext {
-            front: Arc::clone(&self.front),
-            completions: self.completions.clone(),
-            keep_alives: self.keep_alives.clone(),
-            connection: Connection::of(request.extensions()).clone(),
-        };
-        let (replies, began) = session::serve(context, identity, request.into_inner()).await?;
-        let mut response = Response::new(replies.boxed());
-        began.and_then(|began| response.extensions_mut().insert(began));
-        Ok(response)
+        session::serve(&self.streams, request).await
     }
 
     async fn call(&self, request: Request<v1::CallRequest>) -> Result<Response<v1::CallReply>, Status> {

@@ -16,20 +16,17 @@ use crate::metrics::Arrival;
 /// How many outcomes the task passes on before other tasks get their turn.
 const AT_ONCE: usize = 256;
 
-/// The outcomes of the calls in one message of a stream, the result of a KeepAlive, or the end of a session.
-struct Completion {
-    stream: Outbox,
-    out: Outgoing,
-}
+/// A stream with the outcomes of the calls in one of its messages, or with the end of its session.
+type Completion = (Outbox, Outgoing);
 
 /// Accepts outcomes. Clones share the queue. It needs no limit of its own, because each stream limits its
 /// calls in flight.
 #[derive(Clone)]
-pub(in crate::grpc) struct CompletionQueue(mpsc::UnboundedSender<Completion>);
+pub(super) struct CompletionQueue(mpsc::UnboundedSender<Completion>);
 
 impl CompletionQueue {
     /// Starts the task on this runtime. It runs until all clones are dropped.
-    pub(in crate::grpc) fn spawn(congestion: Arc<Congestion>) -> Self {
+    pub(super) fn spawn(congestion: Arc<Congestion>) -> Self {
         let (completions, queued) = mpsc::unbounded_channel();
         tokio::spawn(forward(queued, congestion));
         Self(completions)
@@ -48,21 +45,21 @@ impl CompletionQueue {
     /// Sends this to the stream after all outcomes that are already in the queue.
     pub(super) fn after_all(&self, stream: Outbox, out: Outgoing) {
         // If the task has ended, the fronts and their streams have, too.
-        let _ = self.0.send(Completion { stream, out });
+        let _ = self.0.send((stream, out));
     }
 }
 
 async fn forward(mut queued: mpsc::UnboundedReceiver<Completion>, congestion: Arc<Congestion>) {
     let mut gathered = Vec::new();
     while queued.recv_many(&mut gathered, AT_ONCE).await > 0 {
-        let latencies = gathered.iter().filter_map(|completion| match completion.out {
+        let latencies = gathered.iter().filter_map(|(_, out)| match *out {
             Outgoing::Outcomes(_, _, took, Ok(_)) => Some(took),
             _ => None,
         });
         if let Some(longest) = latencies.max() {
             congestion.note_answer(longest);
         }
-        for Completion { stream, out } in gathered.drain(..) {
+        for (stream, out) in gathered.drain(..) {
             stream.send(out);
         }
     }
@@ -79,19 +76,19 @@ mod tests {
     use super::*;
     use crate::front::testing::{alone, connection, front};
     use crate::front::translate::{Caller, Work, work_for};
-    use crate::grpc::session::{KeepAlives, Session, StreamContext, begin};
+    use crate::grpc::session::{Session, StreamContext, begin};
 
     /// A session that has written a file, and the receiver of what its stream sends.
     async fn after_a_call(
-        context: &StreamContext,
+        context: &Arc<StreamContext>,
         end: bool,
     ) -> (Session, mpsc::UnboundedReceiver<Box<Outgoing>>) {
         let open = v1::OpenSession { nonce: vec![7; 16].into(), ..v1::OpenSession::default() };
         let open = v1::SessionRequest { open: Some(open), ..v1::SessionRequest::default() };
         let (out, told) = Outbox::new();
-        let begun =
-            begin(context, connection(1).certified.map_err(|_| unreachable!()), &open, out, &Arc::default())
-                .await;
+        let connection = connection(1);
+        let identity = connection.certified.clone().map_err(|_| unreachable!());
+        let begun = begin(context, &connection, identity, &open, out, &Arc::default()).await;
         let (mut session, _) = begun.expect("a session opens");
         let set = v1::SetContents { path: "/f".to_owned(), ..v1::SetContents::default() };
         let operation = Some(v1::operation::Operation::SetContents(set));
@@ -110,12 +107,7 @@ mod tests {
             let folder = tempfile::tempdir().expect("a folder");
             let (completions, queued) = mpsc::unbounded_channel();
             let (cell, completions) = (alone(folder.path()).await, CompletionQueue(completions));
-            let context = StreamContext {
-                keep_alives: KeepAlives::new(cell.clone(), completions.clone()),
-                front: front(cell),
-                completions,
-                connection: connection(1),
-            };
+            let context = StreamContext::with(front(cell), completions);
             let (mut session, mut told) = after_a_call(&context, as_asked).await;
             if as_asked {
                 session.finish().await;

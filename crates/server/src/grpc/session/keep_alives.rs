@@ -7,7 +7,6 @@ use bramah_wire::v1::failure::Code;
 
 use super::completion_queue::CompletionQueue;
 use super::replies::{Outbox, Outgoing};
-use crate::front::keep_alive_batcher::KeepAliveBatcher;
 use crate::front::opening::expired;
 use crate::front::translate::failure;
 use crate::grpc::renewals;
@@ -15,29 +14,14 @@ use crate::metrics::{Arrival, RequestKind};
 
 const THROTTLED: &str = "this replica cannot renew leases in time near its memory limit; use another replica";
 
-/// The KeepAlives of all streams.
-#[derive(Clone)]
-pub(in crate::grpc) struct KeepAlives(KeepAliveBatcher<KeepAlive>);
-
-struct KeepAlive {
-    session: SessionId,
-    out: Outbox,
-    arrival: Arrival,
+pub(super) struct KeepAlive {
+    pub(super) session: SessionId,
+    pub(super) out: Outbox,
+    pub(super) arrival: Arrival,
 }
 
-impl KeepAlives {
-    /// Starts their task on this runtime.
-    pub(in crate::grpc) fn new(cell: Cell, completions: CompletionQueue) -> Self {
-        KeepAlives(KeepAliveBatcher::spawn(move |batch| answer_all(cell.clone(), completions.clone(), batch)))
-    }
-
-    /// Has the leader extend the lease, and tells the client the result, or that the session has ended.
-    pub(super) fn answer(&self, session: SessionId, out: Outbox, arrival: Arrival) {
-        self.0.push(KeepAlive { session, out, arrival });
-    }
-}
-
-async fn answer_all(cell: Cell, completions: CompletionQueue, batch: Vec<KeepAlive>) {
+/// Has the leader extend the leases, and tells each client the result, or that its session has ended.
+pub(super) async fn answer_all(cell: Cell, completions: CompletionQueue, batch: Vec<KeepAlive>) {
     let sessions: Vec<_> = batch.iter().map(|keep_alive| keep_alive.session).collect();
     let mut leases = renewals::renew(&cell, &sessions).await.into_iter().flatten();
     let is_unreliable = serving(&cell).sheds_sessions;

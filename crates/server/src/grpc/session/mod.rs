@@ -18,23 +18,26 @@ use bramah_machine::{Request, SessionId};
 use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use futures_util::Stream;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
 use prost::Message;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use self::cache::CacheStream;
-pub(super) use self::completion_queue::CompletionQueue;
-pub(super) use self::keep_alives::KeepAlives;
+use self::completion_queue::CompletionQueue;
+use self::keep_alives::{KeepAlive, answer_all};
 use self::notifications::{MAX_WATCH_STATES, Notifier};
 use self::replies::{Backlog, Outbox, Outgoing, Reader, replies};
+use super::callers::identify;
 use super::leader_reports::NamedLeader;
 use crate::admission::{Charge, NoMemory, Submission};
 use crate::audit::{Change, Sender};
 use crate::front::calls::Front;
 use crate::front::connection::{Connection, SessionBegan};
+use crate::front::keep_alive_batcher::KeepAliveBatcher;
 use crate::front::members::members;
 use crate::front::observer::Observed;
 use crate::front::opening;
@@ -68,28 +71,43 @@ const ITEM_BYTES: usize = 256;
 /// What the tasks of an idle stream take.
 const STREAM_BYTES: usize = 4 << 10;
 
-/// What serving a stream needs.
+/// What the streams of all sessions share.
 pub(super) struct StreamContext {
-    pub(super) front: Arc<Front>,
-    pub(super) completions: CompletionQueue,
-    pub(super) keep_alives: KeepAlives,
-    pub(super) connection: Connection,
+    front: Arc<Front>,
+    completions: CompletionQueue,
+    keep_alives: KeepAliveBatcher<KeepAlive>,
 }
+
+impl StreamContext {
+    /// Starts the tasks that complete calls and KeepAlives on this runtime.
+    pub(super) fn spawn(front: &Arc<Front>) -> Arc<Self> {
+        Self::with(Arc::clone(front), CompletionQueue::spawn(Arc::clone(&front.admission.congestion)))
+    }
+
+    fn with(front: Arc<Front>, completions: CompletionQueue) -> Arc<Self> {
+        let (cell, ends) = (front.cell.clone(), completions.clone());
+        let keep_alives = KeepAliveBatcher::spawn(move |batch| answer_all(cell.clone(), ends.clone(), batch));
+        Arc::new(Self { front, completions, keep_alives })
+    }
+}
+
+pub(super) type Replies = BoxStream<'static, Result<v1::SessionReply, Status>>;
 
 /// Opens or resumes the session of a stream, and serves it in a task until one side ends it. The returned
 /// stream carries what the task sends.
 pub(super) async fn serve(
-    context: StreamContext,
-    identity: Result<Identity, v1::Failure>,
-    mut requests: Streaming<v1::SessionRequest>,
-) -> Result<(impl Stream<Item = Result<v1::SessionReply, Status>> + Send, Option<SessionBegan>), Status> {
+    context: &Arc<StreamContext>,
+    request: tonic::Request<Streaming<v1::SessionRequest>>,
+) -> Result<Response<Replies>, Status> {
+    let identity = identify(&context.front, &request).map(|(identity, _)| identity);
+    let (connection, mut requests) = (Connection::of(request.extensions()).clone(), request.into_inner());
     let first = tokio::time::timeout(OPEN_LIMIT, requests.message())
         .await
         .map_err(|_| Status::deadline_exceeded("the first message of a session stream must be `open`"))??
         .ok_or_else(|| Status::invalid_argument("the first message of a session stream must be `open`"))?;
     let (sender, receiver) = Outbox::new();
-    let backlog = Arc::new(Backlog::charging(context.connection.memory.empty_charge()));
-    let head = match begin(&context, identity, &first, sender, &backlog).await {
+    let backlog = Arc::new(Backlog::charging(connection.memory.empty_charge()));
+    let head = match begin(context, &connection, identity, &first, sender, &backlog).await {
         Ok((session, head)) => {
             session.start(first, &head, requests);
             head
@@ -97,11 +115,14 @@ pub(super) async fn serve(
         Err(failure) => v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() },
     };
     let began = head.ended.is_none().then_some(SessionBegan);
-    Ok((replies(head, receiver, backlog), began))
+    let mut response = Response::new(replies(head, receiver, backlog).boxed());
+    began.and_then(|began| response.extensions_mut().insert(began));
+    Ok(response)
 }
 
 async fn begin(
-    context: &StreamContext,
+    context: &Arc<StreamContext>,
+    connection: &Connection,
     identity: Result<Identity, v1::Failure>,
     first: &v1::SessionRequest,
     out: Outbox,
@@ -109,13 +130,13 @@ async fn begin(
 ) -> Result<(Session, v1::SessionReply), v1::Failure> {
     let (identity, front) = (identity?, Arc::clone(&context.front));
     front.refuse_if_stalled()?;
-    let _decoded = context.connection.memory.take(decoded_bytes(first))?;
+    let _decoded = connection.memory.take(decoded_bytes(first))?;
     let (cell, principal) = (front.cell.clone(), identity.principal.clone());
     let opening::Opened { id, mut head } =
         opening::open(&cell, &principal, first, Instant::now() + OPEN_LIMIT).await?;
     // The opening has passed a barrier.
     front.authenticator.check(&identity)?;
-    let address = context.connection.remote;
+    let address = connection.remote;
     front.session_addresses.note(&cell, id, address);
     let sender = Arc::new(Sender {
         principal: principal.clone(),
@@ -136,14 +157,13 @@ async fn begin(
         front,
         identity: Arc::new(identity),
         long_reads: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
-        completions: context.completions.clone(),
-        keep_alives: context.keep_alives.clone(),
+        context: Arc::clone(context),
         sender,
         out,
         backlog: Arc::clone(backlog),
         notifier,
         cache: CacheStream::default(),
-        memory: context.connection.memory.take(stream_bytes)?,
+        memory: connection.memory.take(stream_bytes)?,
         watch_bytes: BTreeMap::new(),
     };
     Ok((session, head))
@@ -169,8 +189,7 @@ struct Session {
     identity: Arc<Identity>,
     /// Limits the long reads of this stream.
     long_reads: Arc<Semaphore>,
-    completions: CompletionQueue,
-    keep_alives: KeepAlives,
+    context: Arc<StreamContext>,
     /// The client, as the observer reports it.
     sender: Arc<Sender>,
     out: Outbox,
@@ -290,7 +309,7 @@ impl Session {
         }
         // This comes after the outcomes of the calls, because it is the last message on the stream.
         let ended = translate::failure(Code::SessionExpired, "the client ended the session".to_owned());
-        self.completions.after_all(self.out.clone(), Outgoing::Ended(ended));
+        self.context.completions.after_all(self.out.clone(), Outgoing::Ended(ended));
     }
 
     fn refuse(&self, why: v1::Failure) {
@@ -383,7 +402,8 @@ impl Session {
             if let Some(seen) = self.notifier.seen_if_new() {
                 self.send(Outgoing::Notifications(vec![seen]));
             }
-            self.keep_alives.answer(self.id, self.out.clone(), self.front.observer.arrival());
+            let arrival = self.front.observer.arrival();
+            self.context.keep_alives.push(KeepAlive { session: self.id, out: self.out.clone(), arrival });
         }
     }
 
@@ -467,7 +487,7 @@ impl Session {
         if submission.is_empty() {
             return;
         }
-        let done = self.completions.callback(self.out.clone(), submission.calls, arrival.clone());
+        let done = self.context.completions.callback(self.out.clone(), submission.calls, arrival.clone());
         let done = self.front.observer.report(observed, done);
         self.cell.submit(submission.requests, translate::deadline(deadline_ms), done);
     }
