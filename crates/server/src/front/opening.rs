@@ -21,26 +21,19 @@ const DEFAULT_LEASE_MS: u32 = 12_000;
 const _: () =
     assert!(MIN_LEASE.as_millis() == MIN_LEASE_MS as u128 && MAX_LEASE.as_millis() == MAX_LEASE_MS as u128);
 
-/// The session of a stream.
-pub(crate) struct Opened {
-    pub(crate) id: SessionId,
-    /// The first reply, with the lease that was granted now.
-    pub(crate) head: v1::SessionReply,
-}
-
 /// The credentials of a client: its principal, and the secret of the session.
 pub(crate) struct Credentials<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) secret: [u8; SECRET_BYTES],
 }
 
-/// Opens a new session, or resumes an existing one. Its lease begins now.
+/// Opens a new session, or resumes an existing one. Its lease begins now. Also returns the first reply.
 pub(crate) async fn open(
     cell: &Cell,
     principal: &Principal,
     first: &v1::SessionRequest,
     deadline: Instant,
-) -> Result<Opened, v1::Failure> {
+) -> Result<(SessionId, v1::SessionReply), v1::Failure> {
     let open = first
         .open
         .as_ref()
@@ -65,7 +58,7 @@ pub(crate) async fn open(
         leader: Some(leader(cell)),
         ..v1::SessionReply::default()
     };
-    Ok(Opened { id, head })
+    Ok((id, head))
 }
 
 fn wants_nonce(open: &v1::OpenSession) -> &'static str {

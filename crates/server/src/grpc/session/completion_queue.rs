@@ -110,9 +110,9 @@ mod tests {
             let context = StreamContext::with(front(cell), completions);
             let (mut session, mut told) = after_a_call(&context, as_asked).await;
             if as_asked {
-                session.finish().await;
+                session.client.finish().await;
             } else {
-                let end = Command::EndSession(EndSession { session: session.id });
+                let end = Command::EndSession(EndSession { session: session.client.session });
                 let request = Request { identity: Identity::Anonymous, command: end };
                 let deadline = Instant::now() + Duration::from_secs(30);
                 let ended = context.front.cell.propose(&request, deadline).await.expect("it is proposed");

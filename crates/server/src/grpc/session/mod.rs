@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bramah_cell::spans::OpenSpan;
-use bramah_cell::{Cell, Members, ProposeError};
+use bramah_cell::{CacheLink, Members, ProposeError};
 use bramah_machine::{Request, SessionId};
 use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
@@ -26,7 +26,6 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status, Streaming};
 
-use self::cache::CacheStream;
 use self::completion_queue::CompletionQueue;
 use self::keep_alives::{KeepAlive, answer_all};
 use self::notifications::{MAX_WATCH_STATES, Notifier};
@@ -128,45 +127,36 @@ async fn begin(
     out: Outbox,
     backlog: &Arc<Backlog>,
 ) -> Result<(Session, v1::SessionReply), v1::Failure> {
-    let (identity, front) = (identity?, Arc::clone(&context.front));
+    let (identity, front) = (identity?, &context.front);
     front.refuse_if_stalled()?;
     let _decoded = connection.memory.take(decoded_bytes(first))?;
-    let (cell, principal) = (front.cell.clone(), identity.principal.clone());
-    let opening::Opened { id, mut head } =
-        opening::open(&cell, &principal, first, Instant::now() + OPEN_LIMIT).await?;
+    let (cell, deadline) = (&front.cell, Instant::now() + OPEN_LIMIT);
+    let (id, mut head) = opening::open(cell, &identity.principal, first, deadline).await?;
     // The opening has passed a barrier.
     front.authenticator.check(&identity)?;
-    let address = connection.remote;
-    front.session_addresses.note(&cell, id, address);
-    let sender = Arc::new(Sender {
-        principal: principal.clone(),
-        address: Some(address),
-        session: Some(id.0),
-        over_http: false,
-    });
+    let (principal, address) = (identity.principal.clone(), connection.remote);
+    front.session_addresses.note(cell, id, address);
+    let sender =
+        Arc::new(Sender { principal, address: Some(address), session: Some(id.0), over_http: false });
     if first.open.as_ref().is_some_and(|open| open.session == 0) {
         front.observer.done(&sender, Change { operation: "open_session", ..Change::default() });
     }
     // The first stream of a session is part of the data, which has limits of its own.
     let stream_bytes = if cell.is_followed(id) { 2 * STREAM_BYTES } else { 0 };
-    let notifier = Notifier::new(cell.clone(), id, principal, Arc::clone(backlog));
-    head.handles = notifier.handles_with_locks();
-    let session = Session {
-        cell,
-        id,
-        front,
-        identity: Arc::new(identity),
-        long_reads: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
+    let client = Arc::new(Client {
+        front: Arc::clone(front),
         context: Arc::clone(context),
+        session: id,
+        identity,
         sender,
         out,
         backlog: Arc::clone(backlog),
-        notifier,
-        cache: CacheStream::default(),
-        memory: connection.memory.take(stream_bytes)?,
-        watch_bytes: BTreeMap::new(),
-    };
-    Ok((session, head))
+        long_reads: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
+    });
+    let notifier = Notifier::new(Arc::clone(&client));
+    head.handles = notifier.handles_with_locks();
+    let memory = connection.memory.take(stream_bytes)?;
+    Ok((Session { client, notifier, cache: None, memory, watch_bytes: BTreeMap::new() }, head))
 }
 
 /// About how much memory a message takes. Its parts may be empty, and take much more than their encoding then.
@@ -181,21 +171,27 @@ fn decoded_bytes(message: &v1::SessionRequest) -> usize {
     message.encoded_len() + ITEM_BYTES * (parts.sum::<usize>() + message.watches.len())
 }
 
-/// The task that serves one stream.
-struct Session {
-    cell: Cell,
-    id: SessionId,
+/// What the tasks of one stream share.
+struct Client {
     front: Arc<Front>,
-    identity: Arc<Identity>,
-    /// Limits the long reads of this stream.
-    long_reads: Arc<Semaphore>,
     context: Arc<StreamContext>,
+    session: SessionId,
+    identity: Identity,
     /// The client, as the observer reports it.
     sender: Arc<Sender>,
+    /// If the client is gone, [`Client::follow_cell`] ends the task of the stream.
     out: Outbox,
     backlog: Arc<Backlog>,
+    /// Limits the long reads of this stream.
+    long_reads: Arc<Semaphore>,
+}
+
+/// The task that serves one stream.
+struct Session {
+    client: Arc<Client>,
     notifier: Notifier,
-    cache: CacheStream,
+    /// From the first message of a cache on.
+    cache: Option<CacheLink>,
     /// For the stream and its watches.
     memory: Charge,
     watch_bytes: BTreeMap<u64, u32>,
@@ -234,25 +230,19 @@ impl Session {
         first_reply: &v1::SessionReply,
         mut requests: Streaming<v1::SessionRequest>,
     ) {
-        let mut leader = NamedLeader::new(self.cell.clone());
-        let mut members_now = self.cell.follow_members();
+        let cell = &self.client.front.cell;
+        let (mut leader, mut members_now) = (NamedLeader::new(cell.clone()), cell.follow_members());
         members_now.mark_unchanged();
-        self.send_changes_since(first_reply, leader.current());
+        self.client.send_changes_since(first_reply, leader.current());
         if let Err(why) = self.admit_message(&first) {
-            return self.refuse(why);
+            return self.client.out.send(Outgoing::Ended(why));
         }
         let ends_at_once = self.process(first);
-        let following = follow_cell(
-            Arc::clone(&self.front),
-            Arc::clone(&self.identity),
-            self.out.clone(),
-            leader,
-            members_now,
-        );
+        let following = Arc::clone(&self.client).follow_cell(leader, members_now);
         let following = AbortOnDropHandle::new(tokio::spawn(following));
         tokio::spawn(async move {
             if ends_at_once || self.run(&mut requests, following).await {
-                Box::pin(self.finish()).await;
+                Box::pin(self.client.finish()).await;
             }
         });
     }
@@ -269,7 +259,7 @@ impl Session {
                     Ok(Some(message)) => {
                         let again = message.open.is_some().then(|| translate::invalid("a stream can have only one `open`"));
                         if let Some(why) = again.or_else(|| self.admit_message(&message).err()) {
-                            self.refuse(why);
+                            self.client.out.send(Outgoing::Ended(why));
                             return false;
                         }
                         if self.process(message) {
@@ -280,52 +270,17 @@ impl Session {
                     // the lease runs out.
                     Ok(None) | Err(_) => return false,
                 },
-                notifications = self.notifier.next() => self.send(Outgoing::Notifications(notifications)),
+                notifications = self.notifier.next() => self.client.out.send(Outgoing::Notifications(notifications)),
                 _ = &mut following => return false,
             }
         }
     }
 
-    /// Tells the client what has changed since the first reply. Later changes are sent when they happen.
-    fn send_changes_since(
-        &self,
-        v1::SessionReply { leader: told, opened, .. }: &v1::SessionReply,
-        leader: v1::Leader,
-    ) {
-        if told.as_ref().is_some_and(|told| *told != leader) {
-            self.send(Outgoing::Leader(leader));
-        }
-        let members = members(&self.cell);
-        if opened.as_ref().is_some_and(|opened| opened.members != members) {
-            self.send(Outgoing::Members(members));
-        }
-    }
-
-    /// Ends the session at the client's request.
-    async fn finish(&self) {
-        // If this fails, the session ends with its lease.
-        if opening::end(&self.cell, self.id, Instant::now() + END_LIMIT).await.is_ok() {
-            self.front.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
-        }
-        // This comes after the outcomes of the calls, because it is the last message on the stream.
-        let ended = translate::failure(Code::SessionExpired, "the client ended the session".to_owned());
-        self.context.completions.after_all(self.out.clone(), Outgoing::Ended(ended));
-    }
-
-    fn refuse(&self, why: v1::Failure) {
-        self.send(Outgoing::Ended(why));
-    }
-
-    fn send(&self, out: Outgoing) {
-        // If the client is gone, `follow_cell` ends the task.
-        self.out.send(out);
-    }
-
     /// Takes the memory for what a message leaves behind, or refuses it.
     fn admit_message(&mut self, message: &v1::SessionRequest) -> Result<(), v1::Failure> {
-        self.reason_to_refuse(message).map_or(Ok(()), Err)?;
+        self.client.reason_to_refuse(message).map_or(Ok(()), Err)?;
         if !message.calls.is_empty() {
-            self.backlog.accept_calls(message.calls.len(), decoded_bytes(message))?;
+            self.client.backlog.accept_calls(message.calls.len(), decoded_bytes(message))?;
         }
         Ok(self.charge_watches(message)?)
     }
@@ -340,6 +295,74 @@ impl Session {
             self.memory.shrink(self.watch_bytes.insert(watch.number, bytes as u32).unwrap_or(0) as usize);
         }
         Ok(())
+    }
+
+    /// Processes a message. Returns whether the client wants to end the session.
+    fn process(&mut self, message: v1::SessionRequest) -> bool {
+        let client = &self.client;
+        if let Some(request) = message.cache {
+            self.cache.get_or_insert_with(|| cache::link(client)).send(request);
+        }
+        if message.keep_alive {
+            client.front.cell.note_confirmed(client.session, message.confirmed);
+            client.process_keep_alive(&mut self.notifier);
+        }
+        let is_due = message.keep_alive && client.front.has_map.load(Ordering::Relaxed);
+        if is_due || message.open.is_some() || !message.watches.is_empty() {
+            let news = self.notifier.follow_map();
+            if !news.is_empty() {
+                client.out.send(Outgoing::Notifications(news));
+            }
+        }
+        // Watches come first, so that they report the changes that these calls make.
+        if !message.watches.is_empty() || !message.unwatches.is_empty() {
+            let states = self.notifier.change_watches(&message.unwatches, &message.watches);
+            client.out.send(Outgoing::Notifications(states));
+        }
+        if !message.calls.is_empty() {
+            client.process_calls(message.calls, message.confirmed);
+        }
+        message.end
+    }
+}
+
+impl Client {
+    /// Tells the client of new leaders and members, until it is gone, its proof ends or the replica stops. This is a task
+    /// of its own, because all streams wait in the same lists for these, and each KeepAlive would otherwise rearrange them.
+    async fn follow_cell(self: Arc<Self>, mut leader: NamedLeader, mut listed: watch::Receiver<Members>) {
+        let mut ended = std::pin::pin!(self.front.authenticator.until_ended(&self.identity));
+        loop {
+            tokio::select! {
+                leader = leader.next() => self.out.send(Outgoing::Leader(leader)),
+                Ok(()) = listed.changed() => self.out.send(Outgoing::Members(members(&self.front.cell))),
+                // The session goes on if the client comes back with a new proof.
+                _ = &mut ended => return,
+                () = self.front.stopped() => return,
+                () = self.out.closed() => return,
+            }
+        }
+    }
+
+    /// Tells the client what has changed since the first reply. Later changes are sent when they happen.
+    fn send_changes_since(&self, first: &v1::SessionReply, leader: v1::Leader) {
+        if first.leader.as_ref().is_some_and(|told| *told != leader) {
+            self.out.send(Outgoing::Leader(leader));
+        }
+        let members = members(&self.front.cell);
+        if first.opened.as_ref().is_some_and(|opened| opened.members != members) {
+            self.out.send(Outgoing::Members(members));
+        }
+    }
+
+    /// Ends the session at the client's request.
+    async fn finish(&self) {
+        // If this fails, the session ends with its lease.
+        if opening::end(&self.front.cell, self.session, Instant::now() + END_LIMIT).await.is_ok() {
+            self.front.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
+        }
+        // This comes after the outcomes of the calls, because it is the last message on the stream.
+        let ended = translate::failure(Code::SessionExpired, "the client ended the session".to_owned());
+        self.context.completions.after_all(self.out.clone(), Outgoing::Ended(ended));
     }
 
     /// Why a message is refused as a whole. Separate refusals for its parts would take memory until the
@@ -365,54 +388,31 @@ impl Session {
         None
     }
 
-    /// Processes a message. Returns whether the client wants to end the session.
-    fn process(&mut self, message: v1::SessionRequest) -> bool {
-        if let Some(request) = message.cache {
-            self.cache.link(&self.cell, self.id, &self.out, &self.backlog).send(request);
-        }
-        if message.keep_alive {
-            self.cell.note_confirmed(self.id, message.confirmed);
-            self.process_keep_alive();
-        }
-        let is_due = message.keep_alive && self.front.has_map.load(Ordering::Relaxed);
-        if is_due || message.open.is_some() || !message.watches.is_empty() {
-            let news = self.notifier.follow_map();
-            if !news.is_empty() {
-                self.send(Outgoing::Notifications(news));
-            }
-        }
-        // Watches come first, so that they report the changes that these calls make.
-        if !message.watches.is_empty() || !message.unwatches.is_empty() {
-            self.send(Outgoing::Notifications(
-                self.notifier.change_watches(&message.unwatches, &message.watches),
-            ));
-        }
-        if !message.calls.is_empty() {
-            self.process_calls(message.calls, message.confirmed);
-        }
-        message.end
-    }
-
     /// Each KeepAlive gets its own answer, because the client counts its lease from the time when it sent the
     /// one that was answered. Only this task increments the count, so the check and the addition need not be
     /// atomic.
-    fn process_keep_alive(&self) {
+    fn process_keep_alive(&self, notifier: &mut Notifier) {
         if self.backlog.keep_alives.load(Ordering::Relaxed) < MAX_KEEP_ALIVES {
             self.backlog.keep_alives.fetch_add(1, Ordering::Relaxed);
-            if let Some(seen) = self.notifier.seen_if_new() {
-                self.send(Outgoing::Notifications(vec![seen]));
+            if let Some(seen) = notifier.seen_if_new() {
+                self.out.send(Outgoing::Notifications(vec![seen]));
             }
             let arrival = self.front.observer.arrival();
-            self.context.keep_alives.push(KeepAlive { session: self.id, out: self.out.clone(), arrival });
+            self.context.keep_alives.push(KeepAlive {
+                session: self.session,
+                out: self.out.clone(),
+                arrival,
+            });
         }
     }
 
-    fn process_calls(&self, calls: Vec<v1::SessionCall>, confirmed: u64) {
-        self.front.observer.note_grpc_call(None);
+    fn process_calls(self: &Arc<Self>, calls: Vec<v1::SessionCall>, confirmed: u64) {
+        let Front { cell, observer, .. } = &*self.front;
+        observer.note_grpc_call(None);
         let mut writes = Writes::default();
         let mut reads = Vec::new();
         let mut refused = Vec::new();
-        let arrival = self.front.observer.arrival();
+        let arrival = observer.arrival();
         let mut conditions = self.front.conditions_of(&self.identity);
         let mut refuse = |call: Call, failure: v1::Failure| {
             refused.push(failed(&arrival, call, arrival.elapsed(), failure));
@@ -421,16 +421,17 @@ impl Session {
         for v1::SessionCall { number, deadline_ms, operation, traceparent } in calls {
             let call = Call { number, kind: RequestKind::of(operation.as_ref()) };
             later -= 1;
-            let work = self.admit(number, later).and_then(|()| translate::work_for(&self.cell, operation));
+            let work = self.admit(number, later).and_then(|()| translate::work_for(cell, operation));
             match work {
                 Ok(Work::Read(read)) => {
                     let deadline = translate::deadline(deadline_ms);
-                    let span = self.front.observer.begin_read(&self.sender, &traceparent);
+                    let span = observer.begin_read(&self.sender, &traceparent);
                     reads.push(PendingRead { call, deadline, read, _span: span });
                 }
                 Ok(Work::Write(command, mounted)) => {
                     conditions.mounted = mounted;
-                    let identity = bramah_machine::Identity::Session { session: self.id, number, confirmed };
+                    let identity =
+                        bramah_machine::Identity::Session { session: self.session, number, confirmed };
                     let request = Request { identity, command };
                     let encoded = match request.encode_with(&conditions) {
                         Ok(encoded) => encoded,
@@ -440,20 +441,13 @@ impl Session {
                         }
                     };
                     if writes.deadline_ms != deadline_ms || !writes.submission.has_room(&encoded) {
-                        self.submit(
-                            std::mem::replace(&mut writes, Writes { deadline_ms, ..Writes::default() }),
-                            &arrival,
-                        );
+                        self.submit(std::mem::take(&mut writes), &arrival);
+                        writes.deadline_ms = deadline_ms;
                     }
                     let place = writes.submission.push(&request, &encoded, call);
-                    let observer = &self.front.observer;
-                    if let Some(observed) = observer.observe(
-                        &self.cell,
-                        &self.sender,
-                        Some(number),
-                        &traceparent,
-                        &request.command,
-                    ) {
+                    let observed =
+                        observer.observe(cell, &self.sender, Some(number), &traceparent, &request.command);
+                    if let Some(observed) = observed {
                         observed.submit(place, &mut writes.submission.requests, &mut writes.observed);
                     }
                 }
@@ -461,9 +455,11 @@ impl Session {
             }
         }
         self.submit(writes, &arrival);
-        self.read(reads, &arrival);
+        if let Some(longest) = reads.iter().map(|pending| pending.deadline).max() {
+            tokio::spawn(Arc::clone(self).read(reads, longest, arrival));
+        }
         if !refused.is_empty() {
-            self.send(Outgoing::Answers(refused));
+            self.out.send(Outgoing::Answers(refused));
         }
     }
 
@@ -474,10 +470,8 @@ impl Session {
         }
         let waiting = self.backlog.in_flight.load(Ordering::Relaxed).saturating_sub(later);
         if waiting > MAX_IN_FLIGHT {
-            return Err(translate::propose_failure(&ProposeError::Overloaded {
-                waiting,
-                retry_after_ms: 50,
-            }));
+            let overloaded = ProposeError::Overloaded { waiting, retry_after_ms: 50 };
+            return Err(translate::propose_failure(&overloaded));
         }
         self.front.admission.rates.admit(&self.identity.principal)
     }
@@ -489,92 +483,52 @@ impl Session {
         }
         let done = self.context.completions.callback(self.out.clone(), submission.calls, arrival.clone());
         let done = self.front.observer.report(observed, done);
-        self.cell.submit(submission.requests, translate::deadline(deadline_ms), done);
+        self.front.cell.submit(submission.requests, translate::deadline(deadline_ms), done);
     }
 
     /// All reads of a message share a barrier, and all waiting barriers share a read index.
-    fn read(&self, reads: Vec<PendingRead>, arrival: &Arrival) {
-        let Some(longest) = reads.iter().map(|pending| pending.deadline).max() else { return };
-        let (front, identity) = (Arc::clone(&self.front), Arc::clone(&self.identity));
-        let (turns, out) = (Arc::clone(&self.long_reads), self.out.clone());
-        let (caller, arrival) = (self.notifier.caller().clone(), arrival.clone());
-        let backlog = Arc::clone(&self.backlog);
-        tokio::spawn(async move {
-            let passed =
-                front.cell.read_barrier(longest).await.map_err(|error| translate::propose_failure(&error));
-            let took = arrival.elapsed();
-            if let Err(failure) = passed.and_then(|_| front.authenticator.check(&identity)) {
-                let answer = |pending: &PendingRead| failed(&arrival, pending.call, took, failure.clone());
-                out.send(Outgoing::Answers(reads.iter().map(answer).collect()));
+    async fn read(self: Arc<Self>, reads: Vec<PendingRead>, longest: Instant, arrival: Arrival) {
+        let passed = self.front.cell.read_barrier(longest).await;
+        let took = arrival.elapsed();
+        let passed = passed.map_err(|error| translate::propose_failure(&error));
+        if let Err(failure) = passed.and_then(|_| self.front.authenticator.check(&self.identity)) {
+            let answer = |pending: &PendingRead| failed(&arrival, pending.call, took, failure.clone());
+            return self.out.send(Outgoing::Answers(reads.iter().map(answer).collect()));
+        }
+        let (long, short): (Vec<_>, Vec<_>) = reads.into_iter().partition(|pending| pending.read.is_long());
+        if !short.is_empty() {
+            let (front, caller) = (Arc::clone(&self.front), self.caller());
+            let short = short.into_iter().map(|pending| (pending.call, pending.read)).collect();
+            let reader = Reader { front, caller, arrival: arrival.clone(), took };
+            self.out.send(Outgoing::Reads(short, Arc::new(reader)));
+        }
+        for pending in long {
+            if self.out.is_closed() {
                 return;
             }
-            let (long, short): (Vec<_>, Vec<_>) =
-                reads.into_iter().partition(|pending| pending.read.is_long());
-            if !short.is_empty() {
-                let reader = Reader {
-                    cell: front.cell.clone(),
-                    caller: caller.clone(),
-                    pinned: front.pinned.clone(),
-                    arrival: arrival.clone(),
-                    took,
-                };
-                let short = short.into_iter().map(|pending| (pending.call, pending.read)).collect();
-                out.send(Outgoing::Reads(short, Arc::new(reader)));
-            }
-            for pending in long {
-                if out.is_closed() {
-                    return;
-                }
-                out.send(read_long(&front, &turns, caller.clone(), pending, &arrival, &backlog).await);
-            }
-        });
-    }
-}
-
-async fn read_long(
-    front: &Front,
-    turns: &Arc<Semaphore>,
-    caller: Caller,
-    pending: PendingRead,
-    arrival: &Arrival,
-    backlog: &Backlog,
-) -> Outgoing {
-    let call = pending.call;
-    // The semaphore is never closed.
-    let Ok(Ok(turn)) = tokio::time::timeout_at(pending.deadline, Arc::clone(turns).acquire_owned()).await
-    else {
-        let why = "this read reached its deadline while it waited for earlier long reads on the same stream; \
-             read their responses faster";
-        let failure = translate::failure(Code::DeadlineExceeded, why.to_owned());
-        return Outgoing::Answers(vec![failed(arrival, call, arrival.elapsed(), failure)]);
-    };
-    let mut outcome = front.read_long(caller, pending.read, pending.deadline).await;
-    if let Err(error) = backlog.charge_calls(2 * outcome.encoded_len()) {
-        outcome = translate::failed(error.into());
-    }
-    arrival.count(call.kind, &outcome, arrival.elapsed());
-    Outgoing::LongRead(v1::Answer { number: call.number, outcome: Some(outcome) }, turn)
-}
-
-/// Tells a client of new leaders and members, until the client is gone, its proof ends or the replica stops. This is a task
-/// of its own, because all streams wait in the same lists for these, and each KeepAlive would otherwise rearrange them.
-async fn follow_cell(
-    front: Arc<Front>,
-    identity: Arc<Identity>,
-    out: Outbox,
-    mut leader: NamedLeader,
-    mut members_now: watch::Receiver<Members>,
-) {
-    let mut ended = std::pin::pin!(front.authenticator.until_ended(&identity));
-    loop {
-        tokio::select! {
-            leader = leader.next() => out.send(Outgoing::Leader(leader)),
-            Ok(()) = members_now.changed() => out.send(Outgoing::Members(members(&front.cell))),
-            // The session goes on if the client comes back with a new proof.
-            _ = &mut ended => return,
-            () = front.stopped() => return,
-            () = out.closed() => return,
+            self.out.send(self.read_long(pending, &arrival).await);
         }
+    }
+
+    async fn read_long(&self, pending: PendingRead, arrival: &Arrival) -> Outgoing {
+        let (call, turn) = (pending.call, Arc::clone(&self.long_reads).acquire_owned());
+        // The semaphore is never closed.
+        let Ok(Ok(turn)) = tokio::time::timeout_at(pending.deadline, turn).await else {
+            let why = "this read reached its deadline while it waited for earlier long reads on the same stream; \
+                 read their responses faster";
+            let failure = translate::failure(Code::DeadlineExceeded, why.to_owned());
+            return Outgoing::Answers(vec![failed(arrival, call, arrival.elapsed(), failure)]);
+        };
+        let mut outcome = self.front.read_long(self.caller(), pending.read, pending.deadline).await;
+        if let Err(error) = self.backlog.charge_calls(2 * outcome.encoded_len()) {
+            outcome = translate::failed(error.into());
+        }
+        arrival.count(call.kind, &outcome, arrival.elapsed());
+        Outgoing::LongRead(v1::Answer { number: call.number, outcome: Some(outcome) }, turn)
+    }
+
+    fn caller(&self) -> Caller {
+        Caller { principal: self.identity.principal.clone(), session: Some(self.session) }
     }
 }
 

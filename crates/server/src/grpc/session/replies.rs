@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use bramah_cell::{Cell, Delivery, Outcomes, ProposeError};
+use bramah_cell::{Delivery, Outcomes, ProposeError};
 use bramah_machine::State;
 use bramah_wire::v1;
 use futures_util::Stream;
@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::Call;
 use crate::admission::{Charge, NoMemory};
-use crate::front::pinned::PinnedStates;
+use crate::front::calls::Front;
 use crate::front::translate::{self, Caller, Read};
 use crate::metrics::Arrival;
 
@@ -91,9 +91,8 @@ pub(super) enum Notification {
 /// answer. It is at least as new as the read requires, and a client that does not read its answers keeps no
 /// old state in memory.
 pub(super) struct Reader {
-    pub(super) cell: Cell,
+    pub(super) front: Arc<Front>,
     pub(super) caller: Caller,
-    pub(super) pinned: PinnedStates,
     pub(super) arrival: Arrival,
     /// How long the reads waited until their answers could be read. What they wait for the client is not counted.
     pub(super) took: Duration,
@@ -199,8 +198,8 @@ impl PendingAnswer {
                 answer
             }
             PendingAnswer::Read(call, read, reader) => {
-                let state = state.get_or_insert_with(|| reader.cell.view());
-                let outcome = translate::read(state, &reader.pinned, &reader.caller, &read);
+                let state = state.get_or_insert_with(|| reader.front.cell.view());
+                let outcome = translate::read(state, &reader.front.pinned, &reader.caller, &read);
                 reader.arrival.count(call.kind, &outcome, reader.took);
                 v1::Answer { number: call.number, outcome: Some(outcome) }
             }
