@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::{Cell, Outcomes, ProposeError};
+use bramah_cell::{Cell, ProposeError};
 use bramah_machine::Request;
 use bramah_wire::v1;
 use tokio::sync::{mpsc, oneshot};
@@ -20,11 +20,12 @@ use crate::admission::{Congestion, Submission};
 /// A call joins a batch only if that brings its deadline forward by at most this.
 const DEADLINE_TOLERANCE: Duration = Duration::from_millis(10);
 
-type Answer<T> = oneshot::Sender<Result<T, v1::Failure>>;
+type Reader = oneshot::Sender<Result<(), v1::Failure>>;
+type Writer = oneshot::Sender<v1::Outcome>;
 
 enum Waiting {
-    Read(Answer<()>),
-    Write(Box<Write>, Answer<v1::Outcome>),
+    Read(Reader),
+    Write(Box<Write>, Writer),
 }
 
 pub(super) struct Write {
@@ -54,7 +55,7 @@ impl Batcher {
     pub(super) async fn propose(&self, write: Write, deadline: Instant) -> Result<v1::Outcome, v1::Failure> {
         let (answer, answered) = oneshot::channel();
         let _ = self.0.send((Waiting::Write(Box::new(write), answer), deadline));
-        answered.await.map_err(|_| stopped(true))?
+        answered.await.map_err(|_| stopped(true))
     }
 }
 
@@ -74,13 +75,10 @@ async fn run(
         let mut batch = Batch::of(first, deadline);
         while let Ok((call, deadline)) = queue.try_recv() {
             let was_alone = std::mem::replace(&mut is_alone, may_wait_for_caches(&call, &cell));
-            match !was_alone && !is_alone && batch.fits(&call, deadline) {
-                true => batch.push(call),
-                false => std::mem::replace(&mut batch, Batch::of(call, deadline)).send(
-                    &cell,
-                    &observer,
-                    &congestion,
-                ),
+            if !was_alone && !is_alone && batch.fits(&call, deadline) {
+                batch.push(call);
+            } else {
+                std::mem::replace(&mut batch, Batch::of(call, deadline)).send(&cell, &observer, &congestion);
             }
         }
         batch.send(&cell, &observer, &congestion);
@@ -94,8 +92,8 @@ fn may_wait_for_caches(call: &Waiting, cell: &Cell) -> bool {
 
 struct Batch {
     deadline: Instant,
-    readers: Vec<Answer<()>>,
-    writes: Submission<Answer<v1::Outcome>>,
+    readers: Vec<Reader>,
+    writes: Submission<Writer>,
     observed: Vec<Observed>,
     /// Whether the cell may send the requests again. One that it may not would take that from the others.
     retriable: Option<bool>,
@@ -151,7 +149,9 @@ impl Batch {
                 if outcomes.is_ok() {
                     congestion.note_answer(submitted.elapsed());
                 }
-                answer(writers, outcomes);
+                for (writer, outcome) in writers.into_iter().zip(translate::outcomes(outcomes)) {
+                    let _ = writer.send(outcome);
+                }
             });
         }
         if !readers.is_empty() {
@@ -162,17 +162,6 @@ impl Batch {
                 readers.into_iter().for_each(|reader| drop(reader.send(passed.clone())));
             });
         }
-    }
-}
-
-fn answer(writers: Vec<Answer<v1::Outcome>>, outcomes: Result<Outcomes, ProposeError>) {
-    match outcomes {
-        Ok(Outcomes { list, tried_before }) => {
-            for (writer, outcome) in writers.into_iter().zip(list) {
-                let _ = writer.send(Ok(translate::outcome(outcome, tried_before)));
-            }
-        }
-        Err(error) => writers.into_iter().for_each(|writer| drop(writer.send(Err(propose_failure(&error))))),
     }
 }
 

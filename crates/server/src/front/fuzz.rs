@@ -130,7 +130,8 @@ fn told(state: &State, events: &[bramah_machine::Event]) {
 }
 
 fn sent(outcome: Outcome) {
-    let sent = translate::outcome(outcome, true);
+    let outcomes = bramah_cell::Outcomes { list: vec![outcome], tried_before: true };
+    let sent = translate::outcomes(Ok(outcomes)).next().expect("there is one");
     assert_eq!(v1::Outcome::decode(&*sent.encode_to_vec()).as_ref(), Ok(&sent));
 }
 

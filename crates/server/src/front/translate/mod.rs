@@ -22,7 +22,7 @@ pub(crate) use events::{changed_handle, event, handle_states, interest};
 pub(crate) use failures::{batch_failure, failed, failure, invalid, propose_failure, refused, wrong_cell};
 pub(crate) use names::{THROUGH_MOUNT, parse_name, without_mount};
 pub(crate) use operations::{Read, Work, work};
-pub(crate) use outcomes::{named_sequencer, outcome, sequencer, stat};
+pub(crate) use outcomes::{named_sequencer, outcomes, sequencer, stat};
 pub(crate) use reads::{Caller, read};
 
 /// Translates an operation for this cell, unless some of its members could not read the command.

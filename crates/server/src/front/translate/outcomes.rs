@@ -1,16 +1,24 @@
 //! Translates the outcomes of commands.
 
+use bramah_cell::{Outcomes, ProposeError};
 use bramah_machine::{AclNames, Answer, HandleId, NodeKind, Outcome, Refusal, Sequencer, Stat, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::handle_state::Place;
 use bramah_wire::v1::outcome::Outcome as Reply;
 
-use super::failures::{failure, refused};
+use super::failures::{failed, failure, propose_failure, refused};
+
+/// The outcome of each request of a submission. If it failed as a whole, that failure repeats without end.
+pub(crate) fn outcomes(result: Result<Outcomes, ProposeError>) -> impl Iterator<Item = v1::Outcome> {
+    let failure = result.as_ref().err().map(|error| failed(propose_failure(error)));
+    let (list, tried_before) = result.map(|it| (it.list, it.tried_before)).unwrap_or_default();
+    list.into_iter().map(move |one| outcome(one, tried_before)).chain(failure.into_iter().cycle())
+}
 
 /// Translates an outcome of the state machine. `tried_before`: another copy of the command may have been
 /// done.
-pub(crate) fn outcome(outcome: Outcome, tried_before: bool) -> v1::Outcome {
+fn outcome(outcome: Outcome, tried_before: bool) -> v1::Outcome {
     let reply = match outcome {
         Ok(answer) => answered(answer),
         Err(refusal) => {

@@ -204,6 +204,14 @@ struct Call {
     kind: RequestKind,
 }
 
+impl Call {
+    /// Counts the call, whose outcome was known after this time, and makes its answer.
+    fn answer(self, outcome: v1::Outcome, arrival: &Arrival, took: Duration) -> v1::Answer {
+        arrival.count(self.kind, &outcome, took);
+        v1::Answer { number: self.number, outcome: Some(outcome) }
+    }
+}
+
 /// A read with its deadline.
 struct PendingRead {
     call: Call,
@@ -415,7 +423,7 @@ impl Client {
         let arrival = observer.arrival();
         let mut conditions = self.front.conditions_of(&self.identity);
         let mut refuse = |call: Call, failure: v1::Failure| {
-            refused.push(failed(&arrival, call, arrival.elapsed(), failure));
+            refused.push(call.answer(translate::failed(failure), &arrival, arrival.elapsed()));
         };
         let mut later = calls.len();
         for v1::SessionCall { number, deadline_ms, operation, traceparent } in calls {
@@ -492,7 +500,8 @@ impl Client {
         let took = arrival.elapsed();
         let passed = passed.map_err(|error| translate::propose_failure(&error));
         if let Err(failure) = passed.and_then(|_| self.front.authenticator.check(&self.identity)) {
-            let answer = |pending: &PendingRead| failed(&arrival, pending.call, took, failure.clone());
+            let outcome = translate::failed(failure);
+            let answer = |pending: &PendingRead| pending.call.answer(outcome.clone(), &arrival, took);
             return self.out.send(Outgoing::Answers(reads.iter().map(answer).collect()));
         }
         let (long, short): (Vec<_>, Vec<_>) = reads.into_iter().partition(|pending| pending.read.is_long());
@@ -516,25 +525,17 @@ impl Client {
         let Ok(Ok(turn)) = tokio::time::timeout_at(pending.deadline, turn).await else {
             let why = "this read reached its deadline while it waited for earlier long reads on the same stream; \
                  read their responses faster";
-            let failure = translate::failure(Code::DeadlineExceeded, why.to_owned());
-            return Outgoing::Answers(vec![failed(arrival, call, arrival.elapsed(), failure)]);
+            let outcome = translate::failed(translate::failure(Code::DeadlineExceeded, why.to_owned()));
+            return Outgoing::Answers(vec![call.answer(outcome, arrival, arrival.elapsed())]);
         };
         let mut outcome = self.front.read_long(self.caller(), pending.read, pending.deadline).await;
         if let Err(error) = self.backlog.charge_calls(2 * outcome.encoded_len()) {
             outcome = translate::failed(error.into());
         }
-        arrival.count(call.kind, &outcome, arrival.elapsed());
-        Outgoing::LongRead(v1::Answer { number: call.number, outcome: Some(outcome) }, turn)
+        Outgoing::LongRead(call.answer(outcome, arrival, arrival.elapsed()), turn)
     }
 
     fn caller(&self) -> Caller {
         Caller { principal: self.identity.principal.clone(), session: Some(self.session) }
     }
-}
-
-/// The answer to a call that failed after this time, which is counted.
-fn failed(arrival: &Arrival, call: Call, took: Duration, failure: v1::Failure) -> v1::Answer {
-    let outcome = translate::failed(failure);
-    arrival.count(call.kind, &outcome, took);
-    v1::Answer { number: call.number, outcome: Some(outcome) }
 }

@@ -200,8 +200,7 @@ impl PendingAnswer {
             PendingAnswer::Read(call, read, reader) => {
                 let state = state.get_or_insert_with(|| reader.front.cell.view());
                 let outcome = translate::read(state, &reader.front.pinned, &reader.caller, &read);
-                reader.arrival.count(call.kind, &outcome, reader.took);
-                v1::Answer { number: call.number, outcome: Some(outcome) }
+                call.answer(outcome, &reader.arrival, reader.took)
             }
         }
     }
@@ -240,7 +239,9 @@ impl Packer {
             // The session has ended, so the client's further calls fail.
             _ if self.ended.is_some() => {}
             Outgoing::Outcomes(calls, arrival, took, outcomes) => {
-                self.put_outcomes(calls, &arrival, took, outcomes);
+                let outcomes = calls.into_iter().zip(translate::outcomes(outcomes));
+                let answers = outcomes.map(|(call, outcome)| call.answer(outcome, &arrival, took));
+                self.answers.extend(answers.map(PendingAnswer::Answer));
             }
             Outgoing::Reads(reads, reader) => {
                 let ready = |(call, read)| PendingAnswer::Read(call, read, Arc::clone(&reader));
@@ -254,31 +255,6 @@ impl Packer {
             Outgoing::Leader(leader) => self.leader = Some(leader),
             Outgoing::Members(members) => self.members = members,
             Outgoing::Ended(failure) => self.ended = Some(failure),
-        }
-    }
-
-    fn put_outcomes(
-        &mut self,
-        calls: Vec<Call>,
-        arrival: &Arrival,
-        took: Duration,
-        outcomes: Result<Outcomes, ProposeError>,
-    ) {
-        match outcomes {
-            Ok(Outcomes { list, tried_before }) => {
-                let answer = |(call, outcome): (Call, _)| {
-                    let outcome = translate::outcome(outcome, tried_before);
-                    arrival.count(call.kind, &outcome, took);
-                    PendingAnswer::Answer(v1::Answer { number: call.number, outcome: Some(outcome) })
-                };
-                self.answers.extend(calls.into_iter().zip(list).map(answer));
-            }
-            Err(error) => {
-                let failure = translate::propose_failure(&error);
-                let answer =
-                    |call| PendingAnswer::Answer(super::failed(arrival, call, took, failure.clone()));
-                self.answers.extend(calls.into_iter().map(answer));
-            }
         }
     }
 
