@@ -99,7 +99,6 @@ pub(super) struct Reader {
 }
 
 /// How much has been accepted for a client that its stream has not taken yet.
-#[derive(Default)]
 pub(super) struct Backlog {
     /// Calls that were accepted, and whose answers the stream has not taken yet.
     pub(super) in_flight: AtomicUsize,
@@ -108,34 +107,33 @@ pub(super) struct Backlog {
     /// The sum of [`cache_bytes`] of the leader's messages for the cache.
     pub(super) cache_bytes: AtomicUsize,
     /// The memory of the calls in flight.
-    memory: Option<Mutex<Charge>>,
+    memory: Mutex<Charge>,
 }
 
 impl Backlog {
     pub(super) fn charging(memory: Charge) -> Self {
-        Self { memory: Some(Mutex::new(memory)), ..Self::default() }
+        let (in_flight, keep_alives, watch_states, cache_bytes) = Default::default();
+        Self { in_flight, keep_alives, watch_states, cache_bytes, memory: Mutex::new(memory) }
     }
 
     /// Charges and counts calls under one lock. Otherwise an earlier answer could return their memory in between.
     pub(super) fn accept_calls(&self, calls: usize, bytes: usize) -> Result<(), NoMemory> {
-        let mut memory = self.memory.as_ref().map(|memory| memory.lock());
-        if let Some(memory) = &mut memory {
-            memory.grow(bytes)?;
-        }
+        let mut memory = self.memory.lock();
+        memory.grow(bytes)?;
         self.in_flight.fetch_add(calls, Ordering::Relaxed);
         Ok(())
     }
 
     /// Charges more for calls that are in flight already.
     pub(super) fn charge_calls(&self, bytes: usize) -> Result<(), NoMemory> {
-        self.memory.as_ref().map_or(Ok(()), |memory| memory.lock().grow(bytes))
+        self.memory.lock().grow(bytes)
     }
 
     /// Each answer returns the mean of what the calls in flight take.
     fn note_answered(&self, answers: usize) {
-        let memory = self.memory.as_ref().filter(|_| answers > 0).map(|memory| memory.lock());
-        let in_flight = self.in_flight.fetch_sub(answers, Ordering::Relaxed);
-        if let Some(mut memory) = memory {
+        if answers > 0 {
+            let mut memory = self.memory.lock();
+            let in_flight = self.in_flight.fetch_sub(answers, Ordering::Relaxed);
             let bytes = memory.bytes() * answers / in_flight.max(answers);
             memory.shrink(bytes);
         }
@@ -155,7 +153,7 @@ pub(super) fn replies(
 ) -> impl Stream<Item = Result<v1::SessionReply, Status>> + Send {
     let mut head = Some(Box::new(head));
     let (mut gathered, mut over) = (Vec::new(), false);
-    let mut packer = Packer { backlog, ..Packer::default() };
+    let mut packer = Packer::default();
     futures_util::stream::poll_fn(move |cx| {
         if let Some(head) = head.take() {
             over = head.ended.is_some();
@@ -172,7 +170,7 @@ pub(super) fn replies(
                 }
                 _ => gathered.drain(..).for_each(|out| packer.put(*out)),
             }
-            if let Some(reply) = packer.pack() {
+            if let Some(reply) = packer.pack(&backlog) {
                 over = reply.ended.is_some();
                 return Poll::Ready(Some(Ok(reply)));
             }
@@ -218,7 +216,6 @@ struct Packer {
     leases: VecDeque<u32>,
     notifications: VecDeque<Notification>,
     cache: VecDeque<v1::CacheReply>,
-    backlog: Arc<Backlog>,
 }
 
 impl Packer {
@@ -260,19 +257,19 @@ impl Packer {
 
     /// The answers and notifications that fit into the next reply. The end of a session must follow the
     /// answers to all its calls. `None` if there is nothing to send.
-    fn pack(&mut self) -> Option<v1::SessionReply> {
+    fn pack(&mut self, backlog: &Backlog) -> Option<v1::SessionReply> {
         let mut reply = v1::SessionReply {
             leader: self.leader.take(),
             members: std::mem::take(&mut self.members),
             ..v1::SessionReply::default()
         };
-        self.pack_cache(&mut reply);
+        self.pack_cache(&mut reply, backlog);
         self.pack_answers(&mut reply);
         self.pack_notifications(&mut reply);
-        self.backlog.note_answered(reply.answers.len());
-        self.backlog.watch_states.fetch_sub(reply.watches.len(), Ordering::Relaxed);
+        backlog.note_answered(reply.answers.len());
+        backlog.watch_states.fetch_sub(reply.watches.len(), Ordering::Relaxed);
         if let Some(lease_ms) = self.leases.pop_front() {
-            self.backlog.keep_alives.fetch_sub(1, Ordering::Relaxed);
+            backlog.keep_alives.fetch_sub(1, Ordering::Relaxed);
             (reply.lease_ms, reply.keep_alive_failed) = (lease_ms, lease_ms == 0);
         }
         if self.nothing_waits() {
@@ -281,7 +278,7 @@ impl Packer {
         (reply != v1::SessionReply::default()).then_some(reply)
     }
 
-    fn pack_cache(&mut self, reply: &mut v1::SessionReply) {
+    fn pack_cache(&mut self, reply: &mut v1::SessionReply, backlog: &Backlog) {
         let mut bytes = 0;
         while bytes < REPLY_BYTES
             && let Some(message) = self.cache.pop_front()
@@ -289,7 +286,7 @@ impl Packer {
             bytes += cache_bytes(&message);
             reply.cache.push(message);
         }
-        self.backlog.cache_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        backlog.cache_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     fn pack_answers(&mut self, reply: &mut v1::SessionReply) {
@@ -306,12 +303,27 @@ impl Packer {
 
     fn pack_notifications(&mut self, reply: &mut v1::SessionReply) {
         let mut bytes = 0;
-        while bytes < REPLY_BYTES && reply.events.len() < REPLY_ITEMS {
-            let Some(notification) = self.notifications.pop_front() else { return };
-            if !fits_after(&notification, reply) {
-                return self.notifications.push_front(notification);
+        while bytes < REPLY_BYTES
+            && reply.events.len() < REPLY_ITEMS
+            && let Some(notification) = self.notifications.pop_front_if(|next| fits_after(next, reply))
+        {
+            match notification {
+                Notification::Event(Delivery { event, watches, .. }) => {
+                    let Some(event) = translate::event(&event, watches) else { continue };
+                    bytes += event.encoded_len();
+                    reply.events.push(event);
+                }
+                Notification::Watch(state) => {
+                    bytes += state.encoded_len();
+                    // The revision in the reply applied to all watches, but not to this one.
+                    reply.revision = 0;
+                    reply.watches.push(state);
+                }
+                Notification::Handle(state) => reply.handles.push(state),
+                Notification::Handles(states) => (reply.handles, reply.all_handles) = (states, true),
+                Notification::UpTo(revision) => reply.revision = revision,
+                Notification::More(turn) => drop(turn),
             }
-            bytes += add(notification, reply);
         }
     }
 }
@@ -327,41 +339,6 @@ fn fits_after(notification: &Notification, reply: &v1::SessionReply) -> bool {
     }
 }
 
-/// Adds a notification to a reply, and returns its approximate size.
-fn add(notification: Notification, reply: &mut v1::SessionReply) -> usize {
-    match notification {
-        Notification::Event(Delivery { event, watches, .. }) => {
-            let Some(event) = translate::event(&event, watches) else { return 0 };
-            let bytes = event.encoded_len();
-            reply.events.push(event);
-            bytes
-        }
-        Notification::Watch(state) => {
-            let bytes = state.encoded_len();
-            // The revision in the reply applied to all watches, but not to this one.
-            reply.revision = 0;
-            reply.watches.push(state);
-            bytes
-        }
-        Notification::Handle(state) => {
-            reply.handles.push(state);
-            0
-        }
-        Notification::Handles(states) => {
-            (reply.handles, reply.all_handles) = (states, true);
-            0
-        }
-        Notification::UpTo(revision) => {
-            reply.revision = revision;
-            0
-        }
-        Notification::More(turn) => {
-            drop(turn);
-            0
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bramah_machine::{Change, Event, Path};
@@ -369,6 +346,12 @@ mod tests {
     use super::*;
     use crate::grpc::session::CompletionQueue;
     use crate::metrics::RequestKind;
+
+    impl Default for Backlog {
+        fn default() -> Self {
+            Self::charging(crate::front::testing::connection(1).memory.empty_charge())
+        }
+    }
 
     fn event(revision: u64, watches: usize) -> Notification {
         let path = Path::parse("/f").expect("a name");
@@ -387,11 +370,11 @@ mod tests {
 
     /// All that a packer makes of what it is given at once.
     fn packed(out: Vec<Outgoing>) -> Vec<v1::SessionReply> {
-        let mut packer = Packer::default();
-        packer.backlog.watch_states.store(1_000, Ordering::Relaxed);
-        packer.backlog.keep_alives.store(1_000, Ordering::Relaxed);
+        let (mut packer, backlog) = (Packer::default(), Backlog::default());
+        backlog.watch_states.store(1_000, Ordering::Relaxed);
+        backlog.keep_alives.store(1_000, Ordering::Relaxed);
         out.into_iter().for_each(|out| packer.put(out));
-        std::iter::from_fn(|| (!packer.is_empty()).then(|| packer.pack())).flatten().collect()
+        std::iter::from_fn(|| (!packer.is_empty()).then(|| packer.pack(&backlog))).flatten().collect()
     }
 
     /// Guarantee E-3: what was told of all watches is not taken for a watch that began after it, nor an event of an ended
