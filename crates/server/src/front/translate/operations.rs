@@ -112,14 +112,7 @@ pub(crate) fn work(operation: Option<v1::Operation>, cell: &str) -> Translated<W
     let operation = operation.and_then(|operation| operation.operation).ok_or_else(|| {
         invalid("this version does not know the requested operation; is the client newer than the cell?")
     })?;
-    let names = Names { cell, mounted: OnceCell::new() };
-    match names.read(operation)? {
-        Ok(read) => Ok(Work::Read(match names.mounted.into_inner() {
-            Some(path) => Read::Mounted(path, Box::new(read)),
-            None => read,
-        })),
-        Err(operation) => Ok(Work::Write(names.command(operation)?, names.mounted.into_inner())),
-    }
+    Names { cell, mounted: OnceCell::new() }.work(operation)
 }
 
 /// Translates with the name of this cell.
@@ -155,23 +148,60 @@ impl Names<'_> {
         }
     }
 
-    /// Translates a read; returns any other operation unchanged.
-    fn read(&self, operation: Operation) -> Translated<Result<Read, Operation>> {
-        Ok(Ok(match operation {
-            Operation::GetContents(o) if o.path == MAP_PATH => Read::Map(self.cell.to_owned()),
-            Operation::GetContents(o) => self.node(&o.path, NodeRead::Contents)?,
-            Operation::GetStat(o) => self.node(&o.path, NodeRead::Stat)?,
-            Operation::GetCounter(o) => self.node(&o.path, NodeRead::Counter)?,
-            Operation::ReadDirectory(mut o) => self.node(&std::mem::take(&mut o.path), listing(o))?,
-            Operation::ReadOnHandle(o) => read_on_handle(o)?,
-            Operation::CheckSequencer(o) => Read::Check(self.sequencer(o.sequencer)?),
-            Operation::ListLocks(o) => self.locks(&o)?,
+    fn work(&self, operation: Operation) -> Translated<Work> {
+        let read = |read| match self.mounted.get() {
+            Some(path) => Work::Read(Read::Mounted(path.clone(), Box::new(read))),
+            None => Work::Read(read),
+        };
+        let write = |command| Work::Write(command, self.mounted.get().cloned());
+        Ok(match operation {
+            Operation::GetContents(o) if o.path == MAP_PATH => read(Read::Map(self.cell.to_owned())),
+            Operation::GetContents(o) => read(self.node(&o.path, NodeRead::Contents)?),
+            Operation::GetStat(o) => read(self.node(&o.path, NodeRead::Stat)?),
+            Operation::GetCounter(o) => read(self.node(&o.path, NodeRead::Counter)?),
+            Operation::ReadDirectory(mut o) => read(self.node(&std::mem::take(&mut o.path), listing(o))?),
+            Operation::ReadOnHandle(o) => read(read_on_handle(o)?),
+            Operation::CheckSequencer(o) => read(Read::Check(self.sequencer(o.sequencer)?)),
+            Operation::ListLocks(o) => read(self.locks(&o)?),
             Operation::ListSessions(o) => {
-                Read::Sessions { after: SessionId(o.after), limit: list_limit(o.limit) }
+                read(Read::Sessions { after: SessionId(o.after), limit: list_limit(o.limit) })
             }
-            Operation::GetQuota(o) => Read::Quota(self.path(&o.path)?),
-            other => return Ok(Err(other)),
-        }))
+            Operation::GetQuota(o) => read(Read::Quota(self.path(&o.path)?)),
+            Operation::SetContents(o) if o.path == MAP_PATH => write(self.write_map(o)?),
+            Operation::SetContents(o) => write(Command::SetContents(self.set_contents(o)?)),
+            Operation::CreateDirectory(o) => write(Command::CreateDirectory(self.create_directory(&o)?)),
+            Operation::Delete(o) => write(Command::Delete(self.delete(&o)?)),
+            Operation::DeleteTree(o) => write(Command::DeleteTree(self.delete_tree(&o)?)),
+            Operation::Increment(o) => write(Command::Increment(self.increment(&o)?)),
+            Operation::ResetCounter(o) => write(Command::ResetCounter(self.reset_counter(&o)?)),
+            Operation::SetAcl(o) => write(Command::SetAcl(self.set_acl(o)?)),
+            Operation::SetQuota(o) => {
+                let quota = Quota { nodes: o.nodes, bytes: o.bytes };
+                write(Command::SetQuota(SetQuota { path: self.path(&o.path)?, quota }))
+            }
+            Operation::DeclareCache(o) => {
+                write(Command::DeclareCache(DeclareCache { path: self.path(&o.path)? }))
+            }
+            Operation::Txn(o) => write(Command::Txn(self.txn(o)?)),
+            Operation::OpenNode(o) => write(Command::OpenNode(self.open_node(o)?)),
+            Operation::SetSequencer(o) => {
+                let sequencer = o.sequencer.map(|sequencer| self.sequencer(Some(sequencer))).transpose()?;
+                write(Command::SetSequencer(SetSequencer { handle: HandleId(o.handle), sequencer }))
+            }
+            Operation::CloseHandles(o) => write(Command::CloseHandles(close_handles(o)?)),
+            Operation::Acquire(o) => write(Command::Acquire(Acquire {
+                handle: HandleId(o.handle),
+                shared: o.shared,
+                wait: o.wait,
+            })),
+            Operation::CancelAcquire(o) => {
+                write(Command::CancelAcquire(CancelAcquire { handle: HandleId(o.handle) }))
+            }
+            Operation::Release(o) => write(Command::Release(Release { handle: HandleId(o.handle) })),
+            Operation::OnHandle(o) => {
+                write(Command::OnHandle(OnHandle { handle: HandleId(o.handle), verb: verb(o.verb)? }))
+            }
+        })
     }
 
     fn locks(&self, list: &v1::ListLocks) -> Translated<Read> {
@@ -179,31 +209,6 @@ impl Names<'_> {
         let extent = part.unwrap_or(Extent::Children);
         let after = if list.after.is_empty() { None } else { Some(self.path(&list.after)?) };
         Ok(Read::Locks { below, extent, after, limit: list_limit(list.limit), waited_for: list.waited_for })
-    }
-
-    fn command(&self, operation: Operation) -> Translated<Command> {
-        Ok(match operation {
-            Operation::SetContents(o) if o.path == MAP_PATH => self.write_map(o)?,
-            Operation::SetContents(o) => Command::SetContents(self.set_contents(o)?),
-            Operation::CreateDirectory(o) => Command::CreateDirectory(self.create_directory(&o)?),
-            Operation::Delete(o) => Command::Delete(self.delete(&o)?),
-            Operation::DeleteTree(o) => Command::DeleteTree(self.delete_tree(&o)?),
-            Operation::Increment(o) => Command::Increment(self.increment(&o)?),
-            Operation::ResetCounter(o) => Command::ResetCounter(self.reset_counter(&o)?),
-            Operation::SetAcl(o) => Command::SetAcl(self.set_acl(o)?),
-            Operation::SetQuota(o) => {
-                let quota = Quota { nodes: o.nodes, bytes: o.bytes };
-                Command::SetQuota(SetQuota { path: self.path(&o.path)?, quota })
-            }
-            Operation::DeclareCache(o) => Command::DeclareCache(DeclareCache { path: self.path(&o.path)? }),
-            Operation::Txn(o) => Command::Txn(self.txn(o)?),
-            Operation::OpenNode(o) => Command::OpenNode(self.open_node(o)?),
-            Operation::SetSequencer(o) => {
-                let sequencer = o.sequencer.map(|sequencer| self.sequencer(Some(sequencer))).transpose()?;
-                Command::SetSequencer(SetSequencer { handle: HandleId(o.handle), sequencer })
-            }
-            other => return with_handles(other),
-        })
     }
 
     fn set_contents(&self, o: v1::SetContents) -> Translated<SetContents> {
@@ -234,10 +239,8 @@ impl Names<'_> {
     }
 
     fn set_acl(&self, o: v1::SetAcl) -> Translated<SetAcl> {
-        let names = o.names.ok_or_else(|| {
-            invalid("`names` is missing: set all three ACL names; an empty name allows everybody")
-        })?;
-        Ok(SetAcl { path: self.path(&o.path)?, names: acl_names(names), if_generation: o.if_generation })
+        let names = new_names(o.names)?;
+        Ok(SetAcl { path: self.path(&o.path)?, names, if_generation: o.if_generation })
     }
 
     fn open_node(&self, o: v1::OpenNode) -> Translated<OpenNode> {
@@ -310,28 +313,12 @@ impl Names<'_> {
     }
 }
 
-/// Translates operations that only refer to handles.
-fn with_handles(operation: Operation) -> Translated<Command> {
-    Ok(match operation {
-        Operation::CloseHandles(o) => {
-            if o.handles.len() as u64 > MAX_HANDLES_PER_SESSION {
-                return Err(invalid(&format!(
-                    "a session can close at most {MAX_HANDLES_PER_SESSION} handles at once"
-                )));
-            }
-            Command::CloseHandles(CloseHandles { handles: o.handles.into_iter().map(HandleId).collect() })
-        }
-        Operation::Acquire(o) => {
-            Command::Acquire(Acquire { handle: HandleId(o.handle), shared: o.shared, wait: o.wait })
-        }
-        Operation::CancelAcquire(o) => Command::CancelAcquire(CancelAcquire { handle: HandleId(o.handle) }),
-        Operation::Release(o) => Command::Release(Release { handle: HandleId(o.handle) }),
-        Operation::OnHandle(o) => {
-            Command::OnHandle(OnHandle { handle: HandleId(o.handle), verb: verb(o.verb)? })
-        }
-        // All other operations were handled before: only a new operation without a translation gets here.
-        _ => return Err(invalid("this version does not know the operation")),
-    })
+fn close_handles(o: v1::CloseHandles) -> Translated<CloseHandles> {
+    if o.handles.len() as u64 > MAX_HANDLES_PER_SESSION {
+        let why = format!("a session can close at most {MAX_HANDLES_PER_SESSION} handles at once");
+        return Err(invalid(&why));
+    }
+    Ok(CloseHandles { handles: o.handles.into_iter().map(HandleId).collect() })
 }
 
 fn verb(verb: Option<WireVerb>) -> Translated<Verb> {
@@ -352,10 +339,7 @@ fn verb(verb: Option<WireVerb>) -> Translated<Verb> {
         }
         WireVerb::SetAcl(o) => {
             no_path(&o.path, false)?;
-            let names = o.names.ok_or_else(|| {
-                invalid("`names` is missing: set all three ACL names; an empty name allows everybody")
-            })?;
-            Verb::SetAcl { names: acl_names(names), if_generation: o.if_generation }
+            Verb::SetAcl { names: new_names(o.names)?, if_generation: o.if_generation }
         }
         WireVerb::Delete(o) => {
             no_path(&o.path, false)?;
@@ -408,6 +392,11 @@ fn creation(o: v1::Creation) -> Translated<Creation> {
     };
     let v1::Creation { must, ephemeral, contents, acl, parents, .. } = o;
     Ok(Creation { must, kind, ephemeral, contents, acl: acl.map(acl_names), parents })
+}
+
+fn new_names(names: Option<v1::AclNames>) -> Translated<AclNames> {
+    let why = "`names` is missing: set all three ACL names; an empty name allows everybody";
+    names.map(acl_names).ok_or_else(|| invalid(why))
 }
 
 fn acl_names(names: v1::AclNames) -> AclNames {
