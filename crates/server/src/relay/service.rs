@@ -104,9 +104,9 @@ impl Service {
         if let Some(opened) = &head.opened {
             let (replicas, session, nonce) =
                 (Arc::clone(&self.replicas), opened.session, Bytes::copy_from_slice(&nonce));
-            tokio::spawn(
-                Relay { replicas, upstream, session, nonce, to_replica, to_client }.run(requests, replies),
-            );
+            let is_waiting = false.into();
+            let relay = Relay { replicas, upstream, session, nonce, to_replica, to_client, is_waiting };
+            tokio::spawn(relay.run(requests, replies));
         }
         let replies = stream::iter([Box::new(head)]).chain(ReceiverStream::new(passed));
         Ok(replies.map(|reply| Ok(*reply)).take_until(self.stop.clone()).boxed())

@@ -31,6 +31,8 @@ pub(super) struct Relay {
     pub(super) nonce: Bytes,
     pub(super) to_replica: mpsc::Sender<Box<v1::SessionRequest>>,
     pub(super) to_client: mpsc::Sender<Box<v1::SessionReply>>,
+    /// Whether calls were passed on since the last reply.
+    pub(super) is_waiting: AtomicBool,
 }
 
 /// Removes the addresses of replicas from a reply. The client would move to them otherwise.
@@ -51,49 +53,39 @@ impl Relay {
         requests: Streaming<v1::SessionRequest>,
         replies: Streaming<v1::SessionReply>,
     ) {
-        // Whether calls were passed on since the last reply.
-        let is_waiting = AtomicBool::new(false);
         tokio::select! {
-            _ = self.pass_replies(replies, &is_waiting) => {}
-            _ = self.pass_requests(requests, &is_waiting) => {}
-            () = self.until_left_behind(&is_waiting) => {}
+            _ = self.pass_replies(replies) => {}
+            _ = self.pass_requests(requests) => {}
+            () = self.until_left_behind() => {}
             () = self.to_client.closed() => {}
         }
     }
 
     /// Completes when the session should move to another replica. Only a change counts: a stream is opened at a replica
     /// in bad standing only if no other one can be reached.
-    async fn until_left_behind(&self, is_waiting: &AtomicBool) {
+    async fn until_left_behind(&self) {
         let mut standing = self.upstream.standing().clone();
         standing.mark_unchanged();
         while standing.changed().await.is_ok() {
             match *standing.borrow_and_update() {
                 Standing::LeftBehind => return,
-                Standing::Superseded if is_waiting.load(Relaxed) => return,
+                Standing::Superseded if self.is_waiting.load(Relaxed) => return,
                 Standing::Superseded | Standing::Good => {}
             }
         }
     }
 
-    async fn pass_replies(
-        &self,
-        mut replies: Streaming<v1::SessionReply>,
-        is_waiting: &AtomicBool,
-    ) -> Option<()> {
+    async fn pass_replies(&self, mut replies: Streaming<v1::SessionReply>) -> Option<()> {
         loop {
             let failed = |_: &Status| self.upstream.note_failure();
             let mut reply = Box::new(replies.message().await.inspect_err(failed).ok()??);
-            is_waiting.store(false, Relaxed);
+            self.is_waiting.store(false, Relaxed);
             hide_replicas(&mut reply, &self.replicas);
             self.to_client.send(reply).await.ok()?;
         }
     }
 
-    async fn pass_requests(
-        &self,
-        mut requests: Streaming<v1::SessionRequest>,
-        is_waiting: &AtomicBool,
-    ) -> Option<()> {
+    async fn pass_requests(&self, mut requests: Streaming<v1::SessionRequest>) -> Option<()> {
         let (mut renewing, mut keep_alives, mut failures) = (FuturesOrdered::new(), 0, 0);
         loop {
             let request = tokio::select! {
@@ -107,7 +99,7 @@ impl Relay {
                 if *self.upstream.standing().borrow() == Standing::Superseded {
                     return None;
                 }
-                is_waiting.store(true, Relaxed);
+                self.is_waiting.store(true, Relaxed);
             }
             let is_plain = request == plain_keep_alive(request.confirmed);
             keep_alives = (keep_alives + u32::from(is_plain)) % ON_STREAM;
