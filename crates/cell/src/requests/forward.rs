@@ -25,7 +25,8 @@ const MESSAGE_BYTES: usize = 1 << 20;
 
 enum Forwarded {
     Submissions(Vec<Submission>),
-    Barrier(v1::Barrier, oneshot::Sender<Result<Barrier, ProposeError>>),
+    /// The channel closes without an answer if the leader refuses, or the stream ends.
+    Barrier(v1::Barrier, oneshot::Sender<Barrier>),
 }
 
 /// The streams to the leader. New ones are made when the leader changes and when a stream breaks.
@@ -64,11 +65,7 @@ impl Forwarders {
     }
 
     /// Asks the leader for a read index and for leases.
-    pub(crate) async fn barrier(
-        &self,
-        leader: ReplicaId,
-        sessions: Vec<SessionId>,
-    ) -> Result<Barrier, ProposeError> {
+    pub(crate) async fn barrier(&self, leader: ReplicaId, sessions: Vec<SessionId>) -> Option<Barrier> {
         let barrier = v1::Barrier {
             id: 0,
             sessions_alive: sessions.into_iter().map(|id| id.0).collect(),
@@ -77,7 +74,7 @@ impl Forwarders {
         };
         let (done, answered) = oneshot::channel();
         let _ = self.to(leader, Lane::Sessions).outbox.send(Forwarded::Barrier(barrier, done));
-        answered.await.unwrap_or(Err(ProposeError::NotLeader))
+        answered.await.ok()
     }
 
     /// Ends the streams to every replica but this one. The requests on them come back.
@@ -104,9 +101,8 @@ impl Forwarders {
         inbox.close();
         let mut again = stream.end();
         while let Ok(forwarded) = inbox.try_recv() {
-            match forwarded {
-                Forwarded::Submissions(submissions) => again.extend(submissions),
-                Forwarded::Barrier(_, done) => drop(done.send(Err(ProposeError::NotLeader))),
+            if let Forwarded::Submissions(submissions) = forwarded {
+                again.extend(submissions);
             }
         }
         if let Err(mpsc::error::SendError(again)) = self.returned.send(again) {
@@ -199,7 +195,7 @@ struct Sent {
 struct Unanswered {
     next_id: u64,
     batches: HashMap<u64, Sent>,
-    barriers: HashMap<u64, oneshot::Sender<Result<Barrier, ProposeError>>>,
+    barriers: HashMap<u64, oneshot::Sender<Barrier>>,
     /// Submissions that the leader did not execute, to be sent to another one.
     refused: Vec<Submission>,
     timer: DeadlineTimer,
@@ -249,11 +245,7 @@ impl Unanswered {
         batch
     }
 
-    fn send_barrier(
-        &mut self,
-        barrier: v1::Barrier,
-        done: oneshot::Sender<Result<Barrier, ProposeError>>,
-    ) -> v1::Barrier {
+    fn send_barrier(&mut self, barrier: v1::Barrier, done: oneshot::Sender<Barrier>) -> v1::Barrier {
         self.next_id += 1;
         self.barriers.insert(self.next_id, done);
         v1::Barrier { id: self.next_id, ..barrier }
@@ -261,13 +253,11 @@ impl Unanswered {
 
     fn settle_barrier(&mut self, answer: v1::BarrierAnswer) -> Result<(), Status> {
         let Some(done) = self.barriers.remove(&answer.id) else { return Ok(()) };
-        let passed = if answer.failure.is_empty() {
-            let lapsed = answer.lapsed.into_iter().map(SessionId).collect();
-            Ok(Barrier { index: answer.index, lapsed, granted_ms: answer.granted_ms })
-        } else {
-            Err(decode(&answer.failure)?)
-        };
-        let _ = done.send(passed);
+        if !answer.failure.is_empty() {
+            return decode::<ProposeError>(&answer.failure).map(drop);
+        }
+        let lapsed = answer.lapsed.into_iter().map(SessionId).collect();
+        let _ = done.send(Barrier { index: answer.index, lapsed, granted_ms: answer.granted_ms });
         Ok(())
     }
 
@@ -331,17 +321,14 @@ impl Unanswered {
 
     /// Called when the stream has ended. Returns what may be proposed again, oldest first. The callers of the
     /// rest are told that it may have been executed.
-    fn end(&mut self) -> Vec<Submission> {
-        for (_, done) in self.barriers.drain() {
-            let _ = done.send(Err(ProposeError::NotLeader));
-        }
-        let mut left: Vec<_> = self.batches.drain().collect();
+    fn end(self) -> Vec<Submission> {
+        let mut left: Vec<_> = self.batches.into_iter().collect();
         left.sort_by_key(|(id, _)| *id);
         let (again, lost): (Vec<_>, Vec<_>) =
             left.into_iter().map(|(_, sent)| sent.submission).partition(|submission| submission.retriable);
         lost.into_iter().for_each(|submission| submission.fail(ProposeError::LeaderLost));
         let again = again.into_iter().map(Submission::retried);
-        std::mem::take(&mut self.refused).into_iter().chain(again).collect()
+        self.refused.into_iter().chain(again).collect()
     }
 }
 

@@ -65,7 +65,7 @@ impl ReadIndexes {
             if requests.is_empty() {
                 return;
             }
-            if let Ok(barrier) = self.try_once(&requests, leadership).await {
+            if let Some(barrier) = self.try_once(&requests, leadership).await {
                 return answer(requests, &barrier);
             }
             // The pause does not grow, because it would add to each fail-over.
@@ -73,18 +73,14 @@ impl ReadIndexes {
         }
     }
 
-    async fn try_once(
-        &self,
-        requests: &[BarrierRequest],
-        leadership: Leadership,
-    ) -> Result<Barrier, ProposeError> {
+    async fn try_once(&self, requests: &[BarrierRequest], leadership: Leadership) -> Option<Barrier> {
         let last = requests.iter().map(|r| r.deadline).max().unwrap_or_else(Instant::now);
         let limit = last.min(Instant::now() + TRY_LIMIT);
         let sessions: Vec<SessionId> =
             requests.iter().flat_map(|r| r.sessions_alive.iter().copied()).collect();
         let attempt = async {
             if planted::is(Bug::StaleRead) && sessions.is_empty() {
-                return Ok(Barrier::default());
+                return Some(Barrier::default());
             }
             if leadership.here {
                 let keep_alives = requests.iter().filter(|request| !request.sessions_alive.is_empty());
@@ -94,16 +90,16 @@ impl ReadIndexes {
                 self.machine.note_call();
                 let barrier = self.forwarders.barrier(id, sessions).await?;
                 self.machine.until_applied(barrier.index).await;
-                Ok(barrier)
+                Some(barrier)
             } else {
-                Err(ProposeError::NotLeader)
+                None
             }
         };
         let mut leader = self.leadership.clone();
         tokio::select! {
-            passed = tokio::time::timeout_at(limit, attempt) => passed.unwrap_or(Err(ProposeError::NotLeader)),
+            passed = tokio::time::timeout_at(limit, attempt) => passed.ok()?,
             // A leader that hangs never answers, but its successor does.
-            _ = leader.changed() => Err(ProposeError::NotLeader),
+            _ = leader.changed() => None,
         }
     }
 
@@ -112,17 +108,17 @@ impl ReadIndexes {
         term: u64,
         sessions: Vec<SessionId>,
         oldest: Option<Instant>,
-    ) -> Result<Barrier, ProposeError> {
+    ) -> Option<Barrier> {
         let index = match planted::is(Bug::DeposedLeaderRead) {
             true => 0,
-            false => self.confirmations.read_index(&self.raft).await.ok_or(ProposeError::NotLeader)?,
+            false => self.confirmations.read_index(&self.raft).await?,
         };
         self.machine.until_applied(index).await;
         let extended = match oldest {
             None => Extended::default(),
             Some(asked) => self.machine.read(|state| self.leases.extend(term, &sessions, asked, state)),
         };
-        Ok(Barrier { index, lapsed: extended.lapsed, granted_ms: extended.granted_ms })
+        Some(Barrier { index, lapsed: extended.lapsed, granted_ms: extended.granted_ms })
     }
 
     /// Answers the requests that can wait no longer, and those that only a leader may answer if this replica
@@ -150,12 +146,8 @@ impl ReadIndexes {
 
 fn answer(requests: Vec<BarrierRequest>, barrier: &Barrier) {
     for request in requests {
-        let lapsed = match barrier.lapsed.is_empty() {
-            true => Vec::new(),
-            false => {
-                request.sessions_alive.iter().filter(|id| barrier.lapsed.contains(id)).copied().collect()
-            }
-        };
+        let lapsed =
+            request.sessions_alive.iter().filter(|id| barrier.lapsed.contains(id)).copied().collect();
         let _ = request.done.send(Ok(Barrier { lapsed, ..*barrier }));
     }
 }
