@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bramah_machine::{Outcome, SessionId, decode_outcomes};
 use bramah_wire::v1::{self, ForwardReply, ForwardRequest, ForwardedBatch, ForwardedOutcomes};
 use parking_lot::Mutex;
+use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
@@ -29,6 +30,15 @@ enum Forwarded {
     Barrier(v1::Barrier, oneshot::Sender<Barrier>),
 }
 
+/// The sending end of a stream. Dropping it ends the stream.
+struct Forwarder {
+    leader: ReplicaId,
+    lane: Lane,
+    outbox: mpsc::UnboundedSender<Forwarded>,
+    /// Also ends a stream that the leader has not accepted yet.
+    _wanted: oneshot::Sender<()>,
+}
+
 /// The streams to the leader. New ones are made when the leader changes and when a stream breaks.
 #[derive(Clone)]
 pub(crate) struct Forwarders {
@@ -36,7 +46,7 @@ pub(crate) struct Forwarders {
     returned: mpsc::UnboundedSender<Vec<Submission>>,
     spans: SpanRecorder,
     /// One stream for writes, and one for read indexes and leases.
-    streams: Arc<Mutex<Vec<(ReplicaId, Lane, Forwarder)>>>,
+    streams: Arc<Mutex<Vec<Forwarder>>>,
 }
 
 impl Forwarders {
@@ -49,19 +59,30 @@ impl Forwarders {
         Self { network, returned, spans, streams: Arc::default() }
     }
 
-    /// The stream to this leader. Called on the runtime of consensus.
-    pub(crate) fn to(&self, leader: ReplicaId, lane: Lane) -> Forwarder {
+    /// Sends this on a stream to the leader, or returns it if the stream has just ended. Called on the runtime of consensus.
+    fn send(&self, leader: ReplicaId, lane: Lane, forwarded: Forwarded) -> Result<(), SendError<Forwarded>> {
         let mut streams = self.streams.lock();
-        streams.retain(|(id, _, forwarder)| *id == leader && !forwarder.outbox.is_closed());
-        if let Some((.., forwarder)) = streams.iter().find(|(_, on, _)| *on == lane) {
-            return forwarder.clone();
+        streams.retain(|stream| stream.leader == leader && !stream.outbox.is_closed());
+        if let Some(stream) = streams.iter().find(|stream| stream.lane == lane) {
+            return stream.outbox.send(forwarded);
         }
-        let (outbox, inbox) = mpsc::unbounded_channel();
-        let (wanted, left) = oneshot::channel();
-        let forwarder = Forwarder { outbox, _wanted: Arc::new(wanted) };
+        let ((outbox, inbox), (_wanted, left)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let sent = outbox.send(forwarded);
         tokio::spawn(self.clone().run(leader, lane, inbox, left));
-        streams.push((leader, lane, forwarder.clone()));
-        forwarder
+        streams.push(Forwarder { leader, lane, outbox, _wanted });
+        sent
+    }
+
+    /// Sends them, or returns them if the stream has ended.
+    pub(super) fn submit(
+        &self,
+        leader: ReplicaId,
+        submissions: Vec<Submission>,
+    ) -> Result<(), Vec<Submission>> {
+        match self.send(leader, Lane::Data, Forwarded::Submissions(submissions)) {
+            Err(SendError(Forwarded::Submissions(submissions))) => Err(submissions),
+            _ => Ok(()),
+        }
     }
 
     /// Asks the leader for a read index and for leases.
@@ -73,13 +94,13 @@ impl Forwarders {
             vote: self.network.log.vote().map(|vote| vote.to_body()).unwrap_or_default(),
         };
         let (done, answered) = oneshot::channel();
-        let _ = self.to(leader, Lane::Sessions).outbox.send(Forwarded::Barrier(barrier, done));
+        let _ = self.send(leader, Lane::Sessions, Forwarded::Barrier(barrier, done));
         answered.await.ok()
     }
 
     /// Ends the streams to every replica but this one. The requests on them come back.
     pub(crate) fn leave_unless(&self, leader: Option<ReplicaId>) {
-        self.streams.lock().retain(|(id, ..)| Some(*id) == leader);
+        self.streams.lock().retain(|stream| Some(stream.leader) == leader);
     }
 
     async fn run(
@@ -89,11 +110,7 @@ impl Forwarders {
         mut inbox: mpsc::UnboundedReceiver<Forwarded>,
         left: oneshot::Receiver<()>,
     ) {
-        let mut stream = Unanswered {
-            addresses: self.network.addresses.clone(),
-            spans: self.spans.clone(),
-            ..Unanswered::default()
-        };
+        let mut stream = Unanswered { spans: self.spans.clone(), ..Unanswered::default() };
         if let Err(status) = self.carry(leader, lane, &mut inbox, left, &mut stream).await {
             tracing::info!(leader, code = ?status.code(), status = status.message(), "the stream to the leader ended");
         }
@@ -105,7 +122,7 @@ impl Forwarders {
                 again.extend(submissions);
             }
         }
-        if let Err(mpsc::error::SendError(again)) = self.returned.send(again) {
+        if let Err(SendError(again)) = self.returned.send(again) {
             again.into_iter().for_each(|submission| submission.fail(ProposeError::stopping(true)));
         }
     }
@@ -138,47 +155,12 @@ impl Forwarders {
                     }
                 }
                 reply = replies.message() => match reply? {
-                    Some(reply) => self.settle(stream, reply)?,
+                    Some(reply) => stream.settle(reply)?,
                     None => return Ok(()),
                 },
-                () = stream.timer.due() => stream.expire(),
+                () = stream.timer.due() => stream.expire(&self.network.addresses),
             }
         }
-    }
-
-    fn settle(&self, stream: &mut Unanswered, reply: ForwardReply) -> Result<(), Status> {
-        for answer in reply.barriers {
-            stream.settle_barrier(answer)?;
-        }
-        for outcomes in reply.outcomes {
-            if let Some(submission) = stream.settle_batch(outcomes)? {
-                stream.refused.push(submission);
-            }
-        }
-        if stream.refused.is_empty() {
-            return Ok(());
-        }
-        // That replica does not lead any more. This ends the stream, and the proposer finds out who leads
-        // now.
-        Err(Status::failed_precondition("the replica is no longer the leader"))
-    }
-}
-
-/// Sends requests on the stream to one leader.
-#[derive(Clone)]
-pub(crate) struct Forwarder {
-    outbox: mpsc::UnboundedSender<Forwarded>,
-    /// Dropping the last clone also ends a stream that the leader has not accepted yet.
-    _wanted: Arc<oneshot::Sender<()>>,
-}
-
-impl Forwarder {
-    /// Sends them, or returns them if the stream has ended.
-    pub(crate) fn submit(&self, submissions: Vec<Submission>) -> Result<(), Vec<Submission>> {
-        self.outbox.send(Forwarded::Submissions(submissions)).map_err(|refused| match refused.0 {
-            Forwarded::Submissions(submissions) => submissions,
-            Forwarded::Barrier(..) => Vec::new(),
-        })
     }
 }
 
@@ -199,7 +181,6 @@ struct Unanswered {
     /// Submissions that the leader did not execute, to be sent to another one.
     refused: Vec<Submission>,
     timer: DeadlineTimer,
-    addresses: PeerAddresses,
     spans: SpanRecorder,
 }
 
@@ -222,7 +203,9 @@ impl Unanswered {
                     }
                 }
                 Forwarded::Barrier(barrier, done) => {
-                    let barrier = self.send_barrier(barrier, done);
+                    self.next_id += 1;
+                    self.barriers.insert(self.next_id, done);
+                    let barrier = v1::Barrier { id: self.next_id, ..barrier };
                     messages.last_mut().expect("there is always one").barriers.push(barrier);
                 }
             }
@@ -245,10 +228,15 @@ impl Unanswered {
         batch
     }
 
-    fn send_barrier(&mut self, barrier: v1::Barrier, done: oneshot::Sender<Barrier>) -> v1::Barrier {
-        self.next_id += 1;
-        self.barriers.insert(self.next_id, done);
-        v1::Barrier { id: self.next_id, ..barrier }
+    fn settle(&mut self, reply: ForwardReply) -> Result<(), Status> {
+        reply.barriers.into_iter().try_for_each(|answer| self.settle_barrier(answer))?;
+        reply.outcomes.into_iter().try_for_each(|answer| self.settle_batch(answer))?;
+        if self.refused.is_empty() {
+            return Ok(());
+        }
+        // That replica does not lead any more. This ends the stream, and the proposer finds out who leads
+        // now.
+        Err(Status::failed_precondition("the replica is no longer the leader"))
     }
 
     fn settle_barrier(&mut self, answer: v1::BarrierAnswer) -> Result<(), Status> {
@@ -261,32 +249,26 @@ impl Unanswered {
         Ok(())
     }
 
-    /// Returns the submission if the leader refused it because it does not lead.
-    fn settle_batch(&mut self, answer: ForwardedOutcomes) -> Result<Option<Submission>, Status> {
-        let Some(sent) = self.batches.remove(&answer.id) else { return Ok(None) };
+    fn settle_batch(&mut self, answer: ForwardedOutcomes) -> Result<(), Status> {
+        let Some(sent) = self.batches.remove(&answer.id) else { return Ok(()) };
         if answer.failure.is_empty() {
-            return self.take_outcomes(sent, &answer).map(|()| None);
+            return self.take_outcomes(sent, &answer);
         }
         let submission = sent.submission;
-        let failure = match decode(&answer.failure) {
-            Ok(failure) => failure,
+        match decode(&answer.failure) {
+            Ok(ProposeError::NotLeader | ProposeError::Stopping { under_way: false, .. }) => {
+                self.refused.push(submission)
+            }
+            Ok(error @ (ProposeError::LeaderLost | ProposeError::Stopping { .. })) => {
+                self.refused.extend(submission.retry_or_fail(error))
+            }
+            Ok(error) => submission.fail(error),
             Err(status) => {
                 submission.fail(ProposeError::LeaderLost);
                 return Err(status);
             }
-        };
-        match failure {
-            ProposeError::NotLeader => return Ok(Some(submission)),
-            error @ (ProposeError::LeaderLost | ProposeError::Stopping { .. }) => {
-                match (error.may_have_been_done(), submission.retriable) {
-                    (false, _) => return Ok(Some(submission)),
-                    (true, true) => return Ok(Some(submission.retried())),
-                    (true, false) => submission.fail(error),
-                }
-            }
-            error => submission.fail(error),
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Answers the callers of a submission once the outcomes of all its requests have arrived.
@@ -306,13 +288,12 @@ impl Unanswered {
         Ok(())
     }
 
-    fn expire(&mut self) {
+    fn expire(&mut self, addresses: &PeerAddresses) {
         let now = Instant::now();
         let overdue = self.batches.extract_if(|_, sent| sent.submission.deadline <= now);
         for submission in overdue.map(|(_, sent)| sent.submission) {
             let waited = now - submission.submitted;
-            let members = self.addresses.describe();
-            submission.fail(ProposeError::Deadline { waited, members });
+            submission.fail(ProposeError::Deadline { waited, members: addresses.describe() });
         }
         if let Some(next) = self.batches.values().map(|sent| sent.submission.deadline).min() {
             self.timer.set(next.max(now + DEADLINE_GRAIN));
@@ -324,10 +305,8 @@ impl Unanswered {
     fn end(self) -> Vec<Submission> {
         let mut left: Vec<_> = self.batches.into_iter().collect();
         left.sort_by_key(|(id, _)| *id);
-        let (again, lost): (Vec<_>, Vec<_>) =
-            left.into_iter().map(|(_, sent)| sent.submission).partition(|submission| submission.retriable);
-        lost.into_iter().for_each(|submission| submission.fail(ProposeError::LeaderLost));
-        let again = again.into_iter().map(Submission::retried);
+        let again =
+            left.into_iter().filter_map(|(_, sent)| sent.submission.retry_or_fail(ProposeError::LeaderLost));
         self.refused.into_iter().chain(again).collect()
     }
 }

@@ -26,7 +26,7 @@ use super::traced::EntrySpans;
 use crate::clock::CellTime;
 use crate::consensus::EncodedBatch;
 use crate::error::ProposeError;
-use crate::peers::{Lane, PeerAddresses};
+use crate::peers::PeerAddresses;
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
 use crate::storage::log::{Log, Space};
@@ -204,7 +204,7 @@ impl Proposer {
             {
                 self.machine.note_call();
                 let submissions = self.waiting.take().into();
-                if let Err(submissions) = self.forwarders.to(id, Lane::Data).submit(submissions) {
+                if let Err(submissions) = self.forwarders.submit(id, submissions) {
                     self.requeue(submissions);
                 }
             }
@@ -330,9 +330,8 @@ impl Proposer {
             }
             Err(BatchFailure::Refused) => self.requeue(unexpired(batch).collect()),
             Err(BatchFailure::Unknown) => {
-                let (again, lost): (Vec<_>, Vec<_>) = unexpired(batch).partition(|s| s.retriable);
-                self.requeue(again.into_iter().map(Submission::retried).collect());
-                lost.into_iter().for_each(|submission| submission.fail(ProposeError::LeaderLost));
+                let again = unexpired(batch).filter_map(|lost| lost.retry_or_fail(ProposeError::LeaderLost));
+                self.requeue(again.collect());
             }
             Err(BatchFailure::Stopped(why)) => unexpired(batch).for_each(|submission| {
                 submission.fail(ProposeError::Stopping { why: why.clone(), under_way: true });

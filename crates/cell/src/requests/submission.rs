@@ -54,8 +54,17 @@ impl Submission {
         (self.done)(Ok(Outcomes { list, tried_before: self.tried_before }));
     }
 
+    /// After a try that may have executed it: the same for another try if that is safe. Otherwise it fails with this error.
+    pub(super) fn retry_or_fail(self, error: ProposeError) -> Option<Self> {
+        if self.retriable {
+            return Some(self.retried());
+        }
+        self.fail(error);
+        None
+    }
+
     /// The same for another try, after one that may have executed it.
-    pub(crate) fn retried(mut self) -> Self {
+    fn retried(mut self) -> Self {
         self.tried_before = true;
         self
     }
