@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bramah_machine::caching::{Footprint, PendingWrites};
 use bramah_machine::{SessionId, State, decode_requests};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
@@ -139,8 +139,8 @@ impl CacheGate {
                 let (due, has_room) = (term.next_due(), !term.sessions.has_messages());
                 tokio::select! {
                     Some(messages) = self.incoming.next_batch(), if has_room => term.accept(messages),
-                    Some(renewed) = when_some(term.renewing.as_mut()) => term.grant(renewed, &self.machine),
-                    Some(()) = when_some(due.map(sleep_until)) => {}
+                    Some(renewed) = OptionFuture::from(term.renewing.as_mut()) => term.grant(renewed, &self.machine),
+                    Some(()) = OptionFuture::from(due.map(sleep_until)) => {}
                     () = tokio::task::yield_now(), if term.sessions.has_backlog() => {}
                     else => std::future::pending().await,
                 }
@@ -326,8 +326,4 @@ impl Term {
             self.sessions.renew(renewal, alive.and_then(|(state, _)| state.cache_lease_ms(session)), now);
         }
     }
-}
-
-async fn when_some<F: Future>(future: Option<F>) -> Option<F::Output> {
-    Some(future?.await)
 }

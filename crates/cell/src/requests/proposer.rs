@@ -55,8 +55,8 @@ pub(crate) struct ProposedBatches {
     /// For each batch its submissions, with the number of their requests. A submission is taken out when its
     /// deadline has passed, and its outcomes are then dropped.
     batches: HashMap<u64, Vec<(u32, Option<Submission>)>>,
-    /// Of the submissions that were added since the timer was last set.
-    earliest_deadline: Option<Instant>,
+    /// Wakes the proposer for their deadlines, and for those of the submissions that wait.
+    timer: DeadlineTimer,
     settling: FuturesUnordered<BoxFuture<'static, Settled>>,
 }
 
@@ -74,9 +74,12 @@ impl WaitingRequests {
         self.submissions.push_back(submission);
     }
 
-    fn push_front(&mut self, submission: Submission) {
-        self.requests += submission.count as usize;
-        self.submissions.push_front(submission);
+    /// Puts submissions back at the head, in their order.
+    fn put_back(&mut self, submissions: Vec<Submission>) {
+        for submission in submissions.into_iter().rev() {
+            self.requests += submission.count as usize;
+            self.submissions.push_front(submission);
+        }
     }
 
     fn pop_front(&mut self) -> Option<Submission> {
@@ -121,7 +124,6 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// Runs until it is told to stop, or every [`Intake`](super::Intake) is gone.
     pub(crate) async fn run(mut self) {
-        let mut timer = DeadlineTimer::default();
         let mut arrived = Vec::new();
         loop {
             tokio::select! {
@@ -146,22 +148,19 @@ impl Proposer {
                 }
                 () = self.scheduler.wait_until_due() => {}
                 () = self.gate.work() => {}
-                () = timer.due() => {
+                () = self.proposed.timer.due() => {
                     self.expire();
                     if !self.proposed.batches.is_empty() {
-                        timer.set(Instant::now() + DEADLINE_GRAIN);
+                        self.proposed.timer.set(Instant::now() + DEADLINE_GRAIN);
                     }
                 }
             }
             // This must not mark the change as seen, or the loop would not call `leave_old_leader`.
             let returned = self.gate.follow(&self.leadership.borrow());
-            returned.into_iter().rev().for_each(|submission| self.waiting.push_front(submission));
+            self.waiting.put_back(returned);
             self.dispatch();
-            if let Some(deadline) = self.proposed.earliest_deadline.take() {
-                timer.set(deadline);
-            }
             if self.has_waiting() {
-                timer.set(Instant::now() + DEADLINE_GRAIN);
+                self.proposed.timer.set(Instant::now() + DEADLINE_GRAIN);
             }
         }
     }
@@ -264,15 +263,14 @@ impl Proposer {
         let batch = self.stamp(builder, term);
         let raft = self.raft.clone();
         let too_early = planted::is(Bug::AnswerBeforeCommit).then(|| self.guess(&batch, term));
-        self.proposed.add(submissions, move |id| {
-            Box::pin(async move {
-                if let Some(outcomes) = too_early {
-                    tokio::spawn(async move { raft.client_write(batch).await });
-                    return (id, passed, Ok((0, outcomes)));
-                }
-                (id, passed, execute(&raft, leader, batch).await)
-            })
-        });
+        let id = self.proposed.add(submissions);
+        self.proposed.settling.push(Box::pin(async move {
+            if let Some(outcomes) = too_early {
+                tokio::spawn(async move { raft.client_write(batch).await });
+                return (id, passed, Ok((0, outcomes)));
+            }
+            (id, passed, execute(&raft, leader, batch).await)
+        }));
     }
 
     fn stamp(&self, builder: BatchBuilder, term: u64) -> EncodedBatch {
@@ -354,9 +352,7 @@ impl Proposer {
     /// Puts submissions back at the head of the queue, in their order. They wait until the timer is next due.
     fn requeue(&mut self, submissions: Vec<Submission>) {
         self.pause_until = Instant::now() + DEADLINE_GRAIN;
-        for submission in submissions.into_iter().rev() {
-            self.waiting.push_front(submission);
-        }
+        self.waiting.put_back(submissions);
     }
 
     /// Answers the callers whose deadline has passed, even if others in their batch still have time.
@@ -398,14 +394,16 @@ impl Proposer {
 }
 
 impl ProposedBatches {
-    fn add(&mut self, submissions: Vec<Submission>, settle: impl FnOnce(u64) -> BoxFuture<'static, Settled>) {
+    /// Returns the number of the new batch.
+    fn add(&mut self, submissions: Vec<Submission>) -> u64 {
+        for submission in &submissions {
+            self.timer.set(submission.deadline);
+            self.requests += submission.count as usize;
+        }
         self.next += 1;
-        let deadlines = submissions.iter().map(|submission| submission.deadline);
-        self.earliest_deadline = deadlines.chain(self.earliest_deadline).min();
-        self.requests += submissions.iter().map(|submission| submission.count as usize).sum::<usize>();
         let batch = submissions.into_iter().map(|submission| (submission.count, Some(submission)));
         self.batches.insert(self.next, batch.collect());
-        self.settling.push(settle(self.next));
+        self.next
     }
 
     fn remove(&mut self, batch: u64) -> Vec<(u32, Option<Submission>)> {
