@@ -62,6 +62,7 @@ pub struct Span {
 #[derive(Clone, Default)]
 pub struct SpanRecorder(Option<Arc<Recorder>>);
 
+#[derive(Default)]
 struct Recorder {
     ended: Mutex<Vec<Span>>,
     dropped: AtomicU64,
@@ -93,14 +94,7 @@ impl SpanRecorder {
     /// Creates an enabled recorder. It also samples one in `one_in` of the calls that arrive without a trace
     /// context.
     pub fn new(one_in: Option<u64>) -> Self {
-        Self(Some(Arc::new(Recorder {
-            ended: Mutex::default(),
-            dropped: AtomicU64::new(0),
-            one_in: one_in.unwrap_or(0),
-            calls: AtomicU64::new(0),
-            random: RandomState::new(),
-            numbers: AtomicU64::new(0),
-        })))
+        Self(Some(Arc::new(Recorder { one_in: one_in.unwrap_or(0), ..Recorder::default() })))
     }
 
     /// Whether spans are recorded at all.

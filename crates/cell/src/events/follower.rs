@@ -122,6 +122,7 @@ pub(super) struct Inbox {
     arrived: Notify,
 }
 
+#[derive(Default)]
 struct State {
     watches: Watches,
     /// Events about the session's own handles are delivered from this place on.
@@ -262,16 +263,7 @@ pub struct Follower {
 impl Follower {
     pub(super) fn new(hub: Arc<Hub>, session: SessionId, number: u64) -> Self {
         // Nothing is accepted until the follower's first place is known.
-        let state = State {
-            watches: Watches::default(),
-            own_from: 0,
-            delivered: 0,
-            queue: VecDeque::new(),
-            offered: u64::MAX,
-            ring_from: None,
-            delivered_revision: 0,
-            recorded: 0,
-        };
+        let state = State { offered: u64::MAX, ..State::default() };
         let inbox = Arc::new(Inbox { session, state: Mutex::new(state), arrived: Notify::new() });
         let mut state = inbox.state.lock();
         hub.index.write().enter(session, number, Arc::clone(&inbox));

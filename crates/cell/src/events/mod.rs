@@ -94,6 +94,7 @@ impl Index {
 /// The ring and its followers.
 ///
 /// Locks are taken in this order: a follower's inbox, the index, the summaries, the ring.
+#[derive(Default)]
 pub(crate) struct Hub {
     bounds: Bounds,
     ring: Mutex<Ring>,
@@ -125,19 +126,7 @@ impl Hub {
 
     /// Starts empty, next to a state of this revision.
     pub(crate) fn new(bounds: Bounds, revision: u64) -> Arc<Self> {
-        Arc::new(Self {
-            bounds,
-            ring: Mutex::new(Ring::new(bounds, revision)),
-            summaries: Summaries::default(),
-            index: RwLock::default(),
-            followers: AtomicU64::new(0),
-            watches: AtomicUsize::new(0),
-            gaps: AtomicU64::new(0),
-            handed_out: AtomicU64::new(0),
-            handed_out_revision: AtomicU64::new(0),
-            followed: Notify::new(),
-            handing_out: tokio::sync::Mutex::new(()),
-        })
+        Arc::new(Self { bounds, ring: Mutex::new(Ring::new(bounds, revision)), ..Self::default() })
     }
 
     /// Appends the events of an entry that was just applied. Returns whether the dispatch task has to be

@@ -57,7 +57,7 @@ fn changes_of_acls(batch: &Batch) -> impl Iterator<Item = &Event> {
 }
 
 /// Where the ring ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct End {
     /// The place that the next event will get.
     pub(crate) place: u64,
@@ -67,7 +67,7 @@ pub(crate) struct End {
 
 /// The events that are kept. The ring drops whole batches, so either all events of a revision are there or
 /// none.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ring {
     bounds: Bounds,
     batches: VecDeque<Batch>,
@@ -84,16 +84,7 @@ pub(crate) struct Ring {
 impl Ring {
     /// Starts empty, next to a state of this revision.
     pub(crate) fn new(bounds: Bounds, revision: u64) -> Self {
-        let end = End { place: 0, revision };
-        Self {
-            bounds,
-            batches: VecDeque::new(),
-            events: 0,
-            bytes: 0,
-            end,
-            begins_after: revision,
-            acls: HashMap::new(),
-        }
+        Self { bounds, end: End { place: 0, revision }, begins_after: revision, ..Self::default() }
     }
 
     /// Appends the events of one entry and returns them as a batch. `None` if there are no events.
