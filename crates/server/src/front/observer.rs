@@ -62,6 +62,17 @@ impl Observed {
         }
         all.push(self);
     }
+
+    fn fail(self, failure: impl FnOnce() -> v1::Failure) {
+        if self.span.is_none() && !Observer::logs() {
+            return;
+        }
+        let code = failure().code().as_str_name();
+        log(&self.sender, &self.change, None, code);
+        if let Some(mut span) = self.span {
+            span.fail(code);
+        }
+    }
 }
 
 impl Observer {
@@ -161,73 +172,42 @@ impl Observer {
     pub(crate) fn done(&self, sender: &Arc<Sender>, change: Change) {
         if self.wants_changes() {
             log(sender, &change, None, "OK");
-            self.audit([self.record(sender, None, change, None)]);
+            let (unix_ms, sender) = (self.clock.now_ms(), Arc::clone(sender));
+            self.audit([Record { unix_ms, sender, call: None, change, revision: None }]);
         }
     }
 
     /// Runs on the thread of consensus.
-    fn ended(&self, observed: Vec<Observed>, outcomes: &Result<Outcomes, ProposeError>) {
+    fn ended(&self, all: Vec<Observed>, outcomes: &Result<Outcomes, ProposeError>) {
         let mut records = Vec::new();
-        for Observed { place, sender, call, mut change, otherwise, mut span } in observed {
-            let sender = &sender;
-            let answer = match outcomes {
-                Ok(outcomes) => match outcomes.list.get(place) {
-                    Some(Ok(answer)) => answer,
-                    Some(Err(refusal)) => {
-                        failed(sender, &change, &mut span, || translate::refused(refusal));
-                        continue;
-                    }
-                    None => continue,
-                },
-                Err(error) => {
-                    failed(sender, &change, &mut span, || translate::propose_failure(error));
-                    continue;
-                }
-            };
-            match answer {
-                Answer::Txn { held: false, .. } => change.parts = otherwise,
-                Answer::NodeOpened { handle, .. } => change.handle = Some(handle.0),
-                _ => {}
-            }
-            let revision = revision(answer);
-            log(sender, &change, revision, "OK");
-            if self.audit.is_some() {
-                records.push(self.record(sender, call, change, revision));
+        for observed in all {
+            match outcomes.as_ref().map(|outcomes| outcomes.list.get(observed.place)) {
+                Ok(Some(Ok(answer))) => records.extend(self.succeeded(observed, answer)),
+                Ok(Some(Err(refusal))) => observed.fail(|| translate::refused(refusal)),
+                Ok(None) => {}
+                Err(error) => observed.fail(|| translate::propose_failure(error)),
             }
         }
         self.audit(records);
     }
 
-    fn record(
-        &self,
-        sender: &Arc<Sender>,
-        call: Option<u64>,
-        change: Change,
-        revision: Option<u64>,
-    ) -> Record {
-        Record { unix_ms: self.clock.now_ms(), sender: Arc::clone(sender), call, change, revision }
+    /// Logs a change, and returns its record if there is an audit log.
+    fn succeeded(&self, observed: Observed, answer: &Answer) -> Option<Record> {
+        let Observed { sender, call, mut change, otherwise, .. } = observed;
+        match answer {
+            Answer::Txn { held: false, .. } => change.parts = otherwise,
+            Answer::NodeOpened { handle, .. } => change.handle = Some(handle.0),
+            _ => {}
+        }
+        let revision = revision(answer);
+        log(&sender, &change, revision, "OK");
+        self.audit.is_some().then(|| Record { unix_ms: self.clock.now_ms(), sender, call, change, revision })
     }
 
     fn audit(&self, records: impl IntoIterator<Item = Record>) {
         if let Some(audit) = &self.audit {
             audit.write(records);
         }
-    }
-}
-
-fn failed(
-    sender: &Sender,
-    change: &Change,
-    span: &mut Option<OpenSpan>,
-    failure: impl FnOnce() -> v1::Failure,
-) {
-    if span.is_none() && !Observer::logs() {
-        return;
-    }
-    let code = failure().code().as_str_name();
-    log(sender, change, None, code);
-    if let Some(span) = span {
-        span.fail(code);
     }
 }
 
