@@ -108,19 +108,14 @@ impl SpanRecorder {
         let recorder = self.0.as_ref()?;
         match traceparent.parse::<TraceContext>() {
             Ok(parent) => self.begin(&parent, name, SpanKind::Server),
-            Err(_) => recorder.begins_trace().then(|| {
-                let context = TraceContext::new(recorder.trace_number(), recorder.span_number(), true);
-                let context = context.expect("the numbers are never 0");
-                OpenSpan::new(Arc::clone(recorder), context, None, name, SpanKind::Server)
-            }),
+            Err(_) => recorder.begins_trace().then(|| recorder.open(None, name, SpanKind::Server)),
         }
     }
 
     /// Begins a child span. `None` if the trace is not recorded.
     pub fn begin(&self, parent: &TraceContext, name: &'static str, kind: SpanKind) -> Option<OpenSpan> {
-        let recorder = self.0.as_ref().filter(|_| parent.is_sampled())?;
-        let context = parent.at_span(recorder.span_number());
-        Some(OpenSpan::new(Arc::clone(recorder), context, Some(parent.span()), name, kind))
+        let recorder = self.0.as_ref()?;
+        parent.is_sampled().then(|| recorder.open(Some(parent), name, kind))
     }
 
     /// Takes up to `most` spans, oldest first.
@@ -134,6 +129,17 @@ impl SpanRecorder {
 }
 
 impl Recorder {
+    /// Begins a span. Without a parent, it begins a trace.
+    fn open(self: &Arc<Self>, parent: Option<&TraceContext>, name: &'static str, kind: SpanKind) -> OpenSpan {
+        let context = match parent {
+            Some(parent) => parent.at_span(self.span_number()),
+            None => TraceContext::new(self.trace_number(), self.span_number(), true).expect("neither is 0"),
+        };
+        let (parent, began, attributes) = (parent.map(TraceContext::span), Instant::now(), Vec::new());
+        let span = Span { context, parent, name, kind, began, ended: began, attributes, error: None };
+        OpenSpan { recorder: Arc::clone(self), span }
+    }
+
     fn begins_trace(&self) -> bool {
         self.one_in > 0 && self.calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(self.one_in)
     }
@@ -153,19 +159,6 @@ impl Recorder {
 }
 
 impl OpenSpan {
-    fn new(
-        recorder: Arc<Recorder>,
-        context: TraceContext,
-        parent: Option<[u8; 8]>,
-        name: &'static str,
-        kind: SpanKind,
-    ) -> Self {
-        let began = Instant::now();
-        let attributes = Vec::new();
-        let span = Span { context, parent, name, kind, began, ended: began, attributes, error: None };
-        Self { recorder, span }
-    }
-
     /// The trace context for child spans.
     pub fn context(&self) -> TraceContext {
         self.span.context
