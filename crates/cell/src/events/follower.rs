@@ -283,12 +283,7 @@ impl Follower {
         let mut state = self.inbox.state.lock();
         self.end_watch(&mut state, interest.number);
         self.admit(&state)?;
-        self.hub.index.write().add(
-            interest.path.as_str(),
-            interest.subtree,
-            self.number,
-            Arc::clone(&self.inbox),
-        );
+        self.hub.index.write().add(&interest, self.number, Arc::clone(&self.inbox));
         // Read the ring after updating the index: events that are not in the ring yet will be offered.
         let ring = self.hub.ring.lock();
         let (end, kept) = (ring.end(), ring.place_after(interest.after.unwrap_or(0)));

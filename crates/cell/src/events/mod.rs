@@ -55,8 +55,8 @@ impl Index {
         if subtree { &mut self.subtree } else { &mut self.exact }
     }
 
-    fn add(&mut self, path: &str, subtree: bool, number: u64, inbox: Arc<Inbox>) {
-        self.places(subtree).entry(path.into()).or_default().insert(number, inbox);
+    fn add(&mut self, Interest { path, subtree, .. }: &Interest, number: u64, inbox: Arc<Inbox>) {
+        self.places(*subtree).entry(path.as_str().into()).or_default().insert(number, inbox);
     }
 
     fn remove(&mut self, path: &str, subtree: bool, number: u64) {

@@ -71,7 +71,6 @@ pub(crate) struct End {
 pub(crate) struct Ring {
     bounds: Bounds,
     batches: VecDeque<Batch>,
-    events: usize,
     bytes: usize,
     end: End,
     /// Every event after this revision is in the ring.
@@ -93,16 +92,14 @@ impl Ring {
         let bytes = events.iter().map(|event| size_of::<Event>() + event.path.as_str().len()).sum();
         let batch = Batch { first: self.end.place, events: events.into(), bytes };
         self.end = End { place: batch.end(), revision: newest };
-        self.events += batch.events.len();
         self.bytes += bytes;
         for event in changes_of_acls(&batch) {
             self.acls.insert(event.instance, (event.revision, Arc::clone(&event.acl)));
         }
         self.batches.push_back(batch.clone());
-        while (self.events > self.bounds.events || self.bytes > self.bounds.bytes)
+        while (self.end.place - self.first() > self.bounds.events as u64 || self.bytes > self.bounds.bytes)
             && let Some(oldest) = self.batches.pop_front()
         {
-            self.events -= oldest.events.len();
             self.bytes -= oldest.bytes;
             self.begins_after = oldest.revision();
             for event in changes_of_acls(&oldest) {
@@ -118,7 +115,7 @@ impl Ring {
     pub(crate) fn reset(&mut self, revision: u64) {
         self.batches.clear();
         self.acls.clear();
-        (self.events, self.bytes, self.begins_after) = (0, 0, revision);
+        (self.bytes, self.begins_after) = (0, revision);
         // Skips one place. A reader who waits for it learns that events are missing.
         self.end = End { place: self.end.place + 1, revision };
     }
@@ -178,6 +175,6 @@ impl Ring {
 
     #[cfg(test)]
     pub(crate) fn kept(&self) -> (usize, usize) {
-        (self.events, self.bytes)
+        ((self.end.place - self.first()) as usize, self.bytes)
     }
 }
