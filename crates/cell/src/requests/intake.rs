@@ -34,6 +34,7 @@ pub(crate) struct Intake {
 }
 
 /// What waits or is under way. It limits the channels, which have no limit of their own.
+#[derive(Default)]
 struct Load {
     requests: AtomicUsize,
     bytes: AtomicUsize,
@@ -71,16 +72,6 @@ impl Drop for BarrierPlace {
 }
 
 impl Load {
-    /// Reads leave half of the places to requests that keep sessions alive (guarantee S-2).
-    fn admit_barrier(&self, keeps_alive: bool) -> Result<(), ProposeError> {
-        let waiting = self.barriers.fetch_add(1, Ordering::Relaxed);
-        if waiting < self.max_requests * (1 + usize::from(keeps_alive)) {
-            return Ok(());
-        }
-        self.barriers.fetch_sub(1, Ordering::Relaxed);
-        Err(ProposeError::Overloaded { waiting, retry_after_ms: 50 })
-    }
-
     fn admit(&self, submission: &Submission) -> Result<(), ProposeError> {
         if self.closed.load(Ordering::Relaxed) {
             return Err(ProposeError::stopping(false));
@@ -119,14 +110,10 @@ impl Intake {
         let (submissions, submitted) = mpsc::unbounded_channel();
         let (barriers, asked) = mpsc::unbounded_channel();
         let load = Load {
-            requests: AtomicUsize::new(0),
-            bytes: AtomicUsize::new(0),
-            barriers: AtomicUsize::new(0),
-            closed: AtomicBool::new(false),
-            finished: Notify::new(),
             max_requests: tuning.queue_requests,
             max_bytes: tuning.queue_bytes,
             max_bytes_for_large: AtomicUsize::new(usize::MAX),
+            ..Load::default()
         };
         (Self { submissions, barriers, load: Arc::new(load) }, submitted, asked)
     }
@@ -178,14 +165,15 @@ impl Intake {
 
     /// Asks for a barrier. The answer comes through the channel in the request.
     pub(crate) fn barrier(&self, request: BarrierRequest) {
-        if let Err(overloaded) = self.load.admit_barrier(!request.sessions_alive.is_empty()) {
-            let _ = request.done.send(Err(overloaded));
-            return;
+        let waiting = self.load.barriers.fetch_add(1, Ordering::Relaxed);
+        let place = BarrierPlace(Arc::clone(&self.load));
+        // Reads leave half of the places to requests that keep sessions alive (guarantee S-2).
+        if waiting < self.load.max_requests * (1 + usize::from(!request.sessions_alive.is_empty())) {
+            // If the request can't be sent, it is dropped together with its channel, which tells the caller.
+            let _ = self.barriers.send(BarrierRequest { _place: Some(place), ..request });
+        } else {
+            let _ = request.done.send(Err(ProposeError::Overloaded { waiting, retry_after_ms: 50 }));
         }
-        // If the request can't be sent, it is dropped together with its channel, which tells the caller.
-        let _ = self
-            .barriers
-            .send(BarrierRequest { _place: Some(BarrierPlace(Arc::clone(&self.load))), ..request });
     }
 }
 
