@@ -397,20 +397,16 @@ impl Client {
     }
 
     /// Each KeepAlive gets its own answer, because the client counts its lease from the time when it sent the
-    /// one that was answered. Only this task increments the count, so the check and the addition need not be
-    /// atomic.
+    /// one that was answered. Only the task of the stream increments the count, so the check and the
+    /// addition need not be atomic.
     fn process_keep_alive(&self, notifier: &mut Notifier) {
         if self.backlog.keep_alives.load(Ordering::Relaxed) < MAX_KEEP_ALIVES {
             self.backlog.keep_alives.fetch_add(1, Ordering::Relaxed);
             if let Some(seen) = notifier.seen_if_new() {
                 self.out.send(Outgoing::Notifications(vec![seen]));
             }
-            let arrival = self.front.observer.arrival();
-            self.context.keep_alives.push(KeepAlive {
-                session: self.session,
-                out: self.out.clone(),
-                arrival,
-            });
+            let (out, arrival) = (self.out.clone(), self.front.observer.arrival());
+            self.context.keep_alives.push(KeepAlive { session: self.session, out, arrival });
         }
     }
 
