@@ -6,9 +6,8 @@ use http::Uri;
 use tokio::time::Instant;
 
 use super::audit::sender;
-use super::caller::Caller;
 use super::failures;
-use super::service::Etcd;
+use super::service::Handler;
 use super::writer::CALL_LIMIT;
 use crate::audit;
 
@@ -20,29 +19,28 @@ const NOT_AN_ADMINISTRATOR: Status = Status::of(
     "etcdserver: permission denied: changing the members needs the right to change the ACL of /",
 );
 
-impl Etcd {
+impl Handler {
     /// As in etcd, every user may list the members. Without Auth everybody may, as in the status of a replica.
     pub(super) async fn list_members(
         &self,
-        caller: &Caller,
         request: pb::MemberListRequest,
     ) -> Result<pb::MembersResponse, Status> {
         if request.linearizable {
-            self.barrier().await?;
+            self.etcd.barrier().await?;
         }
-        if self.front.cell.read(|state| state.keyspace().auth().is_enabled()) {
-            self.permit(caller, |_| Ok(())).await?;
+        if self.cell().read(|state| state.keyspace().auth().is_enabled()) {
+            self.permit(|_| Ok(())).await?;
         }
-        Ok(self.members(caller))
+        Ok(self.members())
     }
 
     /// A caller at `etcd.listen` gets that port of each member, because a firewall may close the other one.
-    fn client_address(&self, caller: &Caller, id: ReplicaId, member: &Member) -> String {
-        let port = || self.overview.etcd_port_of(id).unwrap_or(self.front.sources.etcd_port);
+    fn client_address(&self, id: ReplicaId, member: &Member) -> String {
+        let port = || self.etcd.overview.etcd_port_of(id).unwrap_or(self.etcd.front.sources.etcd_port);
         match member
             .client_address
             .rsplit_once(':')
-            .filter(|_| caller.is_at_etcd_port)
+            .filter(|_| self.caller.is_at_etcd_port)
             .map(|(host, _)| (host, port()))
         {
             Some((host, port @ 1..)) => format!("{host}:{port}"),
@@ -50,35 +48,31 @@ impl Etcd {
         }
     }
 
-    fn members(&self, caller: &Caller) -> pb::MembersResponse {
-        let scheme = if self.tls { "https" } else { "http" };
-        let members = self.front.cell.members().into_iter().map(|(id, member, votes)| pb::Member {
+    fn members(&self) -> pb::MembersResponse {
+        let scheme = if self.etcd.tls { "https" } else { "http" };
+        let members = self.cell().members().into_iter().map(|(id, member, votes)| pb::Member {
             id,
             name: format!("replica-{id}"),
             peer_ur_ls: vec![format!("{scheme}://{}", member.peer_address)],
-            client_ur_ls: vec![format!("{scheme}://{}", self.client_address(caller, id, &member))],
+            client_ur_ls: vec![format!("{scheme}://{}", self.client_address(id, &member))],
             is_learner: !votes,
         });
-        pb::MembersResponse { header: Some(self.header(0)), members: members.collect() }
+        pb::MembersResponse { header: Some(self.etcd.header(0)), members: members.collect() }
     }
 
     /// A new member is always a learner. Its port for clients is taken to be the one below that for peers, as both etcd
     /// and Bramah have it by default.
     pub(super) async fn add_member(
         &self,
-        caller: &Caller,
         request: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
         let (host, port) = peer_address(&request.peer_ur_ls)?;
         let member =
             Member { peer_address: format!("{host}:{port}"), client_address: format!("{host}:{}", port - 1) };
-        self.permit_changing_members(caller).await?;
-        let highest = self.front.cell.members().iter().map(|(id, ..)| *id).max().unwrap_or(0);
+        self.permit_changing_members().await?;
+        let highest = self.cell().members().iter().map(|(id, ..)| *id).max().unwrap_or(0);
         for id in (1..=NUMBERS_TRIED).map(|step| highest.saturating_add(step)) {
-            match self
-                .change_members(caller, "add_member", id, Change::Add { id, member: member.clone() })
-                .await
-            {
+            match self.change_members("add_member", id, Change::Add { id, member: member.clone() }).await {
                 Err(error)
                     if matches!(error.cause(), ChangeError::Removed { .. } | ChangeError::Exists { .. }) =>
                 {
@@ -86,7 +80,7 @@ impl Etcd {
                 }
                 changed => changed.map_err(|error| failures::of_change(&error))?,
             }
-            let pb::MembersResponse { header, members } = self.members_after_change(caller, id).await;
+            let pb::MembersResponse { header, members } = self.members_after_change(id).await;
             return Ok(pb::MemberAddResponse {
                 header,
                 member: members.iter().find(|new| new.id == id).cloned(),
@@ -99,83 +93,69 @@ impl Etcd {
         ))
     }
 
-    pub(super) async fn remove_member(
-        &self,
-        caller: &Caller,
-        request: pb::MemberId,
-    ) -> Result<pb::MembersResponse, Status> {
+    pub(super) async fn remove_member(&self, request: pb::MemberId) -> Result<pb::MembersResponse, Status> {
         let id = request.id;
-        self.change_member(caller, "remove_members", id, |_, _| Ok(Change::Remove { ids: [id].into() })).await
+        self.change_member("remove_members", id, |_, _| Ok(Change::Remove { ids: [id].into() })).await
     }
 
-    pub(super) async fn promote_member(
-        &self,
-        caller: &Caller,
-        request: pb::MemberId,
-    ) -> Result<pb::MembersResponse, Status> {
+    pub(super) async fn promote_member(&self, request: pb::MemberId) -> Result<pb::MembersResponse, Status> {
         let id = request.id;
         let promote = |_, votes| {
             if votes { Err(Status::NOT_A_LEARNER) } else { Ok(Change::Promote { ids: [id].into() }) }
         };
-        self.change_member(caller, "promote_members", id, promote).await
+        self.change_member("promote_members", id, promote).await
     }
 
     pub(super) async fn update_member(
         &self,
-        caller: &Caller,
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MembersResponse, Status> {
         let (id, (host, port)) = (request.id, peer_address(&request.peer_ur_ls)?);
         let update = |old, _| {
             Ok(Change::SetAddress { id, member: Member { peer_address: format!("{host}:{port}"), ..old } })
         };
-        self.change_member(caller, "set_member_address", id, update).await
+        self.change_member("set_member_address", id, update).await
     }
 
     /// Makes the change for an existing member, which depends on its addresses and whether it votes.
     async fn change_member(
         &self,
-        caller: &Caller,
         operation: &'static str,
         id: ReplicaId,
         change: impl FnOnce(Member, bool) -> Result<Change, Status>,
     ) -> Result<pb::MembersResponse, Status> {
-        self.permit_changing_members(caller).await?;
-        let found = self.front.cell.members().into_iter().find(|(other, ..)| *other == id);
+        self.permit_changing_members().await?;
+        let found = self.cell().members().into_iter().find(|(other, ..)| *other == id);
         let (_, member, votes) = found.ok_or(Status::MEMBER_NOT_FOUND)?;
-        let changed = self.change_members(caller, operation, id, change(member, votes)?).await;
+        let changed = self.change_members(operation, id, change(member, votes)?).await;
         changed.map_err(|error| failures::of_change(&error))?;
-        Ok(self.members_after_change(caller, id).await)
+        Ok(self.members_after_change(id).await)
     }
 
     async fn change_members(
         &self,
-        caller: &Caller,
         operation: &'static str,
         id: ReplicaId,
         change: Change,
     ) -> Result<(), ChangeError> {
-        Box::pin(self.front.cell.change_members(change, Instant::now() + CALL_LIMIT)).await?;
-        self.front
-            .observer
-            .done(&sender(caller), audit::Change { operation, members: vec![id], ..Default::default() });
+        Box::pin(self.cell().change_members(change, Instant::now() + CALL_LIMIT)).await?;
+        let change = audit::Change { operation, members: vec![id], ..Default::default() };
+        self.etcd.front.observer.done(&sender(&self.caller), change);
         Ok(())
     }
 
-    async fn members_after_change(&self, caller: &Caller, changed: ReplicaId) -> pb::MembersResponse {
+    async fn members_after_change(&self, changed: ReplicaId) -> pb::MembersResponse {
         // A replica that was itself removed never sees the change.
-        let limit = if changed == self.front.cell.replica() { CALL_LIMIT / 10 } else { CALL_LIMIT / 2 };
-        let _ = self.front.read_barrier(Instant::now() + limit).await;
-        self.members(caller)
+        let limit = if changed == self.cell().replica() { CALL_LIMIT / 10 } else { CALL_LIMIT / 2 };
+        let _ = self.etcd.front.read_barrier(Instant::now() + limit).await;
+        self.members()
     }
 
     /// The members concern the whole cell, so the caller must administer both the keyspace and the tree.
-    pub(super) async fn permit_changing_members(&self, caller: &Caller) -> Result<(), Status> {
-        self.administered(caller).await?;
-        let may = self
-            .front
-            .cell
-            .read(|state| state.permissions(&caller.identity.principal).permit_administration());
+    pub(super) async fn permit_changing_members(&self) -> Result<(), Status> {
+        self.administered().await?;
+        let principal = &self.caller.identity.principal;
+        let may = self.cell().read(|state| state.permissions(principal).permit_administration());
         may.map_err(|_| NOT_AN_ADMINISTRATOR)
     }
 }

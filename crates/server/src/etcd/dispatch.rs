@@ -10,9 +10,8 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use http::HeaderMap;
 
-use super::caller::Caller;
 use super::exchange::{Answer, Requests};
-use super::service::Etcd;
+use super::service::{Etcd, Handler};
 use super::{failures, translate};
 use crate::front::connection::Connection;
 use crate::metrics::{CountedCall, RequestKind, RequestOutcome};
@@ -28,19 +27,21 @@ impl Etcd {
     ) -> Result<Answer, Status> {
         let (arrival, counted) = (self.front.observer.arrival(), self.counts.begin(method));
         let answer = async {
-            let caller = &self.admit(method, headers, connection).await?;
+            let handler =
+                Handler { etcd: Arc::clone(self), caller: self.identify(headers, connection).await? };
+            handler.admit(method).await?;
             let request = match method {
-                Method::Watch => return Ok(self.watch(caller, requests.peeked().await?)),
-                Method::LeaseKeepAlive => return Ok(self.keep_alive(caller, requests)),
+                Method::Watch => return Ok(handler.watch(requests.peeked().await?)),
+                Method::LeaseKeepAlive => return Ok(handler.keep_alive(requests)),
                 _ => requests.only(self.options.max_request_bytes).await?,
             };
             match method {
-                Method::Range => self.range(caller, decode(request)?).await,
-                Method::Put => self.step(caller, translate::put(decode(request)?)?).await,
-                Method::DeleteRange => self.step(caller, translate::delete(decode(request)?)?).await,
-                Method::Txn => self.txn(caller, decode(request)?).await,
+                Method::Range => handler.range(decode(request)?).await,
+                Method::Put => handler.step(translate::put(decode(request)?)?).await,
+                Method::DeleteRange => handler.step(translate::delete(decode(request)?)?).await,
+                Method::Txn => handler.txn(decode(request)?).await,
                 // Boxed, so that the future of the frequent calls stays small.
-                _ => Box::pin(self.rare_call(method, caller, request)).await,
+                _ => Box::pin(handler.rare_call(method, request)).await,
             }
         };
         let answer = answer.await.map_err(|status| self.explained(status));
@@ -55,55 +56,50 @@ impl Etcd {
             }
         }
     }
+}
 
-    async fn rare_call(
-        self: &Arc<Self>,
-        method: Method,
-        caller: &Caller,
-        request: Bytes,
-    ) -> Result<Answer, Status> {
+impl Handler {
+    async fn rare_call(&self, method: Method, request: Bytes) -> Result<Answer, Status> {
         Ok(match method {
-            Method::RangeStream => self.range_stream(caller, decode(request)?).await?,
-            Method::Compact => Answer::of(&self.compact(caller, decode(request)?).await?),
-            Method::LeaseGrant => Answer::of(&self.grant(caller, decode(request)?).await?),
-            Method::LeaseRevoke => Answer::of(&self.revoke(caller, decode(request)?).await?),
-            Method::LeaseTimeToLive => Answer::of(&self.time_to_live(caller, decode(request)?).await?),
-            Method::LeaseLeases => Answer::of(&self.leases(caller).await?),
-            Method::MemberAdd => Answer::of(&self.add_member(caller, decode(request)?).await?),
-            Method::MemberRemove => Answer::of(&self.remove_member(caller, decode(request)?).await?),
-            Method::MemberUpdate => Answer::of(&self.update_member(caller, decode(request)?).await?),
-            Method::MemberList => Answer::of(&self.list_members(caller, decode(request)?).await?),
-            Method::MemberPromote => Answer::of(&self.promote_member(caller, decode(request)?).await?),
-            Method::Alarm => Answer::of(&self.alarm(caller, decode(request)?).await?),
-            Method::Status => Answer::of(&self.status(caller)?),
-            Method::Defragment => Answer::of(&self.defragment(caller).await?),
+            Method::RangeStream => self.range_stream(decode(request)?).await?,
+            Method::Compact => Answer::of(&self.compact(decode(request)?).await?),
+            Method::LeaseGrant => Answer::of(&self.grant(decode(request)?).await?),
+            Method::LeaseRevoke => Answer::of(&self.revoke(decode(request)?).await?),
+            Method::LeaseTimeToLive => Answer::of(&self.time_to_live(decode(request)?).await?),
+            Method::LeaseLeases => Answer::of(&self.leases().await?),
+            Method::MemberAdd => Answer::of(&self.add_member(decode(request)?).await?),
+            Method::MemberRemove => Answer::of(&self.remove_member(decode(request)?).await?),
+            Method::MemberUpdate => Answer::of(&self.update_member(decode(request)?).await?),
+            Method::MemberList => Answer::of(&self.list_members(decode(request)?).await?),
+            Method::MemberPromote => Answer::of(&self.promote_member(decode(request)?).await?),
+            Method::Alarm => Answer::of(&self.alarm(decode(request)?).await?),
+            Method::Status => Answer::of(&self.status()?),
+            Method::Defragment => Answer::of(&self.defragment().await?),
             Method::Hash => {
-                let pb::HashResponse { header, hash, .. } = self.hash_kv(caller, Default::default()).await?;
+                let pb::HashResponse { header, hash, .. } = self.hash_kv(Default::default()).await?;
                 Answer::of(&pb::HashResponse { header, hash, ..Default::default() })
             }
-            Method::HashKv => Answer::of(&self.hash_kv(caller, decode(request)?).await?),
-            Method::Snapshot => self.snapshot(caller).await?,
-            Method::MoveLeader => Answer::of(&self.move_leader(caller, decode(request)?).await?),
-            Method::Import => Answer::of(&self.import(caller, decode(request)?).await?),
+            Method::HashKv => Answer::of(&self.hash_kv(decode(request)?).await?),
+            Method::Snapshot => self.snapshot().await?,
+            Method::MoveLeader => Answer::of(&self.move_leader(decode(request)?).await?),
+            Method::Import => Answer::of(&self.import(decode(request)?).await?),
             Method::AuthStatus => Answer::of(&self.auth_status().await?),
-            Method::Authenticate => Answer::of(&self.authenticate(caller, decode(request)?).await?),
-            Method::UserAdd => Answer::of(&self.add_user(caller, decode(request)?).await?),
-            Method::UserGet => Answer::of(&self.user(caller, decode(request)?).await?),
-            Method::UserList => Answer::of(&self.users(caller).await?),
-            Method::UserChangePassword => Answer::of(&self.change_password(caller, decode(request)?).await?),
-            Method::RoleGet => Answer::of(&self.role(caller, decode(request)?).await?),
-            Method::RoleList => Answer::of(&self.roles(caller).await?),
-            Method::RoleGrantPermission => {
-                Answer::of(&self.grant_permission(caller, decode(request)?).await?)
-            }
-            Method::Lock => Answer::of(&self.lock(caller, decode(request)?).await?),
-            Method::Unlock => Answer::of(&self.unlock(caller, decode(request)?).await?),
-            Method::Campaign => Answer::of(&self.campaign(caller, decode(request)?).await?),
-            Method::Proclaim => Answer::of(&self.proclaim(caller, decode(request)?).await?),
-            Method::Leader => Answer::of(&self.leader(caller, decode(request)?).await?),
-            Method::Observe => self.observe(caller, decode(request)?).await?,
-            Method::Resign => Answer::of(&self.resign(caller, decode(request)?).await?),
-            _ => Answer::of(&self.change_auth(caller, plain_auth_change(method, request)?).await?),
+            Method::Authenticate => Answer::of(&self.authenticate(decode(request)?).await?),
+            Method::UserAdd => Answer::of(&self.add_user(decode(request)?).await?),
+            Method::UserGet => Answer::of(&self.user(decode(request)?).await?),
+            Method::UserList => Answer::of(&self.users().await?),
+            Method::UserChangePassword => Answer::of(&self.change_password(decode(request)?).await?),
+            Method::RoleGet => Answer::of(&self.role(decode(request)?).await?),
+            Method::RoleList => Answer::of(&self.roles().await?),
+            Method::RoleGrantPermission => Answer::of(&self.grant_permission(decode(request)?).await?),
+            Method::Lock => Answer::of(&self.lock(decode(request)?).await?),
+            Method::Unlock => Answer::of(&self.unlock(decode(request)?).await?),
+            Method::Campaign => Answer::of(&self.campaign(decode(request)?).await?),
+            Method::Proclaim => Answer::of(&self.proclaim(decode(request)?).await?),
+            Method::Leader => Answer::of(&self.leader(decode(request)?).await?),
+            Method::Observe => self.observe(decode(request)?).await?,
+            Method::Resign => Answer::of(&self.resign(decode(request)?).await?),
+            _ => Answer::of(&self.change_auth(plain_auth_change(method, request)?).await?),
         })
     }
 }

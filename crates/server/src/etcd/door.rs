@@ -6,7 +6,7 @@ use bramah_machine::keyspace::{Error, Token};
 use http::HeaderMap;
 
 use super::caller::Caller;
-use super::service::Etcd;
+use super::service::{Etcd, Handler};
 use crate::front::connection::Connection;
 use crate::identity::authenticator::{STRANGER, etcd_token};
 
@@ -16,39 +16,12 @@ const DENIED_BY_ACL: Status = Status::of(
 );
 
 impl Etcd {
-    pub(super) async fn admit(
+    /// A token of the cell counts first, then one of etcd's Auth, then the certificate.
+    pub(super) async fn identify(
         &self,
-        method: Method,
         headers: &HeaderMap,
         connection: &Connection,
     ) -> Result<Caller, Status> {
-        let caller = self.identify(headers, connection).await?;
-        if self.front.authenticator.is_stranger(&caller.identity)
-            && !matches!(method, Method::Authenticate | Method::AuthStatus)
-        {
-            Box::pin(self.require_user(&caller)).await?;
-        }
-        // A lease must not end because its client is too busy.
-        if method != Method::LeaseKeepAlive {
-            let turn = self.front.admission.rates.wait(&caller.identity.principal, caller.user()).await;
-            let refused = |why| {
-                Status::new(Code::ResourceExhausted, format_args!("etcdserver: too many requests: {why}"))
-            };
-            turn.map_err(|failure| refused(failure.message))?;
-        }
-        self.require_leader(&caller).await?;
-        match method {
-            Method::Put | Method::Txn if self.hub.is_restricted() => {
-                Box::pin(self.permit(&caller, |_| Ok(()))).await?
-            }
-            Method::Import => Box::pin(self.permit_import(&caller)).await?,
-            _ => {}
-        }
-        Ok(caller)
-    }
-
-    /// A token of the cell counts first, then one of etcd's Auth, then the certificate.
-    async fn identify(&self, headers: &HeaderMap, connection: &Connection) -> Result<Caller, Status> {
         let (authenticator, shown) = (&self.front.authenticator, etcd_token(headers));
         let identify = |token| authenticator.identify_anybody(token, &connection.certified);
         let of_cell =
@@ -81,28 +54,6 @@ impl Etcd {
         Ok(check().unwrap_or(Token { user: String::new(), revision: 0 }))
     }
 
-    /// Refuses a caller that has not signed in to etcd's Auth either.
-    async fn require_user(&self, caller: &Caller) -> Result<(), Status> {
-        let is_enabled = || self.front.cell.read(|state| state.keyspace().auth().is_enabled());
-        if caller.user().is_some() && !is_enabled() {
-            self.barrier().await?;
-        }
-        match (is_enabled(), caller.user(), &caller.token) {
-            (true, Some(_), _) => self.permit(caller, |_| Ok(())).await,
-            (true, None, Some(_)) => Err(Error::InvalidToken.into()),
-            (true, None, None) => Err(Error::UserEmpty.into()),
-            (false, ..) => Err(Status::of(Code::Unauthenticated, STRANGER)),
-        }
-    }
-
-    async fn permit_import(&self, caller: &Caller) -> Result<(), Status> {
-        let permit = |state: &State| state.permit_import(&caller.identity.principal, caller.token.as_ref());
-        if self.front.cell.read(permit).is_err() {
-            self.barrier().await?;
-        }
-        Ok(self.front.cell.read(permit)?)
-    }
-
     /// Names the cause of a refusal that etcd does not have.
     pub(super) fn explained(&self, status: Status) -> Status {
         let is_of_acl = |state: &State| !state.keyspace().auth().is_enabled() && !state.keyspace_is_open();
@@ -110,5 +61,56 @@ impl Etcd {
             true if status == Error::PermissionDenied.into() => DENIED_BY_ACL,
             _ => status,
         }
+    }
+}
+
+impl Handler {
+    pub(super) async fn admit(&self, method: Method) -> Result<(), Status> {
+        let (front, caller) = (&self.etcd.front, &self.caller);
+        if front.authenticator.is_stranger(&caller.identity)
+            && !matches!(method, Method::Authenticate | Method::AuthStatus)
+        {
+            Box::pin(self.require_user()).await?;
+        }
+        // A lease must not end because its client is too busy.
+        if method != Method::LeaseKeepAlive {
+            let turn = front.admission.rates.wait(&caller.identity.principal, caller.user()).await;
+            let refused = |why| {
+                Status::new(Code::ResourceExhausted, format_args!("etcdserver: too many requests: {why}"))
+            };
+            turn.map_err(|failure| refused(failure.message))?;
+        }
+        self.require_leader().await?;
+        match method {
+            Method::Put | Method::Txn if self.etcd.hub.is_restricted() => {
+                Box::pin(self.permit(|_| Ok(()))).await?
+            }
+            Method::Import => Box::pin(self.permit_import()).await?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Refuses a caller that has not signed in to etcd's Auth either.
+    async fn require_user(&self) -> Result<(), Status> {
+        let is_enabled = || self.cell().read(|state| state.keyspace().auth().is_enabled());
+        if self.caller.user().is_some() && !is_enabled() {
+            self.etcd.barrier().await?;
+        }
+        match (is_enabled(), self.caller.user(), &self.caller.token) {
+            (true, Some(_), _) => self.permit(|_| Ok(())).await,
+            (true, None, Some(_)) => Err(Error::InvalidToken.into()),
+            (true, None, None) => Err(Error::UserEmpty.into()),
+            (false, ..) => Err(Status::of(Code::Unauthenticated, STRANGER)),
+        }
+    }
+
+    async fn permit_import(&self) -> Result<(), Status> {
+        let permit =
+            |state: &State| state.permit_import(&self.caller.identity.principal, self.caller.token.as_ref());
+        if self.cell().read(permit).is_err() {
+            self.etcd.barrier().await?;
+        }
+        Ok(self.cell().read(permit)?)
     }
 }

@@ -15,11 +15,9 @@ use bramah_machine::keyspace::{
 use bytes::Bytes;
 use futures_util::stream;
 
-use super::caller::Caller;
 use super::exchange::Answer;
-use super::service::Etcd;
+use super::service::Handler;
 use super::watch::{Content, WatchOptions, Watcher};
-use super::writer::Writer;
 
 /// The time to live of the lease that a candidate without one gets.
 const DEFAULT_TTL: i64 = 60;
@@ -31,16 +29,16 @@ const EXPIRED: Status = Status::of(Code::Unknown, "mutex: session is expired");
 
 /// Deletes the key of a candidate that stops waiting, unless a newer call has written it since.
 struct Waiting {
-    writer: Arc<Writer>,
-    caller: Caller,
+    handler: Handler,
     key: Option<(Bytes, i64)>,
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some((key, revision)) = self.key.take() {
+            let Handler { etcd, caller } = &self.handler;
             // If this fails, the key ends with its lease.
-            let _ = self.writer.send(&self.caller, provided(&key, Target::Revision(revision), delete(&key)));
+            let _ = etcd.writer.send(caller, provided(&key, Target::Revision(revision), delete(&key)));
         }
     }
 }
@@ -77,91 +75,80 @@ fn candidates(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat().into())
 }
 
-impl Etcd {
-    pub(super) async fn lock(
-        self: &Arc<Self>,
-        caller: &Caller,
-        request: pb::LockRequest,
-    ) -> Result<pb::LockResponse, Status> {
+impl Handler {
+    pub(super) async fn lock(&self, request: pb::LockRequest) -> Result<pb::LockResponse, Status> {
         let request = pb::CampaignRequest { name: request.name, lease: request.lease, value: Bytes::new() };
-        let pb::CampaignResponse { header, leader } = self.campaign(caller, request).await?;
+        let pb::CampaignResponse { header, leader } = self.campaign(request).await?;
         Ok(pb::LockResponse { header, key: leader.unwrap_or_default().key })
     }
 
-    pub(super) async fn unlock(
-        &self,
-        caller: &Caller,
-        request: pb::UnlockRequest,
-    ) -> Result<pb::Done, Status> {
+    pub(super) async fn unlock(&self, request: pb::UnlockRequest) -> Result<pb::Done, Status> {
         if request.key.is_empty() {
             return Err(Error::EmptyKey.into());
         }
-        self.write_plain(caller, Operation::Step(delete(&request.key))).await
+        self.write_plain(Operation::Step(delete(&request.key))).await
     }
 
     pub(super) async fn campaign(
-        self: &Arc<Self>,
-        caller: &Caller,
+        &self,
         pb::CampaignRequest { name, mut lease, value }: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
         // Before it leaves a key that it could not wait with.
-        self.permit(caller, |access| access.permit_read(&candidates(&name))).await?;
+        self.permit(|access| access.permit_read(&candidates(&name))).await?;
         if lease == 0 {
-            lease = self.grant(caller, pb::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+            lease = self.grant(pb::LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
         let sign = if lease < 0 { "-" } else { "" };
         let key = Bytes::from([&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
         // Also if the key exists: an earlier call with this lease may be cancelled soon, and must not delete it then.
         // In a task of its own, so that the key is deleted again even if this call is cancelled meanwhile.
-        let entering =
-            tokio::spawn(Arc::clone(self).enter(caller.clone(), key.clone(), put(&key, &value, lease)));
+        let entering = tokio::spawn(self.clone().enter(key.clone(), put(&key, &value, lease)));
         let (mut waiting, created, written) = entering.await.map_err(|_| Status::STOPPED)??;
         let own = Version { key: key.clone(), created, ..Version::default() };
-        let mut place = self.place_of(caller, &name, &own).await?;
-        let caller = &caller.continuing();
+        let mut place = self.place_of(&name, &own).await?;
+        let continuing = self.continuing();
         if place.before.is_some() {
             waiting.key = Some((key.clone(), written));
             while let Some(other) = &place.before {
-                self.await_deletion(caller, [other.key.clone(), key.clone()], place.revision).await?;
-                place = self.place_of(caller, &name, &own).await?;
+                continuing.await_deletion([other.key.clone(), key.clone()], place.revision).await?;
+                place = continuing.place_of(&name, &own).await?;
             }
             // The lease may have ended, and this replica may not know yet.
-            self.barrier().await?;
-            place = self.place_of(caller, &name, &own).await?;
+            self.etcd.barrier().await?;
+            place = continuing.place_of(&name, &own).await?;
         }
         let mut revision = place.revision;
         if place.written != written {
             // A later call with this lease would delete the key if it were cancelled. Writing the key prevents that.
             let touch = Step::Put(Put { key: key.clone(), ..Put::default() });
-            let applied = self.write(caller, provided(&key, Target::Created(created), touch)).await?;
+            let applied = continuing.write(provided(&key, Target::Created(created), touch)).await?;
             let Reply::Txn(true, _) = applied.reply else { return Err(EXPIRED) };
             revision = applied.revision;
         }
         waiting.key = None;
         let leader = pb::LeaderKey { name, key, rev: own.created, lease };
-        Ok(pb::CampaignResponse { header: Some(self.header(revision)), leader: Some(leader) })
+        Ok(pb::CampaignResponse { header: Some(self.etcd.header(revision)), leader: Some(leader) })
+    }
+
+    fn continuing(&self) -> Handler {
+        Handler { etcd: Arc::clone(&self.etcd), caller: self.caller.continuing() }
     }
 
     /// Puts the key of a candidate. Returns the revisions at which it was created and written.
-    async fn enter(
-        self: Arc<Self>,
-        caller: Caller,
-        key: Bytes,
-        put: Step,
-    ) -> Result<(Waiting, i64, i64), Status> {
-        let applied = self.write(&caller, Operation::Step(put)).await?;
+    async fn enter(self, key: Bytes, put: Step) -> Result<(Waiting, i64, i64), Status> {
+        let applied = self.write(Operation::Step(put)).await?;
         let written = applied.revision;
         let created = if let Reply::Put(Some(previous)) = applied.reply { previous.created } else { written };
         // An older key may hold the lock already.
         let key = (created == written).then_some((key, written));
-        Ok((Waiting { writer: Arc::clone(&self.writer), caller: caller.continuing(), key }, created, written))
+        Ok((Waiting { handler: self.continuing(), key }, created, written))
     }
 
     /// Fails if the candidate no longer exists.
-    async fn place_of(&self, caller: &Caller, name: &[u8], own: &Version) -> Result<Place, Status> {
+    async fn place_of(&self, name: &[u8], own: &Version) -> Result<Place, Status> {
         let last_two =
             Query { limit: 2, descending: true, created: (0, own.created), ..first_candidate(name) };
-        let (found, revision) = self.read(caller, &last_two).await?;
+        let (found, revision) = self.read(&last_two).await?;
         let (own, others): (Vec<_>, Vec<_>) =
             found.versions.into_iter().partition(|version| version.key == own.key);
         Ok(Place {
@@ -172,8 +159,8 @@ impl Etcd {
     }
 
     /// Waits until one of these keys may have been deleted after a revision.
-    async fn await_deletion(&self, caller: &Caller, keys: [Bytes; 2], revision: i64) -> Result<(), Status> {
-        let watcher = self.hub.watcher(caller);
+    async fn await_deletion(&self, keys: [Bytes; 2], revision: i64) -> Result<(), Status> {
+        let watcher = self.etcd.hub.watcher(&self.caller);
         for range in keys.map(KeyRange::key) {
             watcher.create(
                 0,
@@ -182,66 +169,49 @@ impl Etcd {
         }
         tokio::select! {
             revisions = next_revisions(&watcher) => revisions.map(drop),
-            status = self.interruption(caller, |_| true) => Err(status),
+            status = self.interruption(|_| true) => Err(status),
         }
     }
 
-    pub(super) async fn proclaim(
-        &self,
-        caller: &Caller,
-        request: pb::ProclaimRequest,
-    ) -> Result<pb::Done, Status> {
+    pub(super) async fn proclaim(&self, request: pb::ProclaimRequest) -> Result<pb::Done, Status> {
         let pb::LeaderKey { key, rev, lease, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
         // No key was created at revision 0, which a missing one compares as.
         let created = Target::Created(if rev == 0 { -1 } else { rev });
-        let applied = self.write(caller, provided(&key, created, put(&key, &request.value, lease))).await?;
+        let applied = self.write(provided(&key, created, put(&key, &request.value, lease))).await?;
         let Reply::Txn(true, _) = applied.reply else { return Err(NOT_LEADER) };
-        Ok(pb::Done { header: Some(self.header(applied.revision)) })
+        Ok(pb::Done { header: Some(self.etcd.header(applied.revision)) })
     }
 
-    pub(super) async fn resign(
-        &self,
-        caller: &Caller,
-        request: pb::ProclaimRequest,
-    ) -> Result<pb::Done, Status> {
+    pub(super) async fn resign(&self, request: pb::ProclaimRequest) -> Result<pb::Done, Status> {
         let pb::LeaderKey { key, rev, .. } = request.leader.ok_or(NO_LEADER_KEY)?;
-        self.write_plain(caller, provided(&key, Target::Created(rev), delete(&key))).await
+        self.write_plain(provided(&key, Target::Created(rev), delete(&key))).await
     }
 
-    pub(super) async fn leader(
-        &self,
-        caller: &Caller,
-        request: pb::LeaderRequest,
-    ) -> Result<pb::LeaderResponse, Status> {
-        self.barrier().await?;
-        let (found, revision) = self.read(caller, &first_candidate(&request.name)).await?;
+    pub(super) async fn leader(&self, request: pb::LeaderRequest) -> Result<pb::LeaderResponse, Status> {
+        self.etcd.barrier().await?;
+        let (found, revision) = self.read(&first_candidate(&request.name)).await?;
         Ok(self.leader_response(found.versions.first().ok_or(NO_LEADER)?, revision))
     }
 
     fn leader_response(&self, leader: &Version, revision: i64) -> pb::LeaderResponse {
-        pb::LeaderResponse { header: Some(self.header(revision)), kv: Some(leader.into()) }
+        pb::LeaderResponse { header: Some(self.etcd.header(revision)), kv: Some(leader.into()) }
     }
 
-    pub(super) async fn observe(
-        self: &Arc<Self>,
-        caller: &Caller,
-        request: pb::LeaderRequest,
-    ) -> Result<Answer, Status> {
-        self.barrier().await?;
+    pub(super) async fn observe(&self, request: pb::LeaderRequest) -> Result<Answer, Status> {
+        self.etcd.barrier().await?;
         let query = first_candidate(&request.name);
-        let (_, revision) = self.read(caller, &query).await?;
-        let watcher = self.hub.watcher(caller);
+        let (_, revision) = self.read(&query).await?;
+        let watcher = self.etcd.hub.watcher(&self.caller);
         watcher.create(
             0,
             WatchOptions { range: query.range.clone(), start: revision + 1, ..Default::default() },
         );
-        let (etcd, revisions) = (Arc::clone(self), VecDeque::from([revision]));
-        let observation =
-            Observation { etcd, caller: caller.continuing(), query, watcher, revisions, told: None };
+        let revisions = VecDeque::from([revision]);
+        let observation = Observation { handler: self.continuing(), query, watcher, revisions, told: None };
         let responses = stream::unfold(observation, async |mut observation| {
             Some((observation.next().await, observation))
         });
-        Ok(self.streaming(caller, |_| true, responses))
+        Ok(self.streaming(|_| true, responses))
     }
 }
 
@@ -267,8 +237,7 @@ async fn next_revisions(watcher: &Watcher) -> Result<VecDeque<i64>, Status> {
 
 /// Follows the leader of an election, and each value that it proclaims.
 struct Observation {
-    etcd: Arc<Etcd>,
-    caller: Caller,
+    handler: Handler,
     query: Query,
     watcher: Watcher,
     /// The revisions at which the leader may have changed.
@@ -283,10 +252,10 @@ impl Observation {
                 self.revisions = next_revisions(&self.watcher).await?;
             }
             self.query.revision = self.revisions.pop_front().ok_or(Error::Compacted)?;
-            let leader = match self.etcd.read(&self.caller, &self.query).await {
+            let leader = match self.handler.read(&self.query).await {
                 Err(status) if status == Error::Compacted.into() => {
                     self.query.revision = 0;
-                    self.etcd.read(&self.caller, &self.query).await
+                    self.handler.read(&self.query).await
                 }
                 read => read,
             };
@@ -296,7 +265,7 @@ impl Observation {
             if let Some(leader) =
                 found.versions.into_iter().next().filter(|leader| self.told.as_ref() != Some(leader))
             {
-                return Ok(frame(&self.etcd.leader_response(self.told.insert(leader), revision)));
+                return Ok(frame(&self.handler.leader_response(self.told.insert(leader), revision)));
             }
         }
     }

@@ -13,11 +13,10 @@ use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
 use prost::encoding::message;
 use tokio::time::timeout;
 
-use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES};
 use super::listed::Listed;
 use super::long_responses::{KVS_FIELD, LongResponse};
-use super::service::Etcd;
+use super::service::Handler;
 use super::translate::{self, shown};
 use crate::admission::Share;
 
@@ -30,17 +29,13 @@ const STREAMED_BYTES: u64 = 512 << 10;
 /// How long a compaction may wait until its memory is free.
 const SWEEP_LIMIT: Duration = Duration::from_secs(60);
 
-impl Etcd {
-    pub(super) async fn range(&self, caller: &Caller, request: pb::RangeRequest) -> Result<Answer, Status> {
+impl Handler {
+    pub(super) async fn range(&self, request: pb::RangeRequest) -> Result<Answer, Status> {
         let (serializable, query) = (request.serializable, translate::query(request)?);
-        self.find(caller, query, serializable, whole_range).await
+        self.find(query, serializable, whole_range).await
     }
 
-    pub(super) async fn range_stream(
-        &self,
-        caller: &Caller,
-        request: pb::RangeRequest,
-    ) -> Result<Answer, Status> {
+    pub(super) async fn range_stream(&self, request: pb::RangeRequest) -> Result<Answer, Status> {
         let (serializable, query) = (request.serializable, translate::query(request)?);
         if !query.is_in_key_order() && !query.limits_first {
             return Err(Status::of(Code::Unimplemented, "RangeStream does not support custom sort orders"));
@@ -48,40 +43,39 @@ impl Etcd {
         if query.has_filter() {
             return Err(Status::of(Code::Unimplemented, "RangeStream does not support revision filters"));
         }
-        self.find(caller, query, serializable, streamed_range).await
+        self.find(query, serializable, streamed_range).await
     }
 
     async fn find(
         &self,
-        caller: &Caller,
         query: Query,
         serializable: bool,
         answer: fn(RangeResult, Cell, &Share) -> Result<Answer, Status>,
     ) -> Result<Answer, Status> {
-        self.prepare_read(serializable).await?;
+        self.etcd.prepare_read(serializable).await?;
         if serializable {
-            self.permit(caller, |access| access.permit_read(&query.range)).await?;
+            self.permit(|access| access.permit_read(&query.range)).await?;
         }
-        let (header, memory, cell) = (self.header(0), caller.memory.clone(), self.front.cell.clone());
+        let (header, memory, cell) = (self.etcd.header(0), self.caller.memory.clone(), self.cell().clone());
         let finish = move |Found { versions, more, count }, revision, query| {
             let header = Some(pb::Header { revision, ..header });
             let rest = pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 };
             answer(RangeResult { query, versions, revision, rest }, cell, &memory)
         };
-        self.read_into(caller, query, finish).await
+        self.read_into(query, finish).await
     }
 
     /// A put or a deletion.
-    pub(super) async fn step(&self, caller: &Caller, step: Step) -> Result<Answer, Status> {
-        self.change_keys(caller, Operation::Step(step)).await
+    pub(super) async fn step(&self, step: Step) -> Result<Answer, Status> {
+        self.change_keys(Operation::Step(step)).await
     }
 
-    async fn change_keys(&self, caller: &Caller, operation: Operation) -> Result<Answer, Status> {
-        self.write_delay.wait(&operation).await;
-        self.answer(caller, self.write(caller, operation).await?).await
+    async fn change_keys(&self, operation: Operation) -> Result<Answer, Status> {
+        self.etcd.write_delay.wait(&operation).await;
+        self.answer(self.write(operation).await?).await
     }
 
-    pub(super) async fn txn(&self, caller: &Caller, request: pb::TxnRequest) -> Result<Answer, Status> {
+    pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<Answer, Status> {
         let serializable = request.success.iter().chain(&request.failure).all(|operation| {
             matches!(
                 operation.request,
@@ -90,23 +84,22 @@ impl Etcd {
         });
         // etcd reads a transaction with no operations locally, too, although its comparisons may then be stale.
         let serializable = serializable && !(request.success.is_empty() && request.failure.is_empty());
-        let txn = translate::txn(request, self.options.max_txn_ops)?;
+        let txn = translate::txn(request, self.etcd.options.max_txn_ops)?;
         if !txn.steps().all(|step| matches!(step, Step::Read(_))) {
-            return self.change_keys(caller, Operation::Txn(txn)).await;
+            return self.change_keys(Operation::Txn(txn)).await;
         }
-        self.prepare_read(serializable).await?;
+        self.etcd.prepare_read(serializable).await?;
         if serializable {
-            self.permit(caller, |access| txn.permit(&access)).await?;
+            self.permit(|access| txn.permit(&access)).await?;
         }
-        let keyspace =
-            self.look(caller, |keyspace, access| txn.permit(&access).map(|()| keyspace.clone()))?;
+        let keyspace = self.look(|keyspace, access| txn.permit(&access).map(|()| keyspace.clone()))?;
         let is_long = txn.compares_ranges();
         let read = move || keyspace.read_txn(txn);
-        self.answer(caller, if is_long { Box::pin(self.long(read)).await? } else { read() }?).await
+        self.answer(if is_long { Box::pin(self.etcd.long(read)).await? } else { read() }?).await
     }
 
-    async fn answer(&self, caller: &Caller, applied: Applied) -> Result<Answer, Status> {
-        let header = self.header(0);
+    async fn answer(&self, applied: Applied) -> Result<Answer, Status> {
+        let header = self.etcd.header(0);
         if !applied.reply.is_long(CHUNK_BYTES as u64) {
             return Ok(match translate::response(applied, header, None)? {
                 Response::ResponseRange(response) => Answer::of(&response),
@@ -115,8 +108,8 @@ impl Etcd {
                 Response::ResponseTxn(response) => Answer::of(&response),
             });
         }
-        let (is_slow, memory) = (applied.reply.is_long(SHORT_REPLY_BYTES), caller.memory.clone());
-        let permit = self.front.cell.view_permit();
+        let (is_slow, memory) = (applied.reply.is_long(SHORT_REPLY_BYTES), self.caller.memory.clone());
+        let permit = self.cell().view_permit();
         let prepare = move || {
             LongResponse::of(translate::response(applied, header, Some(&memory))?)
                 .0
@@ -124,19 +117,15 @@ impl Etcd {
         };
         match is_slow {
             // A write was done by now, which only this error allows for.
-            true => Box::pin(self.long(prepare)).await.map_err(|_| Status::TIMED_OUT)?,
+            true => Box::pin(self.etcd.long(prepare)).await.map_err(|_| Status::TIMED_OUT)?,
             false => prepare(),
         }
     }
 
-    pub(super) async fn compact(
-        &self,
-        caller: &Caller,
-        request: pb::CompactionRequest,
-    ) -> Result<pb::Done, Status> {
-        let response = self.write_plain(caller, Operation::Compact(request.revision)).await?;
+    pub(super) async fn compact(&self, request: pb::CompactionRequest) -> Result<pb::Done, Status> {
+        let response = self.write_plain(Operation::Compact(request.revision)).await?;
         if request.physical {
-            let swept = until_state(&self.front.cell, |state| !state.keyspace().store().needs_sweeping());
+            let swept = until_state(self.cell(), |state| !state.keyspace().store().needs_sweeping());
             timeout(SWEEP_LIMIT, swept).await.map_err(|_| Status::TIMED_OUT)?;
         }
         Ok(response)

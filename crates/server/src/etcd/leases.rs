@@ -13,46 +13,41 @@ use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::caller::Caller;
 use super::exchange::{Answer, Requests};
 use super::failures;
 use super::keep_alives::Turn;
 use super::lease_pacing::LeasePacing;
-use super::service::Etcd;
+use super::service::Handler;
 use super::writer::CALL_LIMIT;
 
 /// How long a stalled replica waits for the leader's outcome of a renewal. A leader of an older version sends none.
 const STALLED_RENEWAL_LIMIT: Duration = Duration::from_millis(1_500);
 
-impl Etcd {
-    pub(super) async fn grant(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseGrantRequest,
-    ) -> Result<pb::LeaseResponse, Status> {
+impl Handler {
+    pub(super) async fn grant(&self, request: pb::LeaseGrantRequest) -> Result<pb::LeaseResponse, Status> {
         let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
-        let applied = self.change_lease(caller, Operation::Grant { id, ttl: request.ttl }).await?;
+        let applied = self.change_lease(Operation::Grant { id, ttl: request.ttl }).await?;
         Ok(self.lease_response(id, &applied))
     }
 
-    pub(super) async fn revoke(&self, caller: &Caller, request: pb::LeaseId) -> Result<pb::Done, Status> {
-        let applied = self.change_lease(caller, Operation::Revoke(request.id)).await?;
-        Ok(pb::Done { header: Some(self.header(applied.revision)) })
+    pub(super) async fn revoke(&self, request: pb::LeaseId) -> Result<pb::Done, Status> {
+        let applied = self.change_lease(Operation::Revoke(request.id)).await?;
+        Ok(pb::Done { header: Some(self.etcd.header(applied.revision)) })
     }
 
-    async fn change_lease(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
+    async fn change_lease(&self, operation: Operation) -> Result<Applied, Status> {
         let in_turn = async {
-            self.pace(caller, &self.change_pacing, 1, Instant::now()).await;
-            let _turn = self.lease_changes.acquire().await;
-            self.write(caller, operation).await
+            self.pace(&self.etcd.change_pacing, 1, Instant::now()).await;
+            let _turn = self.etcd.lease_changes.acquire().await;
+            self.write(operation).await
         };
         timeout(CALL_LIMIT, in_turn).await.unwrap_or(Err(Status::TIMED_OUT))
     }
 
     /// Delays the calls of a caller that takes more than its share.
-    async fn pace(&self, caller: &Caller, pacing: &LeasePacing, calls: usize, arrived: Instant) {
-        let Some(connection) = caller.address else { return };
-        let is_shared = self.front.observer.note_request(Some(connection));
+    async fn pace(&self, pacing: &LeasePacing, calls: usize, arrived: Instant) {
+        let Some(connection) = self.caller.address else { return };
+        let is_shared = self.etcd.front.observer.note_request(Some(connection));
         if is_shared && let Some(until) = pacing.admit(connection, calls, arrived) {
             sleep_until(until).await;
         }
@@ -60,29 +55,25 @@ impl Etcd {
 
     fn lease_response(&self, id: i64, applied: &Applied) -> pb::LeaseResponse {
         let ttl = if let Reply::Lease(ttl) = applied.reply { ttl } else { 0 };
-        pb::LeaseResponse { header: Some(self.header(applied.revision)), id, ttl }
+        pb::LeaseResponse { header: Some(self.etcd.header(applied.revision)), id, ttl }
     }
 
-    pub(super) fn keep_alive(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
-        let shared = Arc::new((Arc::clone(self), caller.clone()));
+    pub(super) fn keep_alive(&self, requests: Requests) -> Answer {
+        let handler = Arc::new(self.clone());
         let ids = requests.decoded().map_ok(|request: pb::LeaseId| request.id);
-        let responses = Arc::clone(&self.keep_alives).in_turns(caller.address, ids, move |turn| {
-            let shared = Arc::clone(&shared);
-            async move { shared.0.renew_all(&shared.1, turn).await }
+        let responses = Arc::clone(&self.etcd.keep_alives).in_turns(self.caller.address, ids, move |turn| {
+            let handler = Arc::clone(&handler);
+            async move { handler.renew_all(turn).await }
         });
         // Renewals go on at a stalled replica.
-        self.streaming(caller, |outage| !outage.is_stall(), responses)
+        self.streaming(|outage| !outage.is_stall(), responses)
     }
 
-    pub(super) async fn renew_all(
-        &self,
-        caller: &Caller,
-        Turn { ids, arrived }: Turn,
-    ) -> Result<Bytes, Status> {
-        self.pace(caller, &self.renewal_pacing, ids.len(), arrived).await;
+    pub(super) async fn renew_all(&self, Turn { ids, arrived }: Turn) -> Result<Bytes, Status> {
+        self.pace(&self.etcd.renewal_pacing, ids.len(), arrived).await;
         let responses = tokio::select! {
             biased;
-            responses = try_join_all(ids.into_iter().map(|id| self.renew(caller, id))) => responses?,
+            responses = try_join_all(ids.into_iter().map(|id| self.renew(id))) => responses?,
             outage = self.until_renewals_fail() => return Err(failures::of_outage(outage)),
         };
         let mut output = Vec::new();
@@ -96,22 +87,22 @@ impl Etcd {
     /// outage, because a lease of a few seconds would be over by then.
     async fn until_renewals_fail(&self) -> Outage {
         let began = Instant::now();
-        let outage = self.front.until_outage(|_| true).await;
+        let outage = self.etcd.front.until_outage(|_| true).await;
         if !outage.is_stall() {
             return outage;
         }
         sleep_until(began + STALLED_RENEWAL_LIMIT).await;
-        self.front.until_outage(|_| true).await
+        self.etcd.front.until_outage(|_| true).await
     }
 
     /// A lease that does not exist is no error: it has no time to live.
-    async fn renew(&self, caller: &Caller, id: i64) -> Result<pb::LeaseResponse, Status> {
+    async fn renew(&self, id: i64) -> Result<pb::LeaseResponse, Status> {
         let (deadline, mut backoff) = (Instant::now() + CALL_LIMIT, Backoff::default());
         loop {
-            match self.write(caller, Operation::Renew(id)).await {
+            match self.write(Operation::Renew(id)).await {
                 Ok(applied) => return Ok(self.lease_response(id, &applied)),
                 Err(status) if status == Error::LeaseNotFound.into() => {
-                    return Ok(pb::LeaseResponse { header: Some(self.current_header()), id, ttl: 0 });
+                    return Ok(pb::LeaseResponse { header: Some(self.etcd.current_header()), id, ttl: 0 });
                 }
                 // An error would end the stream, with the keep-alives of all other leases of this client.
                 Err(status) if status == Error::TooManyRequests.into() && Instant::now() < deadline => {
@@ -124,32 +115,31 @@ impl Etcd {
 
     pub(super) async fn time_to_live(
         &self,
-        caller: &Caller,
         pb::LeaseTimeToLiveRequest { id, keys: with_keys }: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        self.barrier().await?;
-        let (lease, store) = self.look(caller, |keyspace, access| {
+        self.etcd.barrier().await?;
+        let (lease, store) = self.look(|keyspace, access| {
             if with_keys {
                 access.permit_reading_lease(id)?;
             }
             Ok((keyspace.leases().get(id), keyspace.store().clone()))
         })?;
-        let header = Some(self.header(store.revision()));
+        let header = Some(self.etcd.header(store.revision()));
         let Some(lease) = lease else {
             return Ok(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
         };
         // Rounded down, and less than the whole time even in the first millisecond.
-        let ttl = (lease.ends_ms.saturating_sub(self.front.cell.estimated_time_ms() + 1) / 1_000) as i64;
+        let ttl = (lease.ends_ms.saturating_sub(self.cell().estimated_time_ms() + 1) / 1_000) as i64;
         let keys = match with_keys {
-            true => self.long(move || store.keys_of_lease(id).cloned().collect()).await?,
+            true => self.etcd.long(move || store.keys_of_lease(id).cloned().collect()).await?,
             false => Vec::new(),
         };
         Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys })
     }
 
-    pub(super) async fn leases(&self, caller: &Caller) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.barrier().await?;
-        let (state, caller, header) = (self.front.cell.view(), caller.clone(), self.header(0));
+    pub(super) async fn leases(&self) -> Result<pb::LeaseLeasesResponse, Status> {
+        self.etcd.barrier().await?;
+        let (state, caller, header) = (self.cell().view(), self.caller.clone(), self.etcd.header(0));
         let list = move || {
             let (keyspace, access) = (state.keyspace(), caller.access(&state)?);
             let mut leases: Vec<_> =
@@ -162,6 +152,6 @@ impl Etcd {
                 leases: leases.into_iter().map(|(_, id)| pb::LeaseId { id }).collect(),
             })
         };
-        self.long(list).await?
+        self.etcd.long(list).await?
     }
 }

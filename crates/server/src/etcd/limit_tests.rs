@@ -14,7 +14,7 @@ use super::caller::Caller;
 use super::exchange::Answer;
 use super::keep_alives::Turn;
 use super::pieces::Pieces;
-use super::service::Etcd;
+use super::service::{Etcd, Handler};
 use super::watch::{Content, WatchOptions};
 use crate::admission::Budget;
 use crate::front::testing::{alone, connection, front};
@@ -35,13 +35,17 @@ fn caller(port: u16) -> Caller {
     Caller { address: Some(([127, 0, 0, 1], port).into()), ..Caller::internal(connection(port).memory) }
 }
 
+fn handler(etcd: &Arc<Etcd>, caller: Caller) -> Handler {
+    Handler { etcd: Arc::clone(etcd), caller }
+}
+
 /// Polls a call once, so that it gets as far as it can without waiting.
 fn begin(call: impl Future) {
     assert!(tokio::task::unconstrained(call).now_or_never().is_none());
 }
 
-fn begin_renewals(etcd: &Etcd, port: u16, count: usize) {
-    begin(etcd.renew_all(&caller(port), Turn { ids: vec![1; count], arrived: Instant::now() }));
+fn begin_renewals(etcd: &Arc<Etcd>, port: u16, count: usize) {
+    begin(handler(etcd, caller(port)).renew_all(Turn { ids: vec![1; count], arrived: Instant::now() }));
 }
 
 #[tokio::test]
@@ -61,9 +65,9 @@ async fn writes_and_keep_alives_have_separate_limits_and_leases_end_beyond_both(
 async fn only_some_grants_are_under_way_and_the_others_wait() {
     let (_folder, etcd) = without_replies().await;
     tokio::time::pause();
-    let callers: Vec<_> = (0..200).map(caller).collect();
+    let handlers: Vec<_> = (0..200).map(|port| handler(&etcd, caller(port))).collect();
     let mut grants: Vec<_> =
-        callers.iter().map(|caller| Box::pin(etcd.grant(caller, Default::default()))).collect();
+        handlers.iter().map(|handler| Box::pin(handler.grant(Default::default()))).collect();
     grants.iter_mut().for_each(begin);
     assert_eq!(etcd.writer.under_way(), 128);
     drop(grants.remove(0));
@@ -82,10 +86,10 @@ async fn a_flood_waits_only_while_there_are_other_clients() {
     assert_eq!(etcd.writer.under_way(), 9_000, "only the first ones go on");
     begin_renewals(&etcd, 2, 1);
     assert_eq!(etcd.writer.under_way(), 9_001, "so do those of others");
-    (0..1_000).for_each(|_| begin(etcd.grant(&caller(1), pb::LeaseGrantRequest::default())));
+    (0..1_000).for_each(|_| begin(handler(&etcd, caller(1)).grant(pb::LeaseGrantRequest::default())));
     assert_eq!(etcd.writer.under_way(), 9_001 + 401, "grants have a rate of their own");
-    let flooder = caller(1);
-    let mut delayed = Box::pin(etcd.grant(&flooder, pb::LeaseGrantRequest::default()));
+    let flooder = handler(&etcd, caller(1));
+    let mut delayed = Box::pin(flooder.grant(pb::LeaseGrantRequest::default()));
     begin(&mut delayed);
     advance(Duration::from_secs(1)).await;
     begin(&mut delayed);
@@ -111,7 +115,7 @@ async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() 
         while front.cell.read(|state| state.keyspace().store().compacted()) < 0 {
             let put =
                 Put { key: "k".into(), value: Some("v".into()), lease: Some(0), returns_previous: false };
-            etcd.write(&caller(1), Operation::Step(Step::Put(put))).await.expect("there is room");
+            handler(&etcd, caller(1)).write(Operation::Step(Step::Put(put))).await.expect("there is room");
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -135,7 +139,7 @@ async fn with_many_keys() -> (TempDir, Arc<Etcd>) {
     });
     let txn = Txn(vec![Branches { then: puts.collect(), ..Branches::default() }]);
     while etcd.await_keyspace().await.is_err() {}
-    etcd.write(&caller(1), Operation::Txn(txn)).await.expect("there is room");
+    handler(&etcd, caller(1)).write(Operation::Txn(txn)).await.expect("there is room");
     etcd.prepare_read(true).await.expect("it leads");
     (folder, etcd)
 }
@@ -148,8 +152,8 @@ fn all() -> pb::RangeRequest {
 async fn a_long_list_is_charged_before_it_leaves_the_pool() {
     let (_folder, etcd) = with_many_keys().await;
     let budget = Budget::new(1 << 20);
-    let lister = Caller::internal(budget.share());
-    let mut list = Box::pin(etcd.range(&lister, all()));
+    let lister = handler(&etcd, Caller::internal(budget.share()));
+    let mut list = Box::pin(lister.range(all()));
     // Unless the pool was faster, the call is not polled again.
     let _answer = tokio::task::unconstrained(&mut list).now_or_never();
     let charged = async {
@@ -160,7 +164,7 @@ async fn a_long_list_is_charged_before_it_leaves_the_pool() {
     timeout(Duration::from_secs(30), charged).await.expect("the pool charges the keys");
 
     let filtered = pb::RangeRequest { min_mod_revision: 1, ..all() };
-    let refused = etcd.range(&Caller::internal(Budget::new(64 << 10).share()), filtered).await;
+    let refused = handler(&etcd, Caller::internal(Budget::new(64 << 10).share())).range(filtered).await;
     assert_eq!(refused.err(), Some(Status::from(Error::TooManyRequests)));
 }
 
@@ -168,13 +172,10 @@ async fn a_long_list_is_charged_before_it_leaves_the_pool() {
 async fn a_list_without_memory_for_its_keys_reads_them_from_the_history() {
     let (_folder, etcd) = with_many_keys().await;
     let begin_lists = async |budget| {
-        let lister = || Caller::internal(Budget::new(budget).share());
+        let lister = || handler(&etcd, Caller::internal(Budget::new(budget).share()));
         let limited = pb::RangeRequest { limit: 10_500, ..all() };
-        let lists = [
-            etcd.range(&lister(), all()).await,
-            etcd.range(&lister(), limited).await,
-            etcd.range_stream(&lister(), all()).await,
-        ];
+        let lists =
+            [lister().range(all()).await, lister().range(limited).await, lister().range_stream(all()).await];
         lists.map(|list| {
             let Ok(Answer::Pieces(pieces)) = list else { panic!("the list does not begin") };
             pieces.map_ok(Vec::from).try_concat()
@@ -183,9 +184,9 @@ async fn a_list_without_memory_for_its_keys_reads_them_from_the_history() {
     let (held, paged, late) =
         (begin_lists(1 << 20).await, begin_lists(64 << 10).await, begin_lists(64 << 10).await);
     let delete = Delete { range: KeyRange::prefix("k5".into()), returns_previous: false };
-    let deleted = etcd.write(&caller(1), Operation::Step(Step::Delete(delete))).await.unwrap();
+    let deleted = handler(&etcd, caller(1)).write(Operation::Step(Step::Delete(delete))).await.unwrap();
     let paged = futures_util::future::try_join_all(paged).await.unwrap();
-    etcd.write(&caller(1), Operation::Compact(deleted.revision)).await.unwrap();
+    handler(&etcd, caller(1)).write(Operation::Compact(deleted.revision)).await.unwrap();
     assert!(futures_util::future::try_join_all(held).await.unwrap() == paged);
     for list in late {
         assert_eq!(list.await.err(), Some(Error::TooManyRequests.into()));
@@ -195,7 +196,7 @@ async fn a_list_without_memory_for_its_keys_reads_them_from_the_history() {
 #[tokio::test]
 async fn a_replica_at_its_memory_limit_frees_what_stalled_readers_keep() {
     let (_folder, etcd) = with_many_keys().await;
-    let (cell, reader) = (&etcd.front.cell, caller(1));
+    let (cell, reader) = (&etcd.front.cell, handler(&etcd, caller(1)));
     let put = async |bytes| {
         let put = Put {
             key: "kz".into(),
@@ -203,18 +204,18 @@ async fn a_replica_at_its_memory_limit_frees_what_stalled_readers_keep() {
             lease: Some(0),
             returns_previous: false,
         };
-        etcd.write(&reader, Operation::Step(Step::Put(put))).await.unwrap().revision
+        reader.write(Operation::Step(Step::Put(put))).await.unwrap().revision
     };
     for _ in 0..3 {
         put(1 << 20).await;
     }
     let old = cell.read(|state| Arc::downgrade(state.keyspace().store().versions().last().unwrap()));
-    let answers = [etcd.range(&reader, all()).await, etcd.range_stream(&reader, all()).await];
-    let _snapshot = etcd.snapshot(&reader).await.unwrap();
+    let answers = [reader.range(all()).await, reader.range_stream(all()).await];
+    let _snapshot = reader.snapshot().await.unwrap();
     let mut backup = crate::backups::Pieces::of(cell.backup(), ());
     let listed = cell.read(|state| (etcd.front.pinned.keep(state, None), state.revision()).1);
     put(1).await;
-    etcd.write(&reader, Operation::Compact(put(1).await)).await.unwrap();
+    reader.write(Operation::Compact(put(1).await)).await.unwrap();
     assert!(old.strong_count() > 0 && etcd.front.pinned.at(listed).is_some());
 
     cell.report_memory(1 << 30, 1 << 30);
@@ -234,7 +235,7 @@ async fn a_replica_at_its_memory_limit_frees_what_stalled_readers_keep() {
         }
     };
     assert!(error.to_string().contains("memory limit"));
-    let Ok(Answer::Pieces(later)) = etcd.range(&reader, all()).await else { panic!("it does not begin") };
+    let Ok(Answer::Pieces(later)) = reader.range(all()).await else { panic!("it does not begin") };
     later.try_collect::<Vec<_>>().await.expect("it keeps nothing that was overwritten");
 }
 
@@ -247,7 +248,7 @@ async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
             Step::Put(Put { key, value, lease: Some(0), returns_previous: false })
         });
         let txn = Txn(vec![Branches { then: puts.collect(), ..Branches::default() }]);
-        etcd.write(&caller(1), Operation::Txn(txn)).await.unwrap();
+        handler(&etcd, caller(1)).write(Operation::Txn(txn)).await.unwrap();
     }
     let range = KeyRange::prefix("k".into());
     let [reading, stalled] = [1, 2].map(|port| etcd.hub.watcher(&caller(port)));
@@ -258,7 +259,8 @@ async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
     let old =
         etcd.front.cell.read(|state| Arc::downgrade(state.keyspace().store().versions().next().unwrap()));
     let delete = Delete { range, returns_previous: false };
-    let revision = etcd.write(&caller(1), Operation::Step(Step::Delete(delete))).await.unwrap().revision;
+    let revision =
+        handler(&etcd, caller(1)).write(Operation::Step(Step::Delete(delete))).await.unwrap().revision;
 
     let (mut output, mut deframer) = (Pieces::default(), Deframer::new(usize::MAX));
     let mut unsent = reading.next().await.encode(etcd.header(0), &mut output).expect("it is long");
@@ -273,7 +275,7 @@ async fn a_watch_gets_a_deletion_that_is_far_larger_than_its_memory() {
     let upkeep = Operation::Upkeep { ends_leases: false, compacts_to: Some(revision + 1) };
     let freed = async {
         while old.strong_count() > 0 {
-            etcd.write(&caller(1), upkeep.clone()).await.unwrap();
+            handler(&etcd, caller(1)).write(upkeep.clone()).await.unwrap();
         }
     };
     timeout(Duration::from_secs(30), freed).await.expect("the stalled watch keeps no deleted value");

@@ -7,68 +7,16 @@ use bramah_etcd::{Code, Status, VERSION, hash_kv, pb};
 use bramah_machine::State;
 use bramah_machine::keyspace::{Alarm, Error, MAX_CALL_BYTES, Operation};
 
-use super::caller::Caller;
 use super::failures;
-use super::service::Etcd;
+use super::service::{Etcd, Handler};
 
 impl Etcd {
-    pub(super) fn status(&self, caller: &Caller) -> Result<pb::StatusResponse, Status> {
-        let (state, status) = (self.front.cell.view(), self.front.cell.status());
-        caller.access(&state)?;
-        let (keyspace, leader) = (state.keyspace(), status.leadership.leader.map_or(0, |(id, _)| id));
-        let alarms = self.alarms(&state).into_iter();
-        let alarms =
-            alarms.map(|alarm| format!("memberID:{} alarm:{}", alarm.member_id, alarm.alarm().as_str_name()));
-        let troubles =
-            (leader == 0).then(|| Status::NO_LEADER.to_string()).into_iter().chain([status.trouble]);
-        // Even an empty database of etcd has a size, and some clients take 0 for an error.
-        let size = (keyspace.bytes() + 4_096) as i64;
-        Ok(pb::StatusResponse {
-            header: Some(self.header(keyspace.store().revision())),
-            version: VERSION.to_owned(),
-            db_size: size,
-            leader,
-            raft_index: status.committed_index,
-            raft_term: status.leadership.term,
-            raft_applied_index: status.applied_index,
-            errors: troubles.filter(|trouble| !trouble.is_empty()).chain(alarms).collect(),
-            db_size_in_use: size,
-            is_learner: status.members.iter().any(|(id, _, votes)| *id == status.replica && !votes),
-            storage_version: VERSION.to_owned(),
-            db_size_quota: state.keyspace_quota().try_into().unwrap_or(i64::MAX),
-            downgrade_info: Some(pb::DowngradeInfo::default()),
-        })
-    }
-
     /// The alarms that operators have raised, and `NOSPACE` for as long as the keyspace is nearly full.
     fn alarms(&self, state: &State) -> Vec<pb::AlarmMember> {
         let quota = state.keyspace_quota();
         let is_full = state.keyspace().bytes() + (quota / 16).min(MAX_CALL_BYTES as u64) > quota;
         let full = is_full.then(|| Alarm { member: self.front.cell.replica(), is_corruption: false });
         state.keyspace().alarms().filter(|alarm| Some(*alarm) != full).chain(full).map(alarm_member).collect()
-    }
-
-    pub(super) async fn alarm(
-        &self,
-        caller: &Caller,
-        request: pb::AlarmRequest,
-    ) -> Result<pb::AlarmResponse, Status> {
-        self.barrier().await?;
-        let (state, kind) = (self.front.cell.view(), request.alarm());
-        caller.access(&state)?;
-        let alarm = Alarm { member: request.member_id, is_corruption: kind == AlarmType::Corrupt };
-        let mut alarms = self.alarms(&state);
-        match request.action() {
-            AlarmAction::Get => alarms.retain(|raised| kind == AlarmType::None || raised.alarm() == kind),
-            _ if kind == AlarmType::None => alarms.clear(),
-            action => {
-                let raises = action == AlarmAction::Activate;
-                self.write(caller, Operation::Alarm(alarm, raises)).await?;
-                let changes = raises || state.keyspace().alarms().any(|raised| raised == alarm);
-                alarms = Vec::from_iter(changes.then(|| alarm_member(alarm)));
-            }
-        }
-        Ok(pb::AlarmResponse { header: Some(self.current_header()), alarms })
     }
 
     /// Whether an operator has raised the alarm `CORRUPT`.
@@ -94,41 +42,82 @@ impl Etcd {
             }
         }
     }
+}
 
-    /// There is nothing to defragment: a compaction frees its memory by itself.
-    pub(super) async fn defragment(&self, caller: &Caller) -> Result<pb::Done, Status> {
-        // etcd sends no header here, and the test of a client relies on that.
-        self.administered(caller).await.map(|_| pb::Done::default())
+impl Handler {
+    pub(super) fn status(&self) -> Result<pb::StatusResponse, Status> {
+        let (state, status) = (self.cell().view(), self.cell().status());
+        self.caller.access(&state)?;
+        let (keyspace, leader) = (state.keyspace(), status.leadership.leader.map_or(0, |(id, _)| id));
+        let alarms = self.etcd.alarms(&state).into_iter();
+        let alarms =
+            alarms.map(|alarm| format!("memberID:{} alarm:{}", alarm.member_id, alarm.alarm().as_str_name()));
+        let troubles =
+            (leader == 0).then(|| Status::NO_LEADER.to_string()).into_iter().chain([status.trouble]);
+        // Even an empty database of etcd has a size, and some clients take 0 for an error.
+        let size = (keyspace.bytes() + 4_096) as i64;
+        Ok(pb::StatusResponse {
+            header: Some(self.etcd.header(keyspace.store().revision())),
+            version: VERSION.to_owned(),
+            db_size: size,
+            leader,
+            raft_index: status.committed_index,
+            raft_term: status.leadership.term,
+            raft_applied_index: status.applied_index,
+            errors: troubles.filter(|trouble| !trouble.is_empty()).chain(alarms).collect(),
+            db_size_in_use: size,
+            is_learner: status.members.iter().any(|(id, _, votes)| *id == status.replica && !votes),
+            storage_version: VERSION.to_owned(),
+            db_size_quota: state.keyspace_quota().try_into().unwrap_or(i64::MAX),
+            downgrade_info: Some(pb::DowngradeInfo::default()),
+        })
     }
 
-    pub(super) async fn hash_kv(
-        &self,
-        caller: &Caller,
-        request: pb::HashKvRequest,
-    ) -> Result<pb::HashResponse, Status> {
-        let store = self.administered(caller).await?.store().clone();
+    pub(super) async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
+        self.etcd.barrier().await?;
+        let (state, kind) = (self.cell().view(), request.alarm());
+        self.caller.access(&state)?;
+        let alarm = Alarm { member: request.member_id, is_corruption: kind == AlarmType::Corrupt };
+        let mut alarms = self.etcd.alarms(&state);
+        match request.action() {
+            AlarmAction::Get => alarms.retain(|raised| kind == AlarmType::None || raised.alarm() == kind),
+            _ if kind == AlarmType::None => alarms.clear(),
+            action => {
+                let raises = action == AlarmAction::Activate;
+                self.write(Operation::Alarm(alarm, raises)).await?;
+                let changes = raises || state.keyspace().alarms().any(|raised| raised == alarm);
+                alarms = Vec::from_iter(changes.then(|| alarm_member(alarm)));
+            }
+        }
+        Ok(pb::AlarmResponse { header: Some(self.etcd.current_header()), alarms })
+    }
+
+    /// There is nothing to defragment: a compaction frees its memory by itself.
+    pub(super) async fn defragment(&self) -> Result<pb::Done, Status> {
+        // etcd sends no header here, and the test of a client relies on that.
+        self.administered().await.map(|_| pb::Done::default())
+    }
+
+    pub(super) async fn hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashResponse, Status> {
+        let store = self.administered().await?.store().clone();
         let hash_revision = store.readable(request.revision)?;
-        let (header, compact_revision) = (Some(self.header(store.revision())), store.compacted());
-        let hash = self.long(move || hash_kv(&store, hash_revision)).await?;
+        let (header, compact_revision) = (Some(self.etcd.header(store.revision())), store.compacted());
+        let hash = self.etcd.long(move || hash_kv(&store, hash_revision)).await?;
         Ok(pb::HashResponse { header, hash, compact_revision, hash_revision })
     }
 
-    pub(super) async fn move_leader(
-        &self,
-        caller: &Caller,
-        request: pb::MoveLeaderRequest,
-    ) -> Result<pb::Done, Status> {
-        let (cell, successor) = (&self.front.cell, request.target_id);
-        self.permit_changing_members(caller).await?;
-        if !self.leadership.borrow().here {
+    pub(super) async fn move_leader(&self, request: pb::MoveLeaderRequest) -> Result<pb::Done, Status> {
+        let (cell, successor) = (self.cell(), request.target_id);
+        self.permit_changing_members().await?;
+        if !self.etcd.leadership.borrow().here {
             return Err(Status::NOT_LEADER);
         }
         if !cell.members().iter().any(|(id, _, votes)| *id == successor && *votes) {
             return Err(Status::BAD_TRANSFEREE);
         }
         Box::pin(cell.transfer_leadership(successor)).await;
-        self.barrier().await?;
-        match self.leadership.borrow().leader.as_ref().is_some_and(|(id, _)| *id == successor) {
+        self.etcd.barrier().await?;
+        match self.etcd.leadership.borrow().leader.as_ref().is_some_and(|(id, _)| *id == successor) {
             true => Ok(pb::Done::default()),
             false => Err(Status::new(
                 Code::Unavailable,
@@ -137,13 +126,9 @@ impl Etcd {
         }
     }
 
-    pub(super) async fn import(
-        &self,
-        caller: &Caller,
-        request: pb::ImportRequest,
-    ) -> Result<pb::Done, Status> {
+    pub(super) async fn import(&self, request: pb::ImportRequest) -> Result<pb::Done, Status> {
         let step = postcard::from_bytes(&request.step).map_err(|_| Error::OutOfOrder)?;
-        self.write_plain(caller, Operation::Import(request.id, step)).await
+        self.write_plain(Operation::Import(request.id, step)).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! The front for etcd's protocol (docs/etcd.md).
 //!
 //! `grpc` and the gateway in `http` turn a request into a method and encoded messages, and `dispatch` takes these to the
-//! file of the service. All services use the keyspace through [`Etcd`]: `writer` sends their calls to the cell, and
-//! `watch` passes its events on.
+//! file of the service. All services are methods of a `Handler`, which is [`Etcd`] with one caller: `writer` sends their
+//! calls to the cell, and `watch` passes its events on.
 
 mod caller;
 mod failures;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use bramah_cell::internal::{Backoff, VERSION_LIMIT, until_state};
-use bramah_cell::{KeyspaceFeed, KeyspaceNews, Leadership, Outage};
+use bramah_cell::{Cell, KeyspaceFeed, KeyspaceNews, Leadership, Outage};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
 use bramah_machine::keyspace::{
@@ -160,87 +160,10 @@ impl Etcd {
         self.header(self.front.cell.read(|state| state.keyspace().store().revision()))
     }
 
-    pub(super) async fn write(&self, caller: &Caller, operation: Operation) -> Result<Applied, Status> {
-        // The leader's outcome is enough to answer a renewal.
-        if !matches!(operation, Operation::Renew(_)) {
-            self.refuse_if_stalled()?;
-        }
-        if !self.has_keyspace.load(Relaxed) {
-            Box::pin(self.await_keyspace()).await?;
-        }
-        // The state decides when it applies the call. This only keeps strangers from filling the log.
-        let is_public =
-            matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
-        if !is_public && self.hub.is_restricted() {
-            Box::pin(self.permit(caller, |_| Ok(()))).await?;
-        }
-        let Sent { reply, call } = self.writer.send(caller, operation)?;
-        match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
-            Err(Error::NoSpace) => Box::pin(self.write_after_compaction(caller, call.operation)).await,
-            result => Ok(result?),
-        }
-    }
-
     /// Writes what no client has asked for.
-    pub(crate) async fn write_as_replica(&self, operation: Operation) -> Result<Applied, Status> {
-        self.write(&Caller::internal(self.front.admission.memory.share()), operation).await
-    }
-
-    /// A refusal changes nothing, so an operation that lacked room can be sent as a new call.
-    async fn write_after_compaction(
-        &self,
-        caller: &Caller,
-        mut operation: Operation,
-    ) -> Result<Applied, Status> {
-        let deadline = Instant::now() + ROOM_LIMIT;
-        if matches!(self.front.cell.read(|state| fit(state, &operation)), Fit::Never) {
-            return Err(Error::NoSpace.into());
-        }
-        let _turn =
-            timeout_at(deadline, self.repeated_writes.acquire()).await.map_err(|_| Error::TooManyRequests)?;
-        loop {
-            self.await_room(&operation, deadline).await?;
-            let Sent { reply, call } = self.writer.send(caller, operation)?;
-            match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
-                Err(Error::NoSpace) => operation = call.operation,
-                result => return Ok(result?),
-            }
-        }
-    }
-
-    /// Waits for the leader to compact the history, if only that takes the room for an operation.
-    async fn await_room(&self, operation: &Operation, deadline: Instant) -> Result<(), Error> {
-        let is_decided = |state: &State| !matches!(fit(state, operation), Fit::AfterCompaction);
-        let _ = timeout_at(deadline, until_state(&self.front.cell, is_decided)).await;
-        match self.front.cell.read(|state| fit(state, operation)) {
-            Fit::Never => Err(Error::NoSpace),
-            _ if Instant::now() >= deadline => Err(Error::TooManyRequests),
-            // If other writes have taken the room again, the state refuses this one once more.
-            Fit::Now | Fit::AfterCompaction => Ok(()),
-        }
-    }
-
-    /// Refuses a caller before it writes. Asks the leader first, because this replica may not have a permission yet.
-    pub(super) async fn permit(
-        &self,
-        caller: &Caller,
-        permit: impl Fn(Access<'_>) -> Result<(), Error>,
-    ) -> Result<(), Status> {
-        let permit = || self.look(caller, |_, access| permit(access));
-        match permit() {
-            Ok(()) => Ok(()),
-            Err(_) => self.barrier().await.and_then(|()| permit()),
-        }
-    }
-
-    /// Does an operation whose response is only a header.
-    pub(super) async fn write_plain(
-        &self,
-        caller: &Caller,
-        operation: Operation,
-    ) -> Result<pb::Done, Status> {
-        let applied = self.write(caller, operation).await?;
-        Ok(pb::Done { header: Some(self.header(applied.revision)) })
+    pub(crate) async fn write_as_replica(self: &Arc<Self>, operation: Operation) -> Result<Applied, Status> {
+        let caller = Caller::internal(self.front.admission.memory.share());
+        Handler { etcd: Arc::clone(self), caller }.write(operation).await
     }
 
     /// An older program would stop at a call, so none is sent before the cell has the version for it.
@@ -295,51 +218,6 @@ impl Etcd {
         self.front.lasting_stall().map_or(Ok(()), |stall| Err(failures::of_outage(stall)))
     }
 
-    /// Looks briefly at the keyspace of this replica, if the caller may use it.
-    pub(super) fn look<R>(
-        &self,
-        caller: &Caller,
-        look: impl FnOnce(&Keyspace, Access<'_>) -> Result<R, Error>,
-    ) -> Result<R, Status> {
-        Ok(self.front.cell.read(|state| look(state.keyspace(), caller.access(state)?))?)
-    }
-
-    /// The keyspace with everything that was acknowledged, for a caller that administers it.
-    pub(super) async fn administered(&self, caller: &Caller) -> Result<Keyspace, Status> {
-        self.barrier().await?;
-        self.look(caller, |keyspace, access| access.permit_administration().map(|()| keyspace.clone()))
-    }
-
-    /// Reads a range from the state of this replica. Also returns the revision of that state.
-    pub(super) async fn read(&self, caller: &Caller, query: &Query) -> Result<(Found, i64), Status> {
-        self.read_into(caller, query.clone(), |found, revision, _| Ok((found, revision))).await
-    }
-
-    /// The same, and passes the result to `finish`. After a long read that happens in the same turn of the pool, so
-    /// that only a few results at a time are not charged to a connection yet.
-    pub(super) async fn read_into<R: Send + 'static>(
-        &self,
-        caller: &Caller,
-        query: Query,
-        finish: impl FnOnce(Found, i64, Query) -> Result<R, Status> + Send + 'static,
-    ) -> Result<R, Status> {
-        let (reading, revision) = self.look(caller, |keyspace, access| {
-            access.permit_read(&query.range)?;
-            Ok((keyspace.store().begin_read(&query)?, keyspace.store().revision()))
-        })?;
-        if let Reading::Done(found) = reading {
-            return finish(found, revision, query);
-        }
-        let read = move || {
-            let mut found = reading.finish(&query);
-            // The list has grown by doubling, and shrinking it in place would free nothing.
-            let mut versions = Vec::with_capacity(found.versions.len());
-            versions.append(&mut found.versions);
-            finish(Found { versions, ..found }, revision, query)
-        };
-        Box::pin(self.long(read)).await?
-    }
-
     /// Does long work on another thread.
     pub(crate) async fn long<R: Send + 'static>(
         &self,
@@ -360,10 +238,136 @@ impl Etcd {
             PoolError::Stopping => Status::STOPPED,
         })
     }
+}
+
+/// The front as one caller uses it. The calls of all services are its methods.
+#[derive(Clone)]
+pub(super) struct Handler {
+    pub(super) etcd: Arc<Etcd>,
+    pub(super) caller: Caller,
+}
+
+impl Handler {
+    pub(super) fn cell(&self) -> &Cell {
+        &self.etcd.front.cell
+    }
+
+    pub(super) async fn write(&self, operation: Operation) -> Result<Applied, Status> {
+        // The leader's outcome is enough to answer a renewal.
+        if !matches!(operation, Operation::Renew(_)) {
+            self.etcd.refuse_if_stalled()?;
+        }
+        if !self.etcd.has_keyspace.load(Relaxed) {
+            Box::pin(self.etcd.await_keyspace()).await?;
+        }
+        // The state decides when it applies the call. This only keeps strangers from filling the log.
+        let is_public =
+            matches!(operation, Operation::SetTokenKey(_) | Operation::Upkeep { .. } | Operation::Import(..));
+        if !is_public && self.etcd.hub.is_restricted() {
+            Box::pin(self.permit(|_| Ok(()))).await?;
+        }
+        let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
+        match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
+            Err(Error::NoSpace) => Box::pin(self.write_after_compaction(call.operation)).await,
+            result => Ok(result?),
+        }
+    }
+
+    /// A refusal changes nothing, so an operation that lacked room can be sent as a new call.
+    async fn write_after_compaction(&self, mut operation: Operation) -> Result<Applied, Status> {
+        let deadline = Instant::now() + ROOM_LIMIT;
+        if matches!(self.cell().read(|state| fit(state, &operation)), Fit::Never) {
+            return Err(Error::NoSpace.into());
+        }
+        let _turn = timeout_at(deadline, self.etcd.repeated_writes.acquire())
+            .await
+            .map_err(|_| Error::TooManyRequests)?;
+        loop {
+            self.await_room(&operation, deadline).await?;
+            let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
+            match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
+                Err(Error::NoSpace) => operation = call.operation,
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Waits for the leader to compact the history, if only that takes the room for an operation.
+    async fn await_room(&self, operation: &Operation, deadline: Instant) -> Result<(), Error> {
+        let is_decided = |state: &State| !matches!(fit(state, operation), Fit::AfterCompaction);
+        let _ = timeout_at(deadline, until_state(self.cell(), is_decided)).await;
+        match self.cell().read(|state| fit(state, operation)) {
+            Fit::Never => Err(Error::NoSpace),
+            _ if Instant::now() >= deadline => Err(Error::TooManyRequests),
+            // If other writes have taken the room again, the state refuses this one once more.
+            Fit::Now | Fit::AfterCompaction => Ok(()),
+        }
+    }
+
+    /// Does an operation whose response is only a header.
+    pub(super) async fn write_plain(&self, operation: Operation) -> Result<pb::Done, Status> {
+        let applied = self.write(operation).await?;
+        Ok(pb::Done { header: Some(self.etcd.header(applied.revision)) })
+    }
+
+    /// Refuses a caller before it writes. Asks the leader first, because this replica may not have a permission yet.
+    pub(super) async fn permit(
+        &self,
+        permit: impl Fn(Access<'_>) -> Result<(), Error>,
+    ) -> Result<(), Status> {
+        let permit = || self.look(|_, access| permit(access));
+        match permit() {
+            Ok(()) => Ok(()),
+            Err(_) => self.etcd.barrier().await.and_then(|()| permit()),
+        }
+    }
+
+    /// Looks briefly at the keyspace of this replica, if the caller may use it.
+    pub(super) fn look<R>(
+        &self,
+        look: impl FnOnce(&Keyspace, Access<'_>) -> Result<R, Error>,
+    ) -> Result<R, Status> {
+        Ok(self.cell().read(|state| look(state.keyspace(), self.caller.access(state)?))?)
+    }
+
+    /// The keyspace with everything that was acknowledged, for a caller that administers it.
+    pub(super) async fn administered(&self) -> Result<Keyspace, Status> {
+        self.etcd.barrier().await?;
+        self.look(|keyspace, access| access.permit_administration().map(|()| keyspace.clone()))
+    }
+
+    /// Reads a range from the state of this replica. Also returns the revision of that state.
+    pub(super) async fn read(&self, query: &Query) -> Result<(Found, i64), Status> {
+        self.read_into(query.clone(), |found, revision, _| Ok((found, revision))).await
+    }
+
+    /// The same, and passes the result to `finish`. After a long read that happens in the same turn of the pool, so
+    /// that only a few results at a time are not charged to a connection yet.
+    pub(super) async fn read_into<R: Send + 'static>(
+        &self,
+        query: Query,
+        finish: impl FnOnce(Found, i64, Query) -> Result<R, Status> + Send + 'static,
+    ) -> Result<R, Status> {
+        let (reading, revision) = self.look(|keyspace, access| {
+            access.permit_read(&query.range)?;
+            Ok((keyspace.store().begin_read(&query)?, keyspace.store().revision()))
+        })?;
+        if let Reading::Done(found) = reading {
+            return finish(found, revision, query);
+        }
+        let read = move || {
+            let mut found = reading.finish(&query);
+            // The list has grown by doubling, and shrinking it in place would free nothing.
+            let mut versions = Vec::with_capacity(found.versions.len());
+            versions.append(&mut found.versions);
+            finish(Found { versions, ..found }, revision, query)
+        };
+        Box::pin(self.etcd.long(read)).await?
+    }
 
     /// Refuses a caller that needs a leader while there is none.
-    pub(super) async fn require_leader(&self, caller: &Caller) -> Result<(), Status> {
-        let has_leader = !caller.needs_leader || self.leadership.borrow().leader.is_some();
+    pub(super) async fn require_leader(&self) -> Result<(), Status> {
+        let has_leader = !self.caller.needs_leader || self.etcd.leadership.borrow().leader.is_some();
         match has_leader || Box::pin(self.finds_leader()).await {
             true => Ok(()),
             false => Err(Status::NO_LEADER),
@@ -371,46 +375,46 @@ impl Etcd {
     }
 
     async fn finds_leader(&self) -> bool {
-        let mut leadership = self.leadership.clone();
-        let is_hopeless = self.front.outage().is_some_and(|outage| outage.is_lasting);
+        let mut leadership = self.etcd.leadership.clone();
+        let is_hopeless = self.etcd.front.outage().is_some_and(|outage| outage.is_lasting);
         let found = timeout(LEADER_LIMIT, leadership.wait_for(|now| now.leader.is_some()));
         !is_hopeless && found.await.is_ok_and(|found| found.is_ok())
     }
 
     /// Completes when a call that waits or streams has to end, with the reason. A lasting outage ends it if it
     /// `matters`.
-    pub(super) async fn interruption(&self, caller: &Caller, matters: fn(&Outage) -> bool) -> Status {
+    pub(super) async fn interruption(&self, matters: fn(&Outage) -> bool) -> Status {
+        let (front, Caller { identity, needs_leader, .. }) = (&self.etcd.front, &self.caller);
         let earliest = Instant::now() + SHORTEST_STREAM;
         let outage = async {
-            let lasting = || self.front.until_outage(|outage| outage.is_lasting && matters(outage));
+            let lasting = || front.until_outage(|outage| outage.is_lasting && matters(outage));
             lasting().await;
             sleep_until(earliest).await;
             lasting().await
         };
         tokio::select! {
             biased;
-            () = self.front.stopped() => Status::STOPPED,
-            outage = outage => match caller.needs_leader && !outage.is_stall() {
+            () = front.stopped() => Status::STOPPED,
+            outage = outage => match *needs_leader && !outage.is_stall() {
                 true => Status::NO_LEADER,
                 false => failures::of_outage(outage),
             },
-            ended = self.front.authenticator.until_ended(&caller.identity) => match caller.identity.has_token() {
+            ended = front.authenticator.until_ended(identity) => match identity.has_token() {
                 true => Error::InvalidToken.into(),
                 false => Status::new(Code::Unauthenticated, ended.message),
             },
         }
     }
 
-    /// An answer that goes on until its responses end, or until an [interruption](Etcd::interruption).
+    /// An answer that goes on until its responses end, or until an [interruption](Handler::interruption).
     pub(super) fn streaming(
-        self: &Arc<Self>,
-        caller: &Caller,
+        &self,
         matters: fn(&Outage) -> bool,
         responses: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
     ) -> Answer {
-        let (etcd, caller) = (Arc::clone(self), caller.clone());
+        let handler = self.clone();
         let mut responses =
-            responses.boxed().take_until(Box::pin(async move { etcd.interruption(&caller, matters).await }));
+            responses.boxed().take_until(Box::pin(async move { handler.interruption(matters).await }));
         Answer::Pieces(Box::pin(stream::poll_fn(move |context| {
             responses.poll_next_unpin(context).map(|next| next.or_else(|| responses.take_result().map(Err)))
         })))

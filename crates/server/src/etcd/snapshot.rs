@@ -1,7 +1,6 @@
 //! `Maintenance.Snapshot`: the keyspace as a file that etcd can restore.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::framing::frame;
@@ -15,9 +14,8 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::audit::report_snapshot;
-use super::caller::Caller;
 use super::exchange::{Answer, CHUNK_BYTES, cut_off};
-use super::service::Etcd;
+use super::service::Handler;
 use super::writer::CALL_LIMIT;
 use crate::admission::SLOW_CLIENT_LIMIT;
 
@@ -32,21 +30,21 @@ const QUEUED_PIECES: usize = 4;
 
 const TOO_SLOW: Status = Status::of(Code::DeadlineExceeded, "the snapshot was read too slowly");
 
-impl Etcd {
-    pub(super) async fn snapshot(self: &Arc<Self>, caller: &Caller) -> Result<Answer, Status> {
+impl Handler {
+    pub(super) async fn snapshot(&self) -> Result<Answer, Status> {
         // Whoever may not have a snapshot takes no place, and whoever waits for one keeps no old state.
-        self.administered(caller).await?;
+        self.administered().await?;
         let Ok(Ok(place)) = timeout(CALL_LIMIT, PLACES.acquire()).await else {
             return Err(Error::TooManyRequests.into());
         };
-        let keyspace = self.administered(caller).await?;
-        report_snapshot(&self.front.observer, caller, keyspace.store().revision());
-        let header = self.header(keyspace.store().revision());
+        let keyspace = self.administered().await?;
+        report_snapshot(&self.etcd.front.observer, &self.caller, keyspace.store().revision());
+        let header = self.etcd.header(keyspace.store().revision());
         let (sender, pieces) = mpsc::channel(QUEUED_PIECES);
         let written = tokio::task::spawn_blocking(move || (write(&keyspace, header, sender), drop(place)).0);
         let (sender, responses) = mpsc::channel(QUEUED_PIECES);
         // Nobody polls the answer while its client does not read, so another task has to keep the time.
-        let permit = self.front.cell.view_permit();
+        let permit = self.cell().view_permit();
         let relayed = tokio::spawn(async move { permit.guard(relay(pieces, sender)).await });
         let end = async move {
             match (relayed.await, written.await) {
@@ -58,7 +56,7 @@ impl Etcd {
         };
         let end = stream::once(end).filter_map(std::future::ready);
         // It is a copy of the state, which an outage does not change.
-        Ok(self.streaming(caller, |_| false, ReceiverStream::new(responses).map(Ok).chain(end)))
+        Ok(self.streaming(|_| false, ReceiverStream::new(responses).map(Ok).chain(end)))
     }
 }
 

@@ -10,30 +10,27 @@ use bramah_machine::keyspace::KeyRange;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::caller::Caller;
 use super::exchange::{Answer, Requests, cut_off};
 use super::pieces::Pieces;
-use super::service::Etcd;
+use super::service::Handler;
 use super::watch::{Unsent, WatchOptions, Watcher};
 use crate::admission::{Charge, NoMemory, Revocable};
 
 /// How many requests of one stream are taken before other calls get their turn.
 const REQUESTS_AT_ONCE: usize = 256;
 
-impl Etcd {
+impl Handler {
     /// The stream is polled only while its client takes responses, so a client that stops reading is not heard either.
-    pub(super) fn watch(self: &Arc<Self>, caller: &Caller, requests: Requests) -> Answer {
-        let (etcd, watcher, every) =
-            (Arc::clone(self), self.hub.watcher(caller), self.options.progress_interval);
+    pub(super) fn watch(&self, requests: Requests) -> Answer {
+        let (etcd, watcher) = (Arc::clone(&self.etcd), self.etcd.hub.watcher(&self.caller));
+        let handler = Arc::new(self.clone());
+        let requests = requests.decoded().and_then(move |request| Arc::clone(&handler).once_known(request));
         // The watches go on after the last request.
-        let checking = (Arc::clone(self), caller.clone());
-        let requests =
-            requests.decoded().and_then(move |request| checking.0.once_known(&checking.1, request));
-        let mut requests = requests.boxed().fuse();
+        let (mut requests, every) = (requests.boxed().fuse(), etcd.options.progress_interval);
         let mut progress = interval_at(Instant::now() + every, every);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut output, mut charge) = (Pieces::default(), caller.memory.empty_charge());
-        let (memory, mut long) = (caller.memory.clone(), None::<(Revocable<Unsent>, Charge)>);
+        let (mut output, mut charge) = (Pieces::default(), self.caller.memory.empty_charge());
+        let (memory, mut long) = (self.caller.memory.clone(), None::<(Revocable<Unsent>, Charge)>);
         let responses = stream::poll_fn(move |context| {
             let (header, mut taken) = (etcd.header(0), 0);
             while progress.poll_tick(context).is_ready() {
@@ -69,30 +66,18 @@ impl Etcd {
             charge.resize(output.own_bytes()).map_err(resumable)?;
             piece.map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(piece))))
         });
-        self.streaming(caller, |_| true, responses)
+        self.streaming(|_| true, responses)
     }
 
     /// Holds back a watch that this replica would refuse until it has passed a barrier, because it may lack a permission.
-    fn once_known(
-        self: &Arc<Self>,
-        caller: &Caller,
-        request: pb::WatchRequest,
-    ) -> impl Future<Output = Result<pb::WatchRequest, Status>> + use<> {
-        let is_refused = match &request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => {
-                let range = KeyRange { start: create.key.clone(), end: create.range_end.clone() };
-                self.look(caller, |_, access| access.permit_read(&range)).is_err()
+    async fn once_known(self: Arc<Self>, request: pb::WatchRequest) -> Result<pb::WatchRequest, Status> {
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
+            let range = KeyRange { start: create.key.clone(), end: create.range_end.clone() };
+            if self.look(|_, access| access.permit_read(&range)).is_err() {
+                Box::pin(self.etcd.barrier()).await?;
             }
-            _ => false,
-        };
-        let barrier =
-            is_refused.then(|| Arc::clone(self)).map(|etcd| Box::pin(async move { etcd.barrier().await }));
-        async move {
-            if let Some(barrier) = barrier {
-                barrier.await?;
-            }
-            Ok(request)
         }
+        Ok(request)
     }
 }
 

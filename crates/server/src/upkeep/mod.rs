@@ -43,14 +43,14 @@ async fn note_ages(etcd: &Etcd, retention: &Mutex<Retention>) {
     }
 }
 
-async fn end_leases(etcd: &Etcd) {
+async fn end_leases(etcd: &Arc<Etcd>) {
     let mut expiry = Expiry::new(&etcd.front.cell);
     loop {
         take_step(etcd, expiry.next_step().await).await;
     }
 }
 
-async fn compact_history(etcd: &Etcd, retention: &Mutex<Retention>) {
+async fn compact_history(etcd: &Arc<Etcd>, retention: &Mutex<Retention>) {
     let cell = &etcd.front.cell;
     loop {
         let state = cell.view();
@@ -60,7 +60,7 @@ async fn compact_history(etcd: &Etcd, retention: &Mutex<Retention>) {
 }
 
 /// Proposes the step that is due, and waits until it is time to look for the next one.
-async fn take_step(etcd: &Etcd, step: Option<Operation>) {
+async fn take_step(etcd: &Arc<Etcd>, step: Option<Operation>) {
     let is_importing = || etcd.front.cell.read(|state| state.keyspace().is_importing());
     if let Some(step) = step
         && etcd.write_as_replica(step).await.is_ok()
