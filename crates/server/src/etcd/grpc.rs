@@ -2,16 +2,15 @@
 //! the speed of the cell.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
-use bramah_etcd::Method;
+use bramah_etcd::{Method, Status};
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Frame;
+use http_body_util::StreamBody;
 use tonic::body::Body;
 
 use super::exchange::{Answer, Requests};
@@ -35,47 +34,30 @@ pub(crate) async fn serve(
     response.headers_mut().clear();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     match answer {
-        Ok(answer) => *response.body_mut() = Body::new(Responses::Sending(answer)),
+        Ok(Answer::One(only)) => *response.body_mut() = with_status(stream::iter([Ok(only)])),
+        Ok(Answer::Pieces(pieces)) => *response.body_mut() = with_status(pieces),
         Err(status) => status.add_to(response.headers_mut()),
     }
     response
 }
 
 /// The responses, followed by the status of the call.
-enum Responses {
-    Sending(Answer),
-    Sent,
-    Ended,
+fn with_status(pieces: impl Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static) -> Body {
+    let frames = stream::unfold(Some(pieces), |pieces| async move {
+        let mut pieces = pieces?;
+        Some(match pieces.next().await {
+            Some(Ok(piece)) => (Frame::data(piece), Some(pieces)),
+            end => (Frame::trailers(trailers(end.and_then(Result::err))), None),
+        })
+    });
+    Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>).fuse()))
 }
 
-impl http_body::Body for Responses {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let this = self.get_mut();
-        let next = match this {
-            Responses::Sending(Answer::One(response)) => {
-                let response = std::mem::take(response);
-                *this = Responses::Sent;
-                Some(Ok(response))
-            }
-            Responses::Sending(Answer::Pieces(pieces)) => ready!(pieces.poll_next_unpin(context)),
-            Responses::Sent => None,
-            Responses::Ended => return Poll::Ready(None),
-        };
-        let mut trailers = HeaderMap::new();
-        match next {
-            Some(Ok(piece)) => return Poll::Ready(Some(Ok(Frame::data(piece)))),
-            Some(Err(status)) => status.add_to(&mut trailers),
-            None => {
-                drop(trailers.insert(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0")))
-            }
-        }
-        *this = Responses::Ended;
-        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+fn trailers(failure: Option<Status>) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    match failure {
+        Some(status) => status.add_to(&mut trailers),
+        None => drop(trailers.insert(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))),
     }
+    trailers
 }
