@@ -83,12 +83,7 @@ impl Etcd {
         sender: u64,
     ) -> Etcd {
         Etcd {
-            writer: Writer::new(
-                front.cell.clone(),
-                front.observer.clone(),
-                Arc::clone(&front.admission.congestion),
-                sender,
-            ),
+            writer: Writer::new(Arc::clone(&front), sender),
             hub: Hub::new(front.cell.clone()),
             leadership: front.cell.leadership(),
             overview,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use bramah_cell::{Cell, Outcomes};
+use bramah_cell::Outcomes;
 use bramah_etcd::Status;
 use bramah_machine::internal::Renewal;
 use bramah_machine::keyspace::{Applied, Call, Error, MAX_CALL_BYTES, Operation, Origin, Reply};
@@ -23,8 +23,8 @@ use tokio::time::Instant;
 use super::audit::Audited;
 use super::caller::Caller;
 use super::failures;
-use crate::admission::{Congestion, Submission};
-use crate::front::observer::Observer;
+use crate::admission::Submission;
+use crate::front::calls::Front;
 
 /// How long a call may take, as in etcd.
 pub(super) const CALL_LIMIT: Duration = Duration::from_secs(7);
@@ -48,20 +48,20 @@ pub(super) struct Sent {
 }
 
 pub(super) struct Writer {
-    cell: Cell,
-    observer: Observer,
+    front: Arc<Front>,
     sender: u64,
     calls: Mutex<Calls>,
     /// Tells the task that sends calls that there are some.
     unsent: Notify,
     failures: AtomicU64,
-    congestion: Arc<Congestion>,
 }
 
+#[derive(Default)]
 struct Calls {
-    /// The calls from the oldest one without a reply on, whose number is `first`.
+    /// The calls from the oldest one without a reply on.
     waiting: VecDeque<Option<Waiting>>,
-    first: u64,
+    /// The number of the call before these. Numbers begin at 1.
+    settled: u64,
     writes: usize,
     renewals: usize,
     /// The newest calls, which are not submitted yet.
@@ -80,7 +80,12 @@ struct Waiting {
 
 impl Calls {
     fn next_number(&self) -> u64 {
-        self.first + self.waiting.len() as u64
+        self.settled + 1 + self.waiting.len() as u64
+    }
+
+    /// The calls without a reply, the oldest first.
+    fn numbered(&self) -> impl Iterator<Item = (u64, &Waiting)> {
+        (self.settled + 1..).zip(&self.waiting).filter_map(|(number, place)| Some((number, place.as_ref()?)))
     }
 
     fn count_of(&mut self, is_renewal: bool) -> &mut usize {
@@ -88,14 +93,14 @@ impl Calls {
     }
 
     fn place(&mut self, number: u64) -> Option<&mut Option<Waiting>> {
-        self.waiting.get_mut(number.checked_sub(self.first)? as usize)
+        self.waiting.get_mut(number.checked_sub(self.settled + 1)? as usize)
     }
 
     fn take(&mut self, number: u64) -> Option<Waiting> {
         let waiting = self.place(number)?.take()?;
         *self.count_of(waiting.is_renewal) -= 1;
         while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
-            self.first += 1;
+            self.settled += 1;
         }
         Some(waiting)
     }
@@ -109,28 +114,9 @@ impl Calls {
 }
 
 impl Writer {
-    pub(super) fn new(
-        cell: Cell,
-        observer: Observer,
-        congestion: Arc<Congestion>,
-        sender: u64,
-    ) -> Arc<Writer> {
-        let calls = Calls {
-            waiting: VecDeque::new(),
-            first: 1,
-            writes: 0,
-            renewals: 0,
-            unsent: Submission::default(),
-        };
-        Arc::new(Writer {
-            cell,
-            observer,
-            sender,
-            calls: Mutex::new(calls),
-            unsent: Notify::new(),
-            failures: AtomicU64::new(0),
-            congestion,
-        })
+    pub(super) fn new(front: Arc<Front>, sender: u64) -> Arc<Writer> {
+        let (calls, unsent, failures) = Default::default();
+        Arc::new(Writer { front, sender, calls, unsent, failures })
     }
 
     /// Has the cell do an operation, whether or not anybody waits for the reply. The cell must have a keyspace.
@@ -143,14 +129,14 @@ impl Writer {
             Operation::Upkeep { .. } => usize::MAX,
             _ => MAX_WRITES,
         };
-        let audited = if is_renewal { None } else { Audited::of(&self.observer, caller, &operation) };
-        let version = || self.cell.read(State::version);
+        let audited = if is_renewal { None } else { Audited::of(&self.front.observer, caller, &operation) };
+        let version = || self.front.cell.read(State::version);
         let conditions = caller.identity.conditions(version);
         let mut calls = self.calls.lock();
         if *calls.count_of(is_renewal) >= limit {
             return Err(Error::TooManyRequests.into());
         }
-        let origin = Origin { sender: self.sender, number: calls.next_number(), settled: calls.first - 1 };
+        let origin = Origin { sender: self.sender, number: calls.next_number(), settled: calls.settled };
         let command = Command::Keyspace(Box::new(Call { origin, token: caller.token.clone(), operation }));
         let request =
             Request { identity: Identity::sessionless(caller.identity.principal.clone(), None), command };
@@ -198,18 +184,19 @@ impl Writer {
         let writer = Arc::clone(self);
         // Shortly before the calls time out, so that the cell can still say that it has done nothing.
         let deadline = Instant::now() + CALL_LIMIT - Duration::from_millis(250);
-        let done = move |outcomes: Result<_, _>| {
-            let error = match outcomes {
-                Ok(outcomes) => return writer.note_renewals(numbers, outcomes),
-                Err(error) => error,
-            };
-            let (status, mut calls) = (failures::of_proposal(&error), writer.calls.lock());
-            for waiting in numbers.filter_map(|number| calls.take(number)) {
-                writer.failures.fetch_add(1, Relaxed);
-                let _ = waiting.reply.send(Err(status.clone()));
-            }
+        let done = move |outcomes: Result<_, _>| match outcomes {
+            Ok(outcomes) => writer.note_renewals(numbers, outcomes),
+            Err(error) => writer.fail(&mut writer.calls.lock(), numbers, &failures::of_proposal(&error)),
         };
-        self.cell.submit(requests.requests, deadline, Box::new(done));
+        self.front.cell.submit(requests.requests, deadline, Box::new(done));
+    }
+
+    /// Fails those of these calls that still wait.
+    fn fail(&self, calls: &mut Calls, numbers: Range<u64>, status: &Status) {
+        for waiting in numbers.filter_map(|number| calls.take(number)) {
+            self.failures.fetch_add(1, Relaxed);
+            let _ = waiting.reply.send(Err(status.clone()));
+        }
     }
 
     fn note_renewals(&self, numbers: Range<u64>, outcomes: Outcomes) {
@@ -227,9 +214,8 @@ impl Writer {
     pub(super) fn deliver_late_renewals(&self) {
         let late = Instant::now() + CALL_LIMIT - LOCAL_REPLY_LIMIT;
         let calls = self.calls.lock();
-        let numbered = (calls.first..).zip(&calls.waiting);
-        let waiting = numbered.filter_map(|(number, place)| Some((number, place.as_ref()?)));
-        let replies = waiting.take_while(|(_, call)| call.deadline <= late).filter_map(|(number, call)| {
+        let waiting = calls.numbered().take_while(|(_, call)| call.deadline <= late);
+        let replies = waiting.filter_map(|(number, call)| {
             let (ttl, revision) = call.renewed?;
             Some((number, Ok(Applied { revision, reply: Reply::Lease(ttl) })))
         });
@@ -246,12 +232,12 @@ impl Writer {
         drop(calls);
         // The upkeep must not wait because of its own latency.
         if let Some(oldest) = answered.iter().flat_map(|(waiting, _)| waiting).find(|call| !call.is_upkeep) {
-            self.congestion.note_answer((oldest.deadline - CALL_LIMIT).elapsed());
+            self.front.admission.congestion.note_answer((oldest.deadline - CALL_LIMIT).elapsed());
         }
         for (waiting, result) in answered {
             let Some(Waiting { reply, audited, .. }) = waiting else { continue };
             if let (Some(audited), Ok(applied)) = (audited, &result) {
-                audited.report(&self.observer, applied);
+                audited.report(&self.front.observer, applied);
             }
             let _ = reply.send(Ok(result));
         }
@@ -270,12 +256,10 @@ impl Writer {
     /// snapshot.
     pub(super) fn expire(&self) {
         let (now, mut calls) = (Instant::now(), self.calls.lock());
-        while calls.waiting.front().and_then(Option::as_ref).is_some_and(|oldest| oldest.deadline <= now) {
-            let first = calls.first;
-            if let Some(waiting) = calls.take(first) {
-                self.failures.fetch_add(1, Relaxed);
-                let _ = waiting.reply.send(Err(Status::TIMED_OUT));
-            }
+        let overdue = calls.numbered().take_while(|(_, call)| call.deadline <= now).last();
+        if let Some((last, _)) = overdue {
+            let numbers = calls.settled + 1..last + 1;
+            self.fail(&mut calls, numbers, &Status::TIMED_OUT);
         }
     }
 }
