@@ -8,6 +8,7 @@ use bramah_etcd::pb::permission::Type;
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::keyspace::{Access, Auth, AuthChange, Error, Grant, KeyRange, Operation, ROOT, Token};
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::service::Handler;
 use crate::identity::etcd_tokens;
@@ -62,10 +63,8 @@ impl Handler {
         }
         self.administered().await?;
         let salt = rand::random();
-        let hash = self
-            .etcd
-            .in_turn(&self.etcd.hashing, HASHING_LIMIT, move || bcrypt::hash_with_salt(password, COST, salt))
-            .await?;
+        let hash = move |_: &_| bcrypt::hash_with_salt(password, COST, salt);
+        let hash = self.etcd.hashing.run(self.cell(), Instant::now() + HASHING_LIMIT, hash).await?;
         Ok(hash.map_err(|error| Status::new(Code::Internal, error))?.to_string().into())
     }
 
@@ -94,8 +93,8 @@ impl Handler {
             return Err(Status::AUTH_NOT_ENABLED);
         }
         let hash = auth.user(&name).map_err(|_| Status::AUTH_FAILED)?.password.clone().ok_or(NO_PASSWORD)?;
-        let verify = move || matches(&password, &hash);
-        if !self.etcd.in_turn(&self.etcd.hashing, HASHING_LIMIT, verify).await? {
+        let verify = move |_: &_| matches(&password, &hash);
+        if !self.etcd.hashing.run(self.cell(), Instant::now() + HASHING_LIMIT, verify).await? {
             return Err(Status::AUTH_FAILED);
         }
         if auth.token_key().is_none() {

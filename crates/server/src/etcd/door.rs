@@ -1,14 +1,20 @@
 //! Identifies the caller of a call, and refuses one that may not make it before its request is read.
 
+use std::time::Duration;
+
 use bramah_etcd::{Code, Method, Status};
 use bramah_machine::State;
 use bramah_machine::keyspace::{Error, Token};
 use http::HeaderMap;
+use tokio::time::timeout;
 
 use super::caller::Caller;
 use super::service::{Etcd, Handler};
 use crate::front::connection::Connection;
 use crate::identity::authenticator::{STRANGER, etcd_token};
+
+/// How long a caller that needs a leader waits for one when its call begins. Most elections take less.
+const LEADER_LIMIT: Duration = Duration::from_secs(1);
 
 const DENIED_BY_ACL: Status = Status::of(
     Code::PermissionDenied,
@@ -80,12 +86,18 @@ impl Handler {
             };
             turn.map_err(|failure| refused(failure.message))?;
         }
-        self.require_leader().await?;
+        if caller.needs_leader && self.etcd.leadership.borrow().leader.is_none() {
+            Box::pin(self.await_leader()).await?;
+        }
         match method {
             Method::Put | Method::Txn if self.etcd.hub.is_restricted() => {
                 Box::pin(self.permit(|_| Ok(()))).await?
             }
-            Method::Import => Box::pin(self.permit_import()).await?,
+            Method::Import => {
+                let permit =
+                    |state: &State| state.permit_import(&caller.identity.principal, caller.token.as_ref());
+                Box::pin(self.check(permit)).await?
+            }
             _ => {}
         }
         Ok(())
@@ -105,12 +117,12 @@ impl Handler {
         }
     }
 
-    async fn permit_import(&self) -> Result<(), Status> {
-        let permit =
-            |state: &State| state.permit_import(&self.caller.identity.principal, self.caller.token.as_ref());
-        if self.cell().read(permit).is_err() {
-            self.etcd.barrier().await?;
-        }
-        Ok(self.cell().read(permit)?)
+    /// Refuses a caller that needs a leader, unless one is found soon.
+    async fn await_leader(&self) -> Result<(), Status> {
+        let mut leadership = self.etcd.leadership.clone();
+        let is_hopeless = self.etcd.front.outage().is_some_and(|outage| outage.is_lasting);
+        let found = timeout(LEADER_LIMIT, leadership.wait_for(|now| now.leader.is_some()));
+        let is_found = !is_hopeless && found.await.is_ok_and(|found| found.is_ok());
+        if is_found { Ok(()) } else { Err(Status::NO_LEADER) }
     }
 }

@@ -7,7 +7,7 @@ use bramah_etcd::{Code, Status};
 use bramah_machine::keyspace::Error;
 use bramah_wire::v1::{self, failure};
 
-use crate::admission::NoMemory;
+use crate::admission::{NoMemory, PoolError};
 use crate::front::calls::outage_failure;
 use crate::metrics::RequestOutcome;
 
@@ -57,6 +57,15 @@ pub(super) fn of_change(error: &ChangeError) -> Status {
 impl From<NoMemory> for Status {
     fn from(error: NoMemory) -> Status {
         Status::new(Code::ResourceExhausted, error)
+    }
+}
+
+impl From<PoolError> for Status {
+    fn from(error: PoolError) -> Status {
+        match error {
+            PoolError::Busy => Error::TooManyRequests.into(),
+            PoolError::Stopping => Status::STOPPED,
+        }
     }
 }
 

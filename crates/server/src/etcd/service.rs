@@ -26,7 +26,7 @@ use super::room::{Fit, fit};
 use super::watch::Hub;
 use super::write_delay::WriteDelay;
 use super::writer::{CALL_LIMIT, Sent, Writer};
-use crate::admission::{Pool, PoolError};
+use crate::admission::Pool;
 use crate::front::calls::Front;
 use crate::identity::etcd_tokens::EtcdTokens;
 use crate::metrics::EtcdCalls;
@@ -35,9 +35,6 @@ use crate::overview::Overview;
 
 /// How many leases are granted or revoked at the same time. Others wait for their turn, so that writes do not wait for them.
 const LEASE_CHANGES: usize = 128;
-
-/// How long a caller that needs a leader waits for one when its call begins. Most elections take less.
-const LEADER_LIMIT: Duration = Duration::from_secs(1);
 
 /// A stream that begins during an outage lasts this long, so that a client with one endpoint does not retry in a tight loop.
 const SHORTEST_STREAM: Duration = Duration::from_millis(500);
@@ -135,11 +132,6 @@ impl Etcd {
         self.hub.count()
     }
 
-    /// Maximum size of a request.
-    pub(crate) fn max_request_bytes(&self) -> usize {
-        self.options.max_request_bytes
-    }
-
     /// How many calls the cell could not take, or did not answer in time.
     pub(crate) fn failed_proposals(&self) -> u64 {
         self.writer.failures()
@@ -218,20 +210,8 @@ impl Etcd {
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, Status> {
-        self.in_turn(&self.front.admission.long_reads, CALL_LIMIT, work).await
-    }
-
-    /// Does work on a thread of a pool, unless it has to wait for longer than `limit`.
-    pub(super) async fn in_turn<R: Send + 'static>(
-        &self,
-        pool: &Pool,
-        limit: Duration,
-        work: impl FnOnce() -> R + Send + 'static,
-    ) -> Result<R, Status> {
-        pool.run(&self.front.cell, Instant::now() + limit, |_| work()).await.map_err(|error| match error {
-            PoolError::Busy => Error::TooManyRequests.into(),
-            PoolError::Stopping => Status::STOPPED,
-        })
+        let pool = &self.front.admission.long_reads;
+        Ok(pool.run(&self.front.cell, Instant::now() + CALL_LIMIT, |_| work()).await?)
     }
 }
 
@@ -305,16 +285,21 @@ impl Handler {
         Ok(pb::Done { header: Some(self.etcd.header(applied.revision)) })
     }
 
-    /// Refuses a caller before it writes. Asks the leader first, because this replica may not have a permission yet.
+    /// Refuses a caller before it writes.
     pub(super) async fn permit(
         &self,
         permit: impl Fn(Access<'_>) -> Result<(), Error>,
     ) -> Result<(), Status> {
-        let permit = || self.look(|_, access| permit(access));
-        match permit() {
-            Ok(()) => Ok(()),
-            Err(_) => self.etcd.barrier().await.and_then(|()| permit()),
+        self.check(|state| permit(self.caller.access(state)?)).await
+    }
+
+    /// Asks the leader before it refuses, because this replica may not have a permission yet.
+    pub(super) async fn check(&self, check: impl Fn(&State) -> Result<(), Error>) -> Result<(), Status> {
+        if self.cell().read(&check).is_err() {
+            self.etcd.barrier().await?;
+            self.cell().read(&check)?;
         }
+        Ok(())
     }
 
     /// Looks briefly at the keyspace of this replica, if the caller may use it.
@@ -358,22 +343,6 @@ impl Handler {
             finish(Found { versions, ..found }, revision, query)
         };
         Box::pin(self.etcd.long(read)).await?
-    }
-
-    /// Refuses a caller that needs a leader while there is none.
-    pub(super) async fn require_leader(&self) -> Result<(), Status> {
-        let has_leader = !self.caller.needs_leader || self.etcd.leadership.borrow().leader.is_some();
-        match has_leader || Box::pin(self.finds_leader()).await {
-            true => Ok(()),
-            false => Err(Status::NO_LEADER),
-        }
-    }
-
-    async fn finds_leader(&self) -> bool {
-        let mut leadership = self.etcd.leadership.clone();
-        let is_hopeless = self.etcd.front.outage().is_some_and(|outage| outage.is_lasting);
-        let found = timeout(LEADER_LIMIT, leadership.wait_for(|now| now.leader.is_some()));
-        !is_hopeless && found.await.is_ok_and(|found| found.is_ok())
     }
 
     /// Completes when a call that waits or streams has to end, with the reason. A lasting outage ends it if it

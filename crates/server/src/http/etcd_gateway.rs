@@ -35,7 +35,7 @@ pub(super) enum RequestBody {
 
 /// The largest request in base64, and the JSON around it.
 pub(super) fn max_body_bytes(etcd: &Etcd) -> usize {
-    etcd.max_request_bytes().saturating_mul(2)
+    etcd.options.max_request_bytes.saturating_mul(2)
 }
 
 pub(super) fn version() -> Response {
