@@ -36,16 +36,14 @@ impl Handler {
 
     /// A caller at `etcd.listen` gets that port of each member, because a firewall may close the other one.
     fn client_address(&self, id: ReplicaId, member: &Member) -> String {
-        let port = || self.etcd.overview.etcd_port_of(id).unwrap_or(self.etcd.front.sources.etcd_port);
-        match member
-            .client_address
-            .rsplit_once(':')
-            .filter(|_| self.caller.is_at_etcd_port)
-            .map(|(host, _)| (host, port()))
+        if self.caller.is_at_etcd_port
+            && let Some((host, _)) = member.client_address.rsplit_once(':')
+            && let port @ 1.. =
+                self.etcd.overview.etcd_port_of(id).unwrap_or(self.etcd.front.sources.etcd_port)
         {
-            Some((host, port @ 1..)) => format!("{host}:{port}"),
-            _ => member.client_address.clone(),
+            return format!("{host}:{port}");
         }
+        member.client_address.clone()
     }
 
     fn members(&self) -> pb::MembersResponse {
@@ -71,21 +69,18 @@ impl Handler {
             Member { peer_address: format!("{host}:{port}"), client_address: format!("{host}:{}", port - 1) };
         self.permit_changing_members().await?;
         let highest = self.cell().members().iter().map(|(id, ..)| *id).max().unwrap_or(0);
+        let is_taken = |error: &ChangeError| {
+            matches!(error.cause(), ChangeError::Removed { .. } | ChangeError::Exists { .. })
+        };
         for id in (1..=NUMBERS_TRIED).map(|step| highest.saturating_add(step)) {
             match self.change_members("add_member", id, Change::Add { id, member: member.clone() }).await {
-                Err(error)
-                    if matches!(error.cause(), ChangeError::Removed { .. } | ChangeError::Exists { .. }) =>
-                {
-                    continue;
+                Ok(pb::MembersResponse { header, members }) => {
+                    let member = members.iter().find(|new| new.id == id).cloned();
+                    return Ok(pb::MemberAddResponse { header, member, members });
                 }
-                changed => changed.map_err(|error| failures::of_change(&error))?,
+                Err(error) if is_taken(&error) => {}
+                Err(error) => return Err(failures::of_change(&error)),
             }
-            let pb::MembersResponse { header, members } = self.members_after_change(id).await;
-            return Ok(pb::MemberAddResponse {
-                header,
-                member: members.iter().find(|new| new.id == id).cloned(),
-                members,
-            });
         }
         Err(Status::of(
             Code::FailedPrecondition,
@@ -128,8 +123,7 @@ impl Handler {
         let found = self.cell().members().into_iter().find(|(other, ..)| *other == id);
         let (_, member, votes) = found.ok_or(Status::MEMBER_NOT_FOUND)?;
         let changed = self.change_members(operation, id, change(member, votes)?).await;
-        changed.map_err(|error| failures::of_change(&error))?;
-        Ok(self.members_after_change(id).await)
+        changed.map_err(|error| failures::of_change(&error))
     }
 
     async fn change_members(
@@ -137,18 +131,14 @@ impl Handler {
         operation: &'static str,
         id: ReplicaId,
         change: Change,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<pb::MembersResponse, ChangeError> {
         Box::pin(self.cell().change_members(change, Instant::now() + CALL_LIMIT)).await?;
         let change = audit::Change { operation, members: vec![id], ..Default::default() };
         self.etcd.front.observer.done(&sender(&self.caller), change);
-        Ok(())
-    }
-
-    async fn members_after_change(&self, changed: ReplicaId) -> pb::MembersResponse {
         // A replica that was itself removed never sees the change.
-        let limit = if changed == self.cell().replica() { CALL_LIMIT / 10 } else { CALL_LIMIT / 2 };
+        let limit = if id == self.cell().replica() { CALL_LIMIT / 10 } else { CALL_LIMIT / 2 };
         let _ = self.etcd.front.read_barrier(Instant::now() + limit).await;
-        self.members()
+        Ok(self.members())
     }
 
     /// The members concern the whole cell, so the caller must administer both the keyspace and the tree.
