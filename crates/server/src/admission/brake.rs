@@ -16,7 +16,7 @@ const TURN_BYTES: usize = 256 << 10;
 
 /// Decides when a response may produce its next bytes.
 pub(crate) struct Brake {
-    memory: Share,
+    pub(crate) memory: Share,
     /// Only bulk responses pause for late writes.
     congestion: Option<Arc<Congestion>>,
     /// What was produced since the response last waited. So a watch that keeps up with its events never pauses.

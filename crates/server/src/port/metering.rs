@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use futures_util::future::poll_immediate;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tonic::Status;
@@ -104,7 +106,6 @@ pub(super) struct MeteredResponse {
     body: Body,
     /// What the body gave before its turn.
     first: Option<Option<Result<Frame<Bytes>, Status>>>,
-    memory: Share,
     brake: Brake,
     /// For the call itself.
     _charge: Charge,
@@ -113,19 +114,12 @@ pub(super) struct MeteredResponse {
 impl MeteredResponse {
     /// Takes the first frame at once, because it usually exists already and would wait uncounted. Responses that can be
     /// long begin with a short one.
-    pub(super) fn new(
-        mut body: Body,
-        memory: Share,
-        brake: Brake,
-        charge: Charge,
-        context: &mut Context<'_>,
-    ) -> Result<Self, NoMemory> {
-        let first = match Pin::new(&mut body).poll_frame(context) {
-            Poll::Ready(Some(Ok(frame))) => Some(Some(Ok(charged(frame, &memory)?))),
-            Poll::Ready(end) => Some(end),
-            Poll::Pending => None,
+    pub(super) async fn new(mut body: Body, brake: Brake, charge: Charge) -> Result<Self, NoMemory> {
+        let first = match poll_immediate(body.frame()).await {
+            Some(Some(Ok(frame))) => Some(Some(Ok(charged(frame, &brake.memory)?))),
+            other => other,
         };
-        Ok(Self { body, first, brake, memory, _charge: charge })
+        Ok(Self { body, first, brake, _charge: charge })
     }
 
     fn first_data(&self) -> Option<&Bytes> {
@@ -154,7 +148,7 @@ impl HttpBody for MeteredResponse {
             |context| Pin::new(&mut this.body).poll_frame(context),
             |frame| frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len),
         ));
-        Poll::Ready(frame.map(|frame| charged(frame?, &this.memory).map_err(exhausted)))
+        Poll::Ready(frame.map(|frame| charged(frame?, &this.brake.memory).map_err(exhausted)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -5,10 +5,8 @@
 //! change the data of a replica on the same machine, if they got its requests.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::task::Poll;
 
 use bramah_etcd::Method;
 use futures_util::FutureExt;
@@ -92,14 +90,10 @@ impl Services {
             if head.extensions.get::<SessionBegan>().is_some() {
                 call.shrink(usize::MAX);
             }
-            let mut parts = Some((body, memory, brake, call));
-            let metered = poll_fn(|context| {
-                let (body, memory, brake, call) = parts.take().expect("it is ready at once");
-                Poll::Ready(MeteredResponse::new(body, memory, brake, call, context))
-            });
-            Ok(metered
-                .await
-                .map_or_else(|_| refusal(is_grpc, true), |body| Response::from_parts(head, Body::new(body))))
+            Ok(match MeteredResponse::new(body, brake, call).await {
+                Ok(body) => Response::from_parts(head, Body::new(body)),
+                Err(NoMemory) => refusal(is_grpc, true),
+            })
         }
     }
 
