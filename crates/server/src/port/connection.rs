@@ -7,7 +7,7 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use bramah_wire::transport::{self, Listener};
@@ -144,34 +144,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ClientConnection<S> {
         io::Error::other("there are too many HTTP/1.1 connections")
     }
 
-    /// Fails if the client has taken nothing for too long. `sent` counts the bytes of the result.
-    fn limit<T>(
-        &mut self,
-        context: &mut Context<'_>,
-        result: Poll<io::Result<T>>,
-        sent: impl FnOnce(&T) -> usize,
-    ) -> Poll<io::Result<T>> {
-        if let Poll::Ready(result) = result {
+    /// Fails if the client has taken nothing for too long.
+    fn limit<T>(&mut self, context: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if result.is_ready() {
             self.stalled = None;
-            if let Ok(result) = &result {
-                let sent = sent(result);
-                count(&self.traffic.sent_bytes, sent);
-                if sent > 0
-                    && let Phase::Served { pinged: Some(liveness), .. } = &mut self.phase
-                {
-                    liveness.note_sent(sent);
-                }
-            }
-            return Poll::Ready(result);
+            return result;
         }
         let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(SLOW_CLIENT_LIMIT)));
         ready!(stalled.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading its responses")))
     }
-}
 
-fn count(total: &AtomicU64, bytes: usize) {
-    total.fetch_add(bytes as u64, Relaxed);
+    fn note_sent(&mut self, bytes: usize) -> usize {
+        self.traffic.sent_bytes.fetch_add(bytes as u64, Relaxed);
+        if let Phase::Served { pinged: Some(liveness), .. } = &mut self.phase
+            && bytes > 0
+        {
+            liveness.note_sent(bytes);
+        }
+        bytes
+    }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
@@ -193,7 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientConnection<S> {
         let received = &buffer.filled()[before..];
         this.read_without_pause = if read.is_ready() { this.read_without_pause + received.len() } else { 0 };
         if !received.is_empty() {
-            count(&this.traffic.received_bytes, received.len());
+            this.traffic.received_bytes.fetch_add(received.len() as u64, Relaxed);
             if let Err(protocol) = this.recognise(received) {
                 return Poll::Ready(Err(this.refuse(context, protocol)));
             }
@@ -219,7 +211,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientConnection<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.stream).poll_write(context, bytes);
-        this.limit(context, written, |written| *written)
+        this.limit(context, written).map_ok(|bytes| this.note_sent(bytes))
     }
 
     fn poll_write_vectored(
@@ -229,7 +221,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientConnection<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.stream).poll_write_vectored(context, slices);
-        this.limit(context, written, |written| *written)
+        this.limit(context, written).map_ok(|bytes| this.note_sent(bytes))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -239,13 +231,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientConnection<S> {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let flushed = Pin::new(&mut this.stream).poll_flush(context);
-        this.limit(context, flushed, |()| 0)
+        this.limit(context, flushed)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let shut = Pin::new(&mut this.stream).poll_shutdown(context);
-        this.limit(context, shut, |()| 0)
+        this.limit(context, shut)
     }
 }
 

@@ -11,7 +11,6 @@ use hyper_util::server::conn::auto::Builder;
 
 use super::http2::{CONNECTION_WINDOW, Inspected, Unread};
 use super::services::Services;
-use crate::front::calls::Front;
 use crate::front::connection::Connection;
 
 /// How often an idle connection is pinged.
@@ -47,11 +46,10 @@ pub(crate) fn grpc_server() -> tonic::transport::Server {
 pub(super) struct Protocols {
     settings: Builder<TokioExecutor>,
     services: Services,
-    front: Arc<Front>,
 }
 
 impl Protocols {
-    pub(super) fn new(services: Services, front: Arc<Front>) -> Arc<Protocols> {
+    pub(super) fn new(services: Services) -> Arc<Protocols> {
         let mut settings = Builder::new(TokioExecutor::new());
         // With a timer, the head of each request has a time limit.
         settings.http1().timer(TokioTimer::new()).max_buf_size(HTTP1_BUFFER_BYTES);
@@ -65,19 +63,19 @@ impl Protocols {
             .max_pending_accept_reset_streams(MAX_CANCELLED)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .initial_stream_window_size(STREAM_WINDOW);
-        Arc::new(Protocols { settings, services, front })
+        Arc::new(Protocols { settings, services })
     }
 
     /// Serves a connection until it ends. Once the replica stops or the certificate of the client expires, only the requests
     /// under way are answered.
     pub(super) async fn serve(self: Arc<Self>, stream: impl Stream, client: Connection) {
-        let unread = Unread::new(&client.memory);
+        let (front, unread) = (&self.services.etcd.front, Unread::new(&client.memory));
         let stream = TokioIo::new(Inspected::new(stream, Arc::clone(&unread)));
         let service = service_fn(|request| self.services.call(request, client.clone(), &unread));
         let mut connection = pin!(self.settings.serve_connection(stream, service));
         let expired = async {
             match &client.certified {
-                Ok(identity) => drop(self.front.authenticator.until_ended(identity).await),
+                Ok(identity) => drop(front.authenticator.until_ended(identity).await),
                 Err(_) => std::future::pending().await,
             }
         };
@@ -85,7 +83,7 @@ impl Protocols {
             tokio::select! {
                 biased;
                 served = &mut connection => return served,
-                () = self.front.stopped() => {}
+                () = front.stopped() => {}
                 () = expired => {}
             }
             connection.as_mut().graceful_shutdown();

@@ -56,11 +56,8 @@ impl Port {
             is_crowded,
             http,
         ));
-        let mirrors = grpc::MirrorService::server(mirrors);
-        let protocols = Protocols::new(
-            Services::new(grpc::routes(&front).add_service(mirrors), etcd, router, trusted_proxies),
-            Arc::clone(&front),
-        );
+        let grpc = grpc::routes(&front).add_service(grpc::MirrorService::server(mirrors));
+        let protocols = Protocols::new(Services::new(grpc, etcd, router, trusted_proxies));
         let (mut incoming, mut connections) = (incoming.take_until(Box::pin(stopping)), JoinSet::new());
         while let Some((accepted, is_at_etcd_port)) = incoming.next().await {
             let Ok(stream) = accepted else { continue };

@@ -36,7 +36,7 @@ const MIRROR: &str = "/bramah.mirrors.v1.Mirrors/Follow";
 /// What the port for clients serves.
 pub(super) struct Services {
     grpc: Routes,
-    etcd: Arc<Etcd>,
+    pub(super) etcd: Arc<Etcd>,
     others: Router,
     trusted_proxies: Vec<IpAddr>,
 }
