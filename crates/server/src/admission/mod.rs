@@ -54,14 +54,10 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub(crate) fn with_memory_limit(self, limit: Option<u64>) -> Self {
-        let bytes = limit.map_or(u64::MAX, |limit| limit / 6).clamp(MEMORY_BYTES.0, MEMORY_BYTES.1);
-        Self { memory: Budget::new(bytes as usize), ..self }
-    }
-
-    pub(crate) fn new(principal_rates: &[(String, u32)]) -> Self {
+    pub(crate) fn new(principal_rates: &[(String, u32)], memory_limit: Option<u64>) -> Self {
+        let bytes = memory_limit.map_or(u64::MAX, |limit| limit / 6).clamp(MEMORY_BYTES.0, MEMORY_BYTES.1);
         Self {
-            memory: Budget::new(MEMORY_BYTES.1 as usize),
+            memory: Budget::new(bytes as usize),
             long_reads: Pool::new(LONG_READS),
             pages: Pool::new(LONG_READS),
             congestion: Arc::default(),
@@ -87,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_small_replica_gives_its_clients_less_memory() {
-        let budget = |limit| Admission::new(&[]).with_memory_limit(limit).memory.figures().0 >> 20;
+        let budget = |limit| Admission::new(&[], limit).memory.figures().0 >> 20;
         assert_eq!([Some(128 << 20), Some(768 << 20), Some(8 << 30), None].map(budget), [96, 128, 384, 384]);
     }
 }

@@ -43,7 +43,14 @@ pub(crate) fn front(cell: Cell) -> Arc<Front> {
     let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
     let (warnings, backups) = Default::default();
     let sources = StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 };
-    Arc::new(Front::new(cell, authenticator, Admission::new(&[]), observer, sources, watch::channel(false).1))
+    Arc::new(Front::new(
+        cell,
+        authenticator,
+        Admission::new(&[], None),
+        observer,
+        sources,
+        watch::channel(false).1,
+    ))
 }
 
 /// An anonymous connection from this port.
@@ -51,7 +58,7 @@ pub(crate) fn connection(port: u16) -> Connection {
     Connection {
         remote: ([127, 0, 0, 1], port).into(),
         certified: Ok(Identity::anonymous()),
-        memory: Admission::new(&[]).memory.share(),
+        memory: Admission::new(&[], None).memory.share(),
         is_at_etcd_port: false,
     }
 }

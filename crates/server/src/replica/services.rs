@@ -64,7 +64,7 @@ impl Services {
                 by_certificate: options.identifies_by_certificate(),
                 requires_identity: options.require_identity,
             },
-            admission: Admission::new(&options.principal_rates).with_memory_limit(options.memory_limit),
+            admission: Admission::new(&options.principal_rates, options.memory_limit),
             trusted_proxies: options.trusted_proxies.iter().map(|address| address.to_canonical()).collect(),
             sources: StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 },
             observer,
