@@ -4,7 +4,7 @@
 pub(crate) mod mirror_status;
 pub(crate) mod room;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,7 @@ pub(crate) struct Warnings {
 #[derive(Debug)]
 struct FilesRead {
     at: Instant,
-    problems: Vec<String>,
+    problems: BTreeSet<String>,
     ends: Vec<(String, u64)>,
 }
 
@@ -87,45 +87,39 @@ impl Warnings {
     pub(crate) async fn now(&self, cell: &Cell) -> Vec<Warning> {
         let mut all = self.of_process().await;
         all.extend(self.room.warnings());
-        all.extend(self.backups.warnings(cell).into_iter().map(|text| warning(backups::TOPIC, text)));
+        all.extend(about(backups::TOPIC, self.backups.warnings(cell)));
         if cell.leadership().borrow().here {
-            all.extend(
-                cell.read(mirror_status::warnings)
-                    .into_iter()
-                    .map(|text| warning(mirror_status::TOPIC, text)),
-            );
+            all.extend(about(mirror_status::TOPIC, cell.read(mirror_status::warnings)));
         }
         if self.admits_strangers && cell.read(|state| state.keyspace_is_open()) {
             let text = "callers without a certificate may read and change everything: set `require_identity`, or set up ACLs";
-            all.push(warning(ANONYMOUS, text.to_owned()));
+            all.extend(about(ANONYMOUS, [text.to_owned()]));
         }
-        all.extend(cell.namesake().map(|address| {
-            let text = format!(
+        let namesake = cell.namesake().map(|address| {
+            format!(
                 "the replica at {address} belongs to another cell with the same name, so clients may see two states: stop \
                  the cell that lacks the data"
-            );
-            warning(OTHER_CELL, text)
-        }));
+            )
+        });
+        all.extend(about(OTHER_CELL, namesake));
         all
     }
 
     async fn of_process(&self) -> Vec<Warning> {
         let mut all = self.about_connections().await;
-        all.extend(panics::warning().map(|text| warning(PANIC, text)));
-        let problem = self.audit.as_ref().and_then(AuditLog::problem);
-        all.extend(problem.map(|problem| warning(AUDIT_LOG, problem)));
+        all.extend(about(PANIC, panics::warning()));
+        all.extend(about(AUDIT_LOG, self.audit.as_ref().and_then(AuditLog::problem)));
         all
     }
 
     async fn about_connections(&self) -> Vec<Warning> {
-        let plain_text = self.plain_text.iter().map(|text| warning(PLAIN_TEXT, text.clone()));
-        let certificates = self.about_certificates().await.into_iter();
-        plain_text.chain(certificates.map(|text| warning(CERTIFICATE, text))).collect()
+        let certificates = about(CERTIFICATE, self.about_certificates().await);
+        about(PLAIN_TEXT, self.plain_text.clone()).chain(certificates).collect()
     }
 
-    async fn about_certificates(&self) -> Vec<String> {
+    async fn about_certificates(&self) -> BTreeSet<String> {
         if self.tls_files.is_empty() {
-            return Vec::new();
+            return BTreeSet::new();
         }
         if let Some(read) = &*self.read.lock()
             && read.at.elapsed() < READ_EVERY
@@ -133,13 +127,8 @@ impl Warnings {
             return read.problems.clone();
         }
         let files = self.tls_files.clone();
-        let read = move || {
-            let mut problems: Vec<String> = files.iter().flat_map(of_port).collect();
-            // Ports often have the same files.
-            problems.sort();
-            problems.dedup();
-            (problems, ends(&files))
-        };
+        // Ports often have the same files.
+        let read = move || (files.iter().flat_map(of_port).collect::<BTreeSet<_>>(), ends(&files));
         let (problems, ends) = tokio::task::spawn_blocking(read).await.unwrap_or_default();
         *self.read.lock() = Some(FilesRead { at: Instant::now(), problems: problems.clone(), ends });
         problems
@@ -161,8 +150,8 @@ impl Warnings {
     }
 }
 
-fn warning(about: &str, text: String) -> Warning {
-    Warning { about: about.to_owned(), text }
+fn about(topic: &str, texts: impl IntoIterator<Item = String>) -> impl Iterator<Item = Warning> {
+    texts.into_iter().map(|text| Warning { about: topic.to_owned(), text })
 }
 
 /// What is wrong with the files of a port. Those that cannot be used matter most: the replica works with the previous

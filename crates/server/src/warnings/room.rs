@@ -29,38 +29,38 @@ const CLIENTS_PERCENT: u64 = 95;
 /// A warning that returns within this time is not logged again.
 const QUIET_TIME: Duration = Duration::from_secs(30);
 
+/// The text of a warning while it holds, and when it was last set.
+type Noted = (Option<String>, Instant);
+
 /// The current warnings by topic. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Room {
     pub(crate) memory_limit: Option<u64>,
-    warnings: Arc<Mutex<BTreeMap<&'static str, String>>>,
-    /// When each warning whose end is not logged yet was last set.
-    logged: Arc<Mutex<BTreeMap<&'static str, Instant>>>,
+    /// The warnings whose end is not logged yet.
+    logged: Arc<Mutex<BTreeMap<&'static str, Noted>>>,
 }
 
 impl Room {
     pub(crate) fn warnings(&self) -> Vec<Warning> {
-        self.warnings
-            .lock()
-            .iter()
-            .map(|(about, text)| Warning { about: (*about).to_owned(), text: text.clone() })
-            .collect()
+        self.logged.lock().iter().flat_map(|(topic, (text, _))| super::about(topic, text.clone())).collect()
     }
 
     /// Sets or ends a warning. The log gets its beginning and its end.
     pub(crate) fn note(&self, about: &'static str, warning: Option<String>) {
-        let (mut warnings, mut logged) = (self.warnings.lock(), self.logged.lock());
-        match (logged.get(about), &warning) {
-            (None, Some(text)) => tracing::warn!(about, "{text}"),
-            (Some(set), None) if set.elapsed() >= QUIET_TIME => {
+        let mut logged = self.logged.lock();
+        match (logged.get_mut(about), warning) {
+            (None, None) => {}
+            (None, Some(text)) => {
+                tracing::warn!(about, "{text}");
+                logged.insert(about, (Some(text), Instant::now()));
+            }
+            (Some(noted), Some(text)) => *noted = (Some(text), Instant::now()),
+            (Some((text, set)), None) if set.elapsed() < QUIET_TIME => *text = None,
+            (Some(_), None) => {
                 logged.remove(about);
                 tracing::info!(about, "there is enough room again");
             }
-            _ => {}
         }
-        logged.extend(warning.as_ref().map(|_| (about, Instant::now())));
-        warnings.remove(about);
-        warnings.extend(warning.map(|text| (about, text)));
     }
 
     /// Runs for as long as it is polled.
