@@ -3,6 +3,8 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
+use super::bytes_in;
+
 /// The smallest of the machine's memory and the limits of the control groups of a process. `folder` is the process's
 /// folder in `/proc`.
 pub fn memory_limit_of(folder: &str) -> Option<u64> {
@@ -10,16 +12,10 @@ pub fn memory_limit_of(folder: &str) -> Option<u64> {
 }
 
 fn find(folder: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let machine = read(Path::new("/proc/meminfo")).and_then(|meminfo| memory_total(&meminfo));
+    let machine = read(Path::new("/proc/meminfo")).and_then(|meminfo| bytes_in(&meminfo, "MemTotal:"));
     let groups = read(&Path::new(folder).join("cgroup")).unwrap_or_default();
     let files = groups.lines().filter_map(limit_files).flatten();
     files.filter_map(|file| read(&file)?.trim().parse().ok()).chain(machine).min()
-}
-
-fn memory_total(meminfo: &str) -> Option<u64> {
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = total.split_ascii_whitespace().next()?.parse().ok()?;
-    Some(kibibytes.saturating_mul(1_024))
 }
 
 /// The files with the memory limits of a group and of those above it, in either version of cgroups(7).

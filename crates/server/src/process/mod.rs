@@ -19,9 +19,9 @@ pub(crate) fn cpu_time() -> Duration {
     Duration::from_millis(ticks.unwrap_or(0) * 1_000 / TICKS_A_SECOND)
 }
 
-/// Memory that the process uses; zero without `/proc`.
+/// Memory that the process uses; zero without `/proc`. `statm` would count pages, whose size differs among arm64 kernels.
 pub(crate) fn resident_bytes() -> u64 {
-    std::fs::read_to_string("/proc/self/status").ok().and_then(|status| resident_in(&status)).unwrap_or(0)
+    bytes_in(&std::fs::read_to_string("/proc/self/status").unwrap_or_default(), "VmRSS:").unwrap_or(0)
 }
 
 /// mimalloc returns free memory to the kernel only while it frees more, which an idle process does not do.
@@ -29,10 +29,10 @@ pub(crate) fn prompt_allocator() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(1 << 20)));
 }
 
-/// `statm` would count pages, whose size differs among arm64 kernels.
-fn resident_in(status: &str) -> Option<u64> {
-    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(value.strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1_024)
+/// A field of `status` or `meminfo` in `/proc`, which count in kibibytes.
+fn bytes_in(text: &str, field: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+    Some(value.split_ascii_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1_024))
 }
 
 #[cfg(test)]
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn a_process_has_used_memory() {
         assert!(super::resident_bytes() > 100_000, "a Rust process takes more than this");
-        assert_eq!(super::resident_in("VmHWM:\t  900 kB\nVmRSS:\t  640 kB\n"), Some(640 << 10));
+        assert_eq!(super::bytes_in("VmHWM:\t  900 kB\nVmRSS:\t  640 kB\n", "VmRSS:"), Some(640 << 10));
     }
 
     #[test]
