@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bramah_etcd::{Code, Method};
-use bramah_metrics::{Kind, MetricsText};
+use bramah_metrics::MetricsText;
+
+use super::text::Metrics;
 
 /// The codes of gRPC, by their numbers, with the names that Go gives them.
 const CODES: [&str; 17] = [
@@ -70,17 +72,16 @@ impl EtcdCalls {
     }
 
     pub(super) fn write(&self, text: &mut MetricsText) {
-        let name = "grpc_server_started_total";
-        text.begin(name, Kind::Counter, "Number of etcd API calls started");
+        let mut started = text.counter("grpc_server_started_total", "Number of etcd API calls started");
         for (method, counts) in Method::ALL.iter().zip(&self.0) {
-            text.sample(name, &labels(*method), counts.started.load(Relaxed));
+            started.sample(&labels(*method), counts.started.load(Relaxed));
         }
-        let name = "grpc_server_handled_total";
-        text.begin(name, Kind::Counter, "Number of etcd API calls completed, by status code");
+        let mut handled =
+            text.counter("grpc_server_handled_total", "Number of etcd API calls completed, by status code");
         for (method, counts) in Method::ALL.iter().zip(&self.0) {
             for (code, count) in counts.handled.iter().map(|count| count.load(Relaxed)).enumerate() {
                 if count > 0 || ALWAYS_WRITTEN.contains(&Code::from(code as i32)) {
-                    text.sample(name, &[&[("grpc_code", CODES[code])], &labels(*method)[..]].concat(), count);
+                    handled.sample(&[&[("grpc_code", CODES[code])], &labels(*method)[..]].concat(), count);
                 }
             }
         }

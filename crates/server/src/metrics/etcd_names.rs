@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bramah_cell::{Counts, Status};
 use bramah_etcd::VERSION;
-use bramah_metrics::Kind::{Counter, Gauge, Histogram};
-use bramah_metrics::MetricsText;
+use bramah_metrics::{Kind, MetricsText};
 
+use super::text::Metrics;
 use super::{Sources, keyspace_status};
 use crate::process;
 
@@ -17,95 +17,51 @@ pub(super) fn write(sources: &Sources<'_>, status: &Status, counts: &Counts) -> 
     let is_learner = status.members.iter().any(|(id, _, votes)| *id == status.replica && !votes);
     let [received, sent] =
         [&sources.traffic.received_bytes, &sources.traffic.sent_bytes].map(|it| it.load(Relaxed));
-    for (name, kind, help, value) in [
-        (
-            "etcd_server_has_leader",
-            Gauge,
-            "1 if the replica knows of a leader",
-            u64::from(leadership.leader.is_some()),
-        ),
-        ("etcd_server_is_leader", Gauge, "1 if the replica is the leader", u64::from(leadership.here)),
-        ("etcd_server_is_learner", Gauge, "1 if the replica is a learner", u64::from(is_learner)),
-        (
-            "etcd_server_leader_changes_seen_total",
-            Counter,
-            "Number of leader changes seen by the replica",
-            leadership.elections,
-        ),
-        (
-            "etcd_server_proposals_committed_total",
-            Gauge,
-            "Number of committed log entries",
-            status.committed_index,
-        ),
-        ("etcd_server_proposals_applied_total", Gauge, "Number of applied log entries", status.applied_index),
-        (
-            "etcd_server_proposals_pending",
-            Gauge,
-            "Number of requests that are queued or in progress",
-            counts.requests_waiting,
-        ),
-        (
-            "etcd_server_proposals_failed_total",
-            Counter,
-            "Number of failed write proposals",
-            sources.failed_proposals,
-        ),
-        ("etcd_server_quota_backend_bytes", Gauge, "Keyspace quota in bytes", keyspace.quota_bytes),
-        ("etcd_mvcc_db_total_size_in_bytes", Gauge, "Keyspace size in bytes", keyspace.bytes),
-        (
-            "etcd_mvcc_db_total_size_in_use_in_bytes",
-            Gauge,
-            "Keyspace size in use, in bytes. Equals the total size, because there is no fragmentation",
-            keyspace.bytes,
-        ),
-        ("etcd_debugging_mvcc_keys_total", Gauge, "Number of keys in the keyspace", keyspace.keys),
-        ("etcd_debugging_mvcc_current_revision", Gauge, "Current keyspace revision", keyspace.revision),
-        (
-            "etcd_debugging_mvcc_compact_revision",
-            Gauge,
-            "Revision of the last compaction",
-            keyspace.compacted,
-        ),
-        (
-            "etcd_debugging_mvcc_watcher_total",
-            Gauge,
-            "Number of watches on this replica",
-            sources.keyspace_watches as u64,
-        ),
-        ("etcd_disk_wal_write_bytes_total", Gauge, "Bytes written to the log", counts.log.written_bytes),
-        ("etcd_network_client_grpc_received_bytes_total", Counter, "Bytes received from clients", received),
-        ("etcd_network_client_grpc_sent_bytes_total", Counter, "Bytes sent to clients", sent),
-        (
-            "process_resident_memory_bytes",
-            Gauge,
-            "Resident memory of the process in bytes",
-            process::resident_bytes(),
-        ),
-    ] {
-        text.single(name, kind, help, value);
-    }
-    text.single(
-        "process_cpu_seconds_total",
-        Counter,
-        "CPU time used by the process",
-        process::cpu_time().as_secs_f64(),
-    );
+    text.gauge("etcd_server_has_leader", "1 if the replica knows of a leader")
+        .set(u64::from(leadership.leader.is_some()));
+    text.gauge("etcd_server_is_leader", "1 if the replica is the leader").set(u64::from(leadership.here));
+    text.gauge("etcd_server_is_learner", "1 if the replica is a learner").set(u64::from(is_learner));
+    text.counter("etcd_server_leader_changes_seen_total", "Number of leader changes seen by the replica")
+        .set(leadership.elections);
+    text.gauge("etcd_server_proposals_committed_total", "Number of committed log entries")
+        .set(status.committed_index);
+    text.gauge("etcd_server_proposals_applied_total", "Number of applied log entries")
+        .set(status.applied_index);
+    text.gauge("etcd_server_proposals_pending", "Number of requests that are queued or in progress")
+        .set(counts.requests_waiting);
+    text.counter("etcd_server_proposals_failed_total", "Number of failed write proposals")
+        .set(sources.failed_proposals);
+    text.gauge("etcd_server_quota_backend_bytes", "Keyspace quota in bytes").set(keyspace.quota_bytes);
+    text.gauge("etcd_mvcc_db_total_size_in_bytes", "Keyspace size in bytes").set(keyspace.bytes);
+    text.gauge(
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        "Keyspace size in use, in bytes. Equals the total size, because there is no fragmentation",
+    )
+    .set(keyspace.bytes);
+    text.gauge("etcd_debugging_mvcc_keys_total", "Number of keys in the keyspace").set(keyspace.keys);
+    text.gauge("etcd_debugging_mvcc_current_revision", "Current keyspace revision").set(keyspace.revision);
+    text.gauge("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction")
+        .set(keyspace.compacted);
+    text.gauge("etcd_debugging_mvcc_watcher_total", "Number of watches on this replica")
+        .set(sources.keyspace_watches);
+    text.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log").set(counts.log.written_bytes);
+    text.counter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients")
+        .set(received);
+    text.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients").set(sent);
+    text.gauge("process_resident_memory_bytes", "Resident memory of the process in bytes")
+        .set(process::resident_bytes());
+    text.counter("process_cpu_seconds_total", "CPU time used by the process")
+        .set(process::cpu_time().as_secs_f64());
     let id = format!("{:x}", status.replica);
-    for (name, help, label) in [
-        (
-            "etcd_server_version",
-            "Always 1. The label is the etcd protocol version",
-            ("server_version", VERSION),
-        ),
-        ("etcd_server_id", "Always 1. The label is the member ID", ("server_id", id.as_str())),
-    ] {
-        text.begin(name, Gauge, help);
-        text.sample(name, &[label], 1);
-    }
-    let (name, times) = ("etcd_disk_wal_fsync_duration_seconds", &counts.sync_times);
-    text.begin(name, Histogram, "Time to write and sync log entries");
-    text.histogram(name, &[], times.buckets(), times.count(), times.sum_us);
+    text.gauge("etcd_server_version", "Always 1. The label is the etcd protocol version")
+        .sample(&[("server_version", VERSION)], 1);
+    text.gauge("etcd_server_id", "Always 1. The label is the member ID").sample(&[("server_id", &id)], 1);
+    text.metric(
+        "etcd_disk_wal_fsync_duration_seconds",
+        Kind::Histogram,
+        "Time to write and sync log entries",
+    )
+    .durations(&[], &counts.sync_times);
     sources.etcd_calls.write(&mut text);
     text.finish()
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use bramah_machine::State;
-use bramah_metrics::{Kind, MetricsText};
+use bramah_metrics::MetricsText;
 use bramah_wire::mirrors::mirror_status::State::{Copying, Following, Interrupted, Stopped};
 
+use super::text::Metrics;
 use crate::warnings::mirror_status::{age_ms, state_of};
 
 pub(super) fn write(text: &mut MetricsText, state: &State, now_ms: u64) {
@@ -15,20 +16,16 @@ pub(super) fn write(text: &mut MetricsText, state: &State, now_ms: u64) {
     if by_source.is_empty() {
         by_source.insert("", Vec::new());
     }
-    text.begin("mirrors", Kind::Gauge, "Number of mirrors in this cell, by source cell and state");
+    let mut counts = text.gauge("mirrors", "Number of mirrors in this cell, by source cell and state");
     for (source, mirrors) in &by_source {
         for wanted in [Copying, Following, Interrupted, Stopped] {
             let count = mirrors.iter().filter(|mirror| state_of(mirror, now_ms) == wanted).count();
-            text.sample(
-                "mirrors",
-                &[("source", source), ("state", &wanted.as_str_name().to_lowercase())],
-                count,
-            );
+            counts.sample(&[("source", source), ("state", &wanted.as_str_name().to_lowercase())], count);
         }
     }
-    text.begin("mirror_age_seconds", Kind::Gauge, "Age of the oldest mirror of each source cell");
+    let mut ages = text.gauge("mirror_age_seconds", "Age of the oldest mirror of each source cell");
     for (source, mirrors) in &by_source {
         let oldest = mirrors.iter().map(|mirror| age_ms(mirror, now_ms)).max().unwrap_or(0);
-        text.sample("mirror_age_seconds", &[("source", source)], oldest as f64 / 1_000.0);
+        ages.sample(&[("source", source)], oldest as f64 / 1_000.0);
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Counting takes a few additions to atomic numbers. Everything else happens when somebody reads the metrics.
 
+mod text;
 mod requests;
 mod traffic;
 mod keyspace;

@@ -11,6 +11,8 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome as Reply;
 use tokio::time::Instant;
 
+use super::text::Metrics;
+
 /// What a request is about. There are few kinds, because each has its own histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
@@ -164,19 +166,17 @@ impl RequestCounts {
     /// Writes all kinds and outcomes, also those that did not occur: otherwise the first failure would not show
     /// as an increase.
     pub(super) fn write(&self, text: &mut MetricsText) {
-        let name = "requests_total";
-        text.begin(name, Kind::Counter, "Number of client requests by kind and outcome");
+        let mut requests = text.counter("requests_total", "Number of client requests by kind and outcome");
         for (kind, kind_name) in RequestKind::ALL {
             for (outcome, outcome_name) in RequestOutcome::ALL {
                 let count = self.counts[kind as usize][outcome as usize].load(Relaxed);
-                text.sample(name, &[("kind", kind_name), ("outcome", outcome_name)], count);
+                requests.sample(&[("kind", kind_name), ("outcome", outcome_name)], count);
             }
         }
-        let name = "request_duration_seconds";
-        text.begin(name, Kind::Histogram, "Time from the arrival of a request until its response is ready");
+        let help = "Time from the arrival of a request until its response is ready";
+        let mut histogram = text.metric("request_duration_seconds", Kind::Histogram, help);
         for (kind, kind_name) in RequestKind::ALL {
-            let values = self.durations[kind as usize].values();
-            text.histogram(name, &[("kind", kind_name)], values.buckets(), values.count(), values.sum_us);
+            histogram.durations(&[("kind", kind_name)], &self.durations[kind as usize].values());
         }
     }
 }
