@@ -163,8 +163,11 @@ fn with_plain_switch(query: &str, name: &str) -> Option<String> {
 #[serde(deny_unknown_fields)]
 pub(super) struct Empty {}
 
-/// A body in JSON.
+/// The body of a request in JSON.
 pub(super) struct Json<T>(pub(super) T);
+
+/// An answer that is not JSON, unlike all that can be serialized.
+pub(super) struct Raw(pub(super) Bytes);
 
 /// An answer with an `ETag`. Generations begin again when a node is created again, so the tag also has a revision.
 pub(super) struct Tagged<T> {
@@ -215,7 +218,7 @@ impl Input for Bytes {
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
-        Some(<Bytes as Output>::describe(schemas))
+        Some(Raw::describe(schemas))
     }
 }
 
@@ -248,9 +251,9 @@ fn json_object(body: &[u8]) -> Result<&str> {
     }
 }
 
-impl<T: Serialize + JsonSchema> Output for Json<T> {
+impl<T: Serialize + JsonSchema> Output for T {
     fn into_response(self) -> Response {
-        respond(StatusCode::OK, JSON, json_line(&self.0))
+        respond(StatusCode::OK, JSON, json_line(&self))
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Value {
@@ -258,10 +261,10 @@ impl<T: Serialize + JsonSchema> Output for Json<T> {
     }
 }
 
-impl Output for Bytes {
+impl Output for Raw {
     /// Users wrote these bytes, so a browser must never run them.
     fn into_response(self) -> Response {
-        with_header(respond(StatusCode::OK, BYTES, self), CONTENT_SECURITY_POLICY, "sandbox")
+        with_header(respond(StatusCode::OK, BYTES, self.0), CONTENT_SECURITY_POLICY, "sandbox")
     }
 
     fn describe(_: &mut SchemaGenerator) -> Value {

@@ -70,38 +70,33 @@ struct QuotaUse {
     used_bytes: u64,
 }
 
-async fn read_acl(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<AclNames>>> {
+async fn read_acl(call: Call, _: Empty, (): ()) -> Result<Tagged<AclNames>> {
     let stat = call.stat(&call.path).await?;
-    Ok(Tagged::of(
-        &call,
-        stat.acl_generation,
-        stat.modified_revision,
-        Json(stat.acl.unwrap_or_default().into()),
-    ))
+    Ok(Tagged::of(&call, stat.acl_generation, stat.modified_revision, stat.acl.unwrap_or_default().into()))
 }
 
-async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Tagged<Json<AclSet>>> {
+async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Tagged<AclSet>> {
     let if_generation = required_generation(call.headers())?;
     let set = v1::SetAcl { path: call.path.clone(), names: Some(names.into()), if_generation };
     let Outcome::AclSet(v1::AclSet { generation, revision }) = call.write(Operation::SetAcl(set)).await?
     else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Tagged::of(&call, generation, revision, Json(AclSet { generation, revision })))
+    Ok(Tagged::of(&call, generation, revision, AclSet { generation, revision }))
 }
 
-async fn read_quota(call: Call, _: Empty, (): ()) -> Result<Json<QuotaUse>> {
+async fn read_quota(call: Call, _: Empty, (): ()) -> Result<QuotaUse> {
     let outcome = call.read(Operation::GetQuota(v1::GetQuota { path: call.path.clone() })).await?;
     let Outcome::Quota(v1::QuotaState { nodes, bytes, used_nodes, used_bytes }) = outcome else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Json(QuotaUse { nodes, bytes, used_nodes, used_bytes }))
+    Ok(QuotaUse { nodes, bytes, used_nodes, used_bytes })
 }
 
-async fn set_quota(call: Call, _: Empty, Json(Quota { nodes, bytes }): Json<Quota>) -> Result<Json<Empty>> {
+async fn set_quota(call: Call, _: Empty, Json(Quota { nodes, bytes }): Json<Quota>) -> Result<Empty> {
     let set = v1::SetQuota { path: call.path.clone(), nodes, bytes };
     let Outcome::Done(_) = call.write(Operation::SetQuota(set)).await? else {
         return Err(Problem::answer_of_another_request());
     };
-    Ok(Json(Empty {}))
+    Ok(Empty {})
 }

@@ -2,7 +2,6 @@
 
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change;
-use bytes::Bytes;
 use futures_util::stream;
 use schemars::JsonSchema;
 use schemars::SchemaGenerator;
@@ -14,7 +13,7 @@ use crate::front::members::members;
 use crate::http::call::Call;
 use crate::http::problem::Result;
 use crate::http::response::{BYTES, Response, streamed};
-use crate::http::route::{Empty, Json, Output, Route};
+use crate::http::route::{Empty, Json, Output, Raw, Route};
 use crate::overview::{CellStatus, Member, Sample};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -112,15 +111,15 @@ impl From<MemberAddresses> for v1::MemberAddresses {
     }
 }
 
-async fn status(call: Call, _: Empty, (): ()) -> Result<Json<CellStatus>> {
-    Ok(Json(call.context.overview.status().await))
+async fn status(call: Call, _: Empty, (): ()) -> Result<CellStatus> {
+    Ok(call.context.overview.status().await)
 }
 
-async fn history(call: Call, options: HistoryOptions, (): ()) -> Result<Json<History>> {
-    Ok(Json(History { samples: call.context.overview.samples_after(options.after_ms) }))
+async fn history(call: Call, options: HistoryOptions, (): ()) -> Result<History> {
+    Ok(History { samples: call.context.overview.samples_after(options.after_ms) })
 }
 
-async fn cells(call: Call, _: Empty, (): ()) -> Result<Json<Cells>> {
+async fn cells(call: Call, _: Empty, (): ()) -> Result<Cells> {
     let map = call.cell().read(|state| state.cell_map().clone());
     let cells = map.cells.iter().cloned().map(|it| OtherCell { name: it.name, addresses: it.addresses });
     let mounts = map.mounts.iter().cloned().map(|it| Mount {
@@ -129,14 +128,14 @@ async fn cells(call: Call, _: Empty, (): ()) -> Result<Json<Cells>> {
         cells: it.cells,
         state: it.state.name(),
     });
-    Ok(Json(Cells { cells: cells.collect(), mounts: mounts.collect() }))
+    Ok(Cells { cells: cells.collect(), mounts: mounts.collect() })
 }
 
-async fn list_members(call: Call, _: Empty, (): ()) -> Result<Json<Members>> {
-    Ok(Json(Members { members: members(call.cell()).into_iter().map(Member::from).collect() }))
+async fn list_members(call: Call, _: Empty, (): ()) -> Result<Members> {
+    Ok(Members { members: members(call.cell()).into_iter().map(Member::from).collect() })
 }
 
-async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChange>) -> Result<Json<Members>> {
+async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChange>) -> Result<Members> {
     let change = match change {
         MemberChange::Add(new) => Change::Add(new.into()),
         MemberChange::Promote(replicas) => Change::Promote(v1::ReplicaNumbers { replicas }),
@@ -167,6 +166,6 @@ impl Output for Pieces {
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Value {
-        Bytes::describe(schemas)
+        Raw::describe(schemas)
     }
 }

@@ -10,7 +10,7 @@ use super::yes;
 use crate::http::call::Call;
 use crate::http::headers::{EXACTLY_ONCE, SEQUENCER};
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Empty, Json, Route};
+use crate::http::route::{Empty, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -84,21 +84,17 @@ impl TryFrom<Outcome> for Counter {
     }
 }
 
-async fn read(call: Call, _: Empty, (): ()) -> Result<Json<Counter>> {
-    call.read(Operation::GetCounter(v1::GetCounter { path: call.path.clone() })).await?.try_into().map(Json)
+async fn read(call: Call, _: Empty, (): ()) -> Result<Counter> {
+    call.read(Operation::GetCounter(v1::GetCounter { path: call.path.clone() })).await?.try_into()
 }
 
-async fn increment(call: Call, options: IncrementOptions, (): ()) -> Result<Json<Counter>> {
+async fn increment(call: Call, options: IncrementOptions, (): ()) -> Result<Counter> {
     let IncrementOptions { by, floor, ceiling, create } = options;
     let increment = v1::Increment { path: call.path.clone(), delta: by.unwrap_or(1), create, floor, ceiling };
-    call.write(Operation::Increment(increment)).await?.try_into().map(Json)
+    call.write(Operation::Increment(increment)).await?.try_into()
 }
 
-async fn reset(
-    call: Call,
-    ResetOptions { value, expect, create }: ResetOptions,
-    (): (),
-) -> Result<Json<Counter>> {
+async fn reset(call: Call, ResetOptions { value, expect, create }: ResetOptions, (): ()) -> Result<Counter> {
     let reset = v1::ResetCounter { path: call.path.clone(), value, expect, create };
-    call.write(Operation::ResetCounter(reset)).await?.try_into().map(Json)
+    call.write(Operation::ResetCounter(reset)).await?.try_into()
 }

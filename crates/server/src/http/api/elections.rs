@@ -19,7 +19,7 @@ use crate::front::calls::Deduplication;
 use crate::http::call::{Arrival, Call};
 use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Json, Route};
+use crate::http::route::Route;
 use crate::metrics::RequestKind;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -79,7 +79,7 @@ struct Elected {
     session: u64,
 }
 
-async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Result<Json<Leadership>> {
+async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Result<Leadership> {
     let max_bytes = MAX_CONTENTS_BYTES - election::encode(u64::MAX, &[]).len();
     if value.len() > max_bytes {
         return Err(Problem::new(
@@ -100,7 +100,7 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
         otherwise: Vec::new(),
     };
     match call.execute(Operation::Txn(publish), Deduplication::NONE).await {
-        Ok(Outcome::Txn(done)) if done.held => Ok(Json(leadership)),
+        Ok(Outcome::Txn(done)) if done.held => Ok(leadership),
         Ok(_) => Err(Problem::new(
             Code::LockNotHeld,
             "the session has already lost the leadership; repeat the request",
@@ -121,7 +121,7 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
     }
 }
 
-async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Election>> {
+async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Election> {
     let (path, until) = (call.node()?, Instant::now() + wait_time(&call, options.wait_ms)?);
     let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let (mut changes, _) =
@@ -135,7 +135,7 @@ async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Json<Ele
             leader(&state, call.principal(), &path)?
         };
         if leader.as_ref().map_or(0, |leader| leader.term) != options.term || Instant::now() >= until {
-            return Ok(Json(Election { leader }));
+            return Ok(Election { leader });
         }
         call.wait_for(&mut changes, until).await?;
         call.unless_interrupted(barrier()).await?;

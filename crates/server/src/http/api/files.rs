@@ -15,7 +15,7 @@ use crate::front::calls::Deduplication;
 use crate::http::call::Call;
 use crate::http::headers::{CALL, EXACTLY_ONCE, IF_MATCH, IF_NONE_MATCH, SEQUENCER, required_generation};
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Empty, Json, Route, Tagged};
+use crate::http::route::{Empty, Raw, Route, Tagged};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -65,10 +65,10 @@ impl TryFrom<Outcome> for Written {
     }
 }
 
-async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Bytes>> {
+async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Raw>> {
     let file = read_file(&call, &call.path).await?;
     let revision = file.stat.as_ref().map_or(0, |stat| stat.modified_revision);
-    Ok(Tagged::of(&call, generation(&file), revision, file.contents))
+    Ok(Tagged::of(&call, generation(&file), revision, Raw(file.contents)))
 }
 
 pub(super) async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
@@ -82,7 +82,7 @@ fn generation(file: &v1::FileContents) -> u64 {
     file.stat.as_ref().map_or(0, |stat| stat.content_generation)
 }
 
-async fn write(call: Call, options: WriteOptions, contents: Bytes) -> Result<Tagged<Json<Written>>> {
+async fn write(call: Call, options: WriteOptions, contents: Bytes) -> Result<Tagged<Written>> {
     let if_generation = required_generation(call.headers())?;
     let written = if options.ephemeral {
         if if_generation.is_some()
@@ -101,7 +101,7 @@ async fn write(call: Call, options: WriteOptions, contents: Bytes) -> Result<Tag
             v1::SetContents { path: call.path.clone(), contents, if_generation, parents: options.parents };
         Written::try_from(call.write(Operation::SetContents(set)).await?)?
     };
-    Ok(Tagged::of(&call, written.generation, written.revision, Json(written)))
+    Ok(Tagged::of(&call, written.generation, written.revision, written))
 }
 
 /// Replaces the contents of a file, depending on what it is now. A missing one counts as empty.

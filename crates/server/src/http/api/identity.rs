@@ -55,13 +55,13 @@ impl<T: Output> Output for WithCookie<T> {
     }
 }
 
-async fn identity(call: Call, _: Empty, (): ()) -> Result<Json<Identity>> {
+async fn identity(call: Call, _: Empty, (): ()) -> Result<Identity> {
     let principal = Some(call.principal().name().to_owned()).filter(|name| !name.is_empty());
     let by = principal.is_some().then(|| if call.identity.has_token() { "token" } else { "certificate" });
-    Ok(Json(Identity { principal, by, accepts_tokens: call.front().authenticator.accepts_tokens() }))
+    Ok(Identity { principal, by, accepts_tokens: call.front().authenticator.accepts_tokens() })
 }
 
-async fn sign_in(call: Call, query: Empty, (): ()) -> Result<WithCookie<Json<Identity>>> {
+async fn sign_in(call: Call, query: Empty, (): ()) -> Result<WithCookie<Identity>> {
     let missing =
         || Problem::new(Code::Unauthenticated, "send the token in an `Authorization: Bearer TOKEN` header");
     let token = http_token(call.headers())?.ok_or_else(missing)?;
@@ -69,11 +69,11 @@ async fn sign_in(call: Call, query: Empty, (): ()) -> Result<WithCookie<Json<Ide
     Ok(WithCookie(cookie, identity(call, query, ()).await?))
 }
 
-async fn sign_out(call: Call, _: Empty, (): ()) -> Result<WithCookie<Json<Empty>>> {
-    Ok(WithCookie(call.context.browsers.cookie(call.headers(), None), Json(Empty {})))
+async fn sign_out(call: Call, _: Empty, (): ()) -> Result<WithCookie<Empty>> {
+    Ok(WithCookie(call.context.browsers.cookie(call.headers(), None), Empty {}))
 }
 
-async fn revoke(call: Call, _: Empty, Json(Revocation { token }): Json<Revocation>) -> Result<Json<Empty>> {
+async fn revoke(call: Call, _: Empty, Json(Revocation { token }): Json<Revocation>) -> Result<Empty> {
     let TokenInfo { id, principal, expires } = match token.trim().parse() {
         Ok(id) => TokenInfo { id, principal: String::new(), expires: None },
         Err(_) => TokenInfo::of(&token).map_err(Problem::invalid)?,
@@ -83,5 +83,5 @@ async fn revoke(call: Call, _: Empty, Json(Revocation { token }): Json<Revocatio
         Ok(revocation::revoke(&file.contents, id, expires, &principal, now).into())
     })
     .await?;
-    Ok(Json(Empty {}))
+    Ok(Empty {})
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::http::call::Call;
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Empty, Json, Route};
+use crate::http::route::{Empty, Route};
 use crate::metrics::keyspace_status;
 
 /// A page ends at this number of keys, or once they have this size.
@@ -122,12 +122,12 @@ struct Key {
     versions: Vec<KeyVersion>,
 }
 
-async fn figures(call: Call, _: Empty, (): ()) -> Result<Json<KeyspaceFigures>> {
+async fn figures(call: Call, _: Empty, (): ()) -> Result<KeyspaceFigures> {
     call.barrier().await?;
     let state = call.cell().view();
     state.keyspace_access(call.principal(), None).map_err(refused)?;
     let status = keyspace_status(&state);
-    Ok(Json(KeyspaceFigures {
+    Ok(KeyspaceFigures {
         revision: status.revision,
         compacted: status.compacted,
         keys: status.keys,
@@ -136,14 +136,10 @@ async fn figures(call: Call, _: Empty, (): ()) -> Result<Json<KeyspaceFigures>> 
         quota_bytes: status.quota_bytes,
         leases: status.leases,
         auth_enabled: status.auth_enabled,
-    }))
+    })
 }
 
-async fn list(
-    call: Call,
-    KeysOptions { prefix, after, limit }: KeysOptions,
-    (): (),
-) -> Result<Json<KeyPage>> {
+async fn list(call: Call, KeysOptions { prefix, after, limit }: KeysOptions, (): ()) -> Result<KeyPage> {
     let mut range = KeyRange::prefix(escape::parse(prefix.as_bytes()).into());
     // No key is empty, so without `after` this is the first possible one.
     range.start = range.start.max([escape::parse(after.as_bytes()), vec![0]].concat().into());
@@ -161,7 +157,7 @@ async fn list(
     .await
 }
 
-async fn read(call: Call, KeyOptions { key, revision }: KeyOptions, (): ()) -> Result<Json<Key>> {
+async fn read(call: Call, KeyOptions { key, revision }: KeyOptions, (): ()) -> Result<Key> {
     let revision = revision.unwrap_or(0).try_into().unwrap_or(i64::MAX);
     look(&call, KeyRange::key(escape::parse(key.as_bytes()).into()), move |state, key| {
         let (store, leases) = (state.keyspace().store(), state.keyspace().leases());
@@ -192,7 +188,7 @@ async fn look<T: Send + 'static>(
     call: &Call,
     range: KeyRange,
     read: impl FnOnce(&State, &KeyRange) -> Result<T> + Send + 'static,
-) -> Result<Json<T>> {
+) -> Result<T> {
     let (cell, principal) = (call.cell().clone(), call.principal().clone());
     let reading = call.read_many(move |_, _| {
         let state = cell.view();
@@ -202,7 +198,7 @@ async fn look<T: Send + 'static>(
             .map_err(refused)?;
         read(&state, &range)
     });
-    reading.await.map(Json)
+    reading.await
 }
 
 fn refused(error: Error) -> Problem {

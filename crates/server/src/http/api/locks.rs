@@ -138,9 +138,9 @@ pub(super) fn wait_time(call: &Call, wait_ms: u32) -> Result<Duration> {
     wait.ok_or_else(|| Problem::invalid("`wait_ms` can be at most 60000; to wait longer, repeat the request"))
 }
 
-async fn lock(call: Call, options: AcquireOptions, (): ()) -> Result<Json<Acquired>> {
+async fn lock(call: Call, options: AcquireOptions, (): ()) -> Result<Acquired> {
     let sequencer = acquire(&call, &options).await?;
-    Ok(Json(Acquired { sequencer: sequencer.to_string(), generation: sequencer.generation }))
+    Ok(Acquired { sequencer: sequencer.to_string(), generation: sequencer.generation })
 }
 
 pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1::Sequencer> {
@@ -257,7 +257,7 @@ fn held(
     )
 }
 
-pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Result<Json<Released>> {
+pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Result<Released> {
     let mut handles = Handles::of(&call, call.node()?, Purpose::Lock, Duration::ZERO).await?;
     let mut meant = options.sequencer.as_deref().map(parse_sequencer).transpose()?;
     if let Some(meant) = &mut meant
@@ -268,7 +268,7 @@ pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Resu
     let found = handles.look().await?;
     let held = found.iter().find_map(|(_, handle)| handles.state.sequencer_of(handle));
     if meant.is_some() && meant != held.clone().map(translate::sequencer) {
-        return Ok(Json(Released { released: false }));
+        return Ok(Released { released: false });
     }
     let released = held.is_some_and(|held| handles.state.check_sequencer(&held).is_ok());
     // Only these: a handle that is opened meanwhile belongs to a later request.
@@ -281,26 +281,26 @@ pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Resu
             handles.close(&late).await?;
         }
     }
-    Ok(Json(Released { released }))
+    Ok(Released { released })
 }
 
-async fn check(call: Call, _: Empty, Json(check): Json<SequencerCheck>) -> Result<Json<Empty>> {
+async fn check(call: Call, _: Empty, Json(check): Json<SequencerCheck>) -> Result<Empty> {
     let sequencer = Some(parse_sequencer(&check.sequencer)?);
     call.read(Operation::CheckSequencer(v1::CheckSequencer { sequencer })).await?;
-    Ok(Json(Empty {}))
+    Ok(Empty {})
 }
 
-async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<Json<LockPage>> {
+async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<LockPage> {
     let list =
         v1::ListLocks { below: call.path.clone(), after, limit: limit.unwrap_or(0), waited_for: false };
     let Outcome::Locks(page) = call.read(Operation::ListLocks(list)).await? else {
         return Err(Problem::answer_of_another_request());
     };
     let idle_ms = call.context.overview.idle_ms();
-    Ok(Json(LockPage {
+    Ok(LockPage {
         locks: page.locks.into_iter().map(|lock| listed(lock, idle_ms)).collect(),
         more: page.more,
-    }))
+    })
 }
 
 fn listed(lock: v1::LockInfo, idle_ms: u64) -> Lock {

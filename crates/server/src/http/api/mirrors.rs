@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::http::call::Call;
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Json, Route};
+use crate::http::route::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -71,11 +71,7 @@ fn mirror(status: MirrorStatus) -> Mirror {
     Mirror { target: mirrored(target), cell, source: mirrored(scope), state, revision, age_ms, trouble }
 }
 
-async fn list(
-    call: Call,
-    MirrorOptions { path, key, revision }: MirrorOptions,
-    (): (),
-) -> Result<Json<Mirrors>> {
+async fn list(call: Call, MirrorOptions { path, key, revision }: MirrorOptions, (): ()) -> Result<Mirrors> {
     let (front, keys) = (call.front(), key.is_some());
     let found = match (path, key) {
         (None, None) if revision.is_none() => front.list_mirrors(&call.identity, call.deadline()).await?,
@@ -86,5 +82,5 @@ async fn list(
         }
         _ => return Err(Problem::new(Code::InvalidArgument, "name one mirror, with either `path` or `key`")),
     };
-    Ok(Json(Mirrors { mirrors: found.into_iter().map(mirror).collect() }))
+    Ok(Mirrors { mirrors: found.into_iter().map(mirror).collect() })
 }

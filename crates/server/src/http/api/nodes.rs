@@ -18,7 +18,7 @@ use crate::front::translate;
 use crate::http::call::Call;
 use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, SEQUENCER, required_generation};
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Empty, Json, Route, Tagged};
+use crate::http::route::{Empty, Route, Tagged};
 
 /// Maximum number of entries on a page. Encoding more would delay other clients.
 const MAX_PAGE: u32 = 1_000;
@@ -204,7 +204,7 @@ impl TryFrom<Outcome> for Deleted {
     }
 }
 
-async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<Node>>> {
+async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Node>> {
     let stat = call.stat(&call.path).await?;
     let (state, path) = (call.cell().view(), call.node()?);
     let may = |right| {
@@ -212,14 +212,14 @@ async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Json<Node>>> {
     };
     let node =
         Node { stat: stat.into(), may_write: may(Right::Write), may_change_acl: may(Right::ChangeAcl) };
-    Ok(Tagged::of(&call, node.stat.content_generation, node.stat.modified_revision, Json(node)))
+    Ok(Tagged::of(&call, node.stat.content_generation, node.stat.modified_revision, node))
 }
 
 async fn list(
     call: Call,
     ListOptions { after, limit, revision, contents }: ListOptions,
     (): (),
-) -> Result<Json<DirectoryPage>> {
+) -> Result<DirectoryPage> {
     let (limit, at_revision) = (limit.unwrap_or(MAX_PAGE).min(MAX_PAGE), revision.unwrap_or(0));
     if contents && at_revision != 0 {
         return Err(Problem::invalid("`revision` cannot be used with `contents`"));
@@ -230,7 +230,7 @@ async fn list(
             .read_many(move |_, _| {
                 let state = own.cell().view();
                 own.check_owned(&state, Extent::Children)?;
-                with_contents(&state, own.principal(), &directory, &after, limit).map(Json)
+                with_contents(&state, own.principal(), &directory, &after, limit)
             })
             .await;
     }
@@ -241,7 +241,7 @@ async fn list(
     let (state, directory) = (call.cell().view(), call.node()?);
     let entries =
         page.entries.into_iter().map(|found| entry(&state, call.principal(), &directory, found)).collect();
-    Ok(Json(DirectoryPage { entries, more: page.more, revision: page.revision }))
+    Ok(DirectoryPage { entries, more: page.more, revision: page.revision })
 }
 
 fn with_contents(
@@ -305,7 +305,7 @@ fn entry(
     }
 }
 
-async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<Json<Tree>> {
+async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<Tree> {
     let (top, depth) = (call.node()?, depth.map_or(u32::MAX, NonZeroU32::get));
     let own = call.clone();
     let reading = call.read_many(move |_, _| {
@@ -314,7 +314,7 @@ async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<
         let mut tree = Tree { nodes: Vec::new(), more: false, revision: state.revision() };
         tree.add_below(&state.permissions(own.principal()), &top, depth).map(|()| tree)
     });
-    reading.await.map(Json)
+    reading.await
 }
 
 impl Tree {
@@ -344,12 +344,12 @@ impl Tree {
     }
 }
 
-async fn create(call: Call, options: CreateOptions, (): ()) -> Result<Json<Written>> {
+async fn create(call: Call, options: CreateOptions, (): ()) -> Result<Written> {
     let create = v1::CreateDirectory { path: call.path.clone(), parents: options.parents };
-    call.write(Operation::CreateDirectory(create)).await?.try_into().map(Json)
+    call.write(Operation::CreateDirectory(create)).await?.try_into()
 }
 
-async fn delete(call: Call, options: DeleteOptions, (): ()) -> Result<Json<Deleted>> {
+async fn delete(call: Call, options: DeleteOptions, (): ()) -> Result<Deleted> {
     let path = call.path.clone();
     let operation = match (options.recursive, required_generation(call.headers())?) {
         (false, if_generation) => Operation::Delete(v1::Delete { path, if_generation }),
@@ -360,5 +360,5 @@ async fn delete(call: Call, options: DeleteOptions, (): ()) -> Result<Json<Delet
             ));
         }
     };
-    call.write(operation).await?.try_into().map(Json)
+    call.write(operation).await?.try_into()
 }

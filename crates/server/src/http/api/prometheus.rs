@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::services::{Registered, instances, service_names};
 use crate::http::call::Call;
 use crate::http::problem::Result;
-use crate::http::route::{Json, Route};
+use crate::http::route::Route;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -42,7 +42,7 @@ async fn targets(
     call: Call,
     TargetOptions { service, tag, healthy }: TargetOptions,
     (): (),
-) -> Result<Json<Vec<TargetGroup>>> {
+) -> Result<Vec<TargetGroup>> {
     let reading = call.read_many(move |permissions, _| {
         let services = match service {
             Some(service) => vec![(instances(permissions, &service)?, service)],
@@ -60,7 +60,7 @@ async fn targets(
             .flat_map(|(all, service)| all.iter().filter(is_wanted).map(|one| group(service, one)))
             .collect())
     });
-    reading.await.map(Json)
+    reading.await
 }
 
 fn group(service: &str, Registered { id, instance, .. }: &Registered) -> TargetGroup {

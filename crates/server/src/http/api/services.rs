@@ -130,11 +130,11 @@ pub(super) struct Registered {
     pub(super) instance: registry::Instance,
 }
 
-async fn list(call: Call, _: Empty, (): ()) -> Result<Json<Services>> {
+async fn list(call: Call, _: Empty, (): ()) -> Result<Services> {
     let reading = call.read_many(|permissions, _| {
         Ok(service_names(permissions)?.into_iter().filter_map(|name| service(permissions, name)).collect())
     });
-    Ok(Json(Services { services: reading.await? }))
+    Ok(Services { services: reading.await? })
 }
 
 pub(super) fn service_names(permissions: &Permissions<'_>) -> Result<Vec<String>> {
@@ -153,7 +153,7 @@ async fn look_up(
     call: Call,
     LookUpOptions { healthy, tag, zone }: LookUpOptions,
     (): (),
-) -> Result<Json<Instances>> {
+) -> Result<Instances> {
     let service = call.path[1..].to_owned();
     let reading = call.read_many(move |permissions, revision| {
         let mut instances = instances(permissions, &service)?;
@@ -164,7 +164,7 @@ async fn look_up(
         });
         Ok(Instances { instances, revision })
     });
-    reading.await.map(Json)
+    reading.await
 }
 
 /// Leaves out files that the caller may not read, or that describe no instance.
@@ -199,7 +199,7 @@ fn instance_path(call: &Call) -> Result<Path> {
     Path::parse(&registry::instance_path(service, id).map_err(Problem::invalid)?).map_err(Problem::invalid)
 }
 
-async fn register(call: Call, _: Empty, Json(instance): Json<Instance>) -> Result<Json<Empty>> {
+async fn register(call: Call, _: Empty, Json(instance): Json<Instance>) -> Result<Empty> {
     let has_session = call.headers().contains_key(SESSION.name);
     if has_session && instance.check.is_some() {
         return Err(Problem::invalid(
@@ -214,7 +214,7 @@ async fn register(call: Call, _: Empty, Json(instance): Json<Instance>) -> Resul
         true => drop(ephemeral::write(&call, instance_path(&call)?, contents, OfOthers::Replace).await?),
         false => register_permanently(&call, instance_path(&call)?, contents).await?,
     }
-    Ok(Json(Empty {}))
+    Ok(Empty {})
 }
 
 async fn register_permanently(call: &Call, path: Path, contents: Bytes) -> Result<()> {
@@ -250,16 +250,12 @@ async fn register_permanently(call: &Call, path: Path, contents: Bytes) -> Resul
     update(call, path.as_str(), replace).await
 }
 
-async fn deregister(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
+async fn deregister(call: Call, _: Empty, (): ()) -> Result<Empty> {
     let path = instance_path(&call)?;
     if !call.headers().contains_key(SESSION.name) {
         let delete = v1::Delete { path: path.as_str().to_owned(), if_generation: None };
-        return call.write(Operation::Delete(delete)).await.map(|_| Json(Empty {}));
+        return call.write(Operation::Delete(delete)).await.map(|_| Empty {});
     }
     let why = "the session has not registered this instance; omit `Bramah-Session` to remove it anyway";
-    if ephemeral::delete(&call, path).await? {
-        Ok(Json(Empty {}))
-    } else {
-        Err(Problem::new(Code::NotFound, why))
-    }
+    if ephemeral::delete(&call, path).await? { Ok(Empty {}) } else { Err(Problem::new(Code::NotFound, why)) }
 }

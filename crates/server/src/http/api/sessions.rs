@@ -16,7 +16,7 @@ use crate::front::translate;
 use crate::http::call::Call;
 use crate::http::headers::{CONFIRMED, SESSION, SessionKey, number};
 use crate::http::problem::{Problem, Result};
-use crate::http::route::{Empty, Json, Route};
+use crate::http::route::{Empty, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -122,15 +122,15 @@ struct OpenHandle {
     ephemeral: bool,
 }
 
-async fn show(call: Call, _: Empty, (): ()) -> Result<Json<SessionDetails>> {
+async fn show(call: Call, _: Empty, (): ()) -> Result<SessionDetails> {
     let shown = call.front().show_session(&call.identity, id_in_path(&call)?, call.deadline()).await?;
-    Ok(Json(details(&call, shown)))
+    Ok(details(&call, shown))
 }
 
-async fn expire(call: Call, _: Empty, (): ()) -> Result<Json<SessionDetails>> {
+async fn expire(call: Call, _: Empty, (): ()) -> Result<SessionDetails> {
     let ended =
         call.front().end_session(&call.identity, call.sender(), id_in_path(&call)?, call.deadline()).await?;
-    Ok(Json(details(&call, ended)))
+    Ok(details(&call, ended))
 }
 
 fn id_in_path(call: &Call) -> Result<SessionId> {
@@ -171,7 +171,7 @@ async fn open(
     call: Call,
     OpenOptions { lease_ms, client, numbered }: OpenOptions,
     (): (),
-) -> Result<Json<OpenedSession>> {
+) -> Result<OpenedSession> {
     let secret = SessionKey::new_secret(numbered);
     let open = v1::OpenSession { lease_ms: lease_ms.unwrap_or(0), client, ..v1::OpenSession::default() };
     let credentials = Credentials { principal: call.principal(), secret };
@@ -179,10 +179,10 @@ async fn open(
         SessionKey { id: opening::start(call.cell(), &open, &credentials, call.deadline()).await?, secret };
     report(&call, session, "open_session");
     let lease_ms = call.renew(session).await.map_err(Problem::uncertain)?;
-    Ok(Json(OpenedSession { session: session.to_string(), id: session.id.0, lease_ms }))
+    Ok(OpenedSession { session: session.to_string(), id: session.id.0, lease_ms })
 }
 
-async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Json<Lease>> {
+async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Lease> {
     let session = call.session().await?;
     if let Some(confirmed) = CONFIRMED.read(call.headers(), number)?
         && session.is_numbered()
@@ -193,15 +193,15 @@ async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Json<Lease>> {
     let state = call.cell().view();
     let held = state.handles_of(session.id).filter_map(|(_, handle)| state.sequencer_of(handle));
     let valid = held.filter(|sequencer| state.check_sequencer(sequencer).is_ok());
-    Ok(Json(Lease {
+    Ok(Lease {
         lease_ms,
         locks: valid
             .map(|held| translate::named_sequencer(held, &state, call.cell().name()).to_string())
             .collect(),
-    }))
+    })
 }
 
-async fn end(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
+async fn end(call: Call, _: Empty, (): ()) -> Result<Empty> {
     let ending = async {
         let session = call.session().await?;
         opening::end(call.cell(), session.id, call.deadline()).await?;
@@ -211,7 +211,7 @@ async fn end(call: Call, _: Empty, (): ()) -> Result<Json<Empty>> {
     match ending.await {
         Err(problem) if problem.code() != Code::SessionExpired => Err(problem),
         // A retry finds that the session has ended.
-        _ => Ok(Json(Empty {})),
+        _ => Ok(Empty {}),
     }
 }
 
@@ -220,16 +220,16 @@ fn report(call: &Call, session: SessionKey, operation: &'static str) {
     call.front().observer.done(&Arc::new(sender), Change { operation, ..Change::default() });
 }
 
-async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<Json<SessionPage>> {
+async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<SessionPage> {
     let list = v1::ListSessions { after, limit: limit.unwrap_or(0) };
     let Outcome::Sessions(page) = call.read(Operation::ListSessions(list)).await? else {
         return Err(Problem::answer_of_another_request());
     };
     let idle_ms = call.context.overview.idle_ms();
-    Ok(Json(SessionPage {
+    Ok(SessionPage {
         sessions: page.sessions.into_iter().map(|info| session(info, idle_ms)).collect(),
         more: page.more,
-    }))
+    })
 }
 
 fn session(info: v1::SessionInfo, idle_ms: u64) -> Session {

@@ -125,7 +125,7 @@ enum OperationResult {
     Deleted(Deleted),
 }
 
-async fn commit(call: Call, _: Empty, Json(transaction): Json<Transaction>) -> Result<Json<Committed>> {
+async fn commit(call: Call, _: Empty, Json(transaction): Json<Transaction>) -> Result<Committed> {
     let txn = v1::Txn {
         guards: transaction.guards.into_iter().map(guard).collect::<Result<_>>()?,
         then: transaction.then.into_iter().map(part).collect(),
@@ -136,7 +136,7 @@ async fn commit(call: Call, _: Empty, Json(transaction): Json<Transaction>) -> R
     };
     let results =
         done.outcomes.into_iter().filter_map(|part| part.outcome).map(result).collect::<Result<_>>()?;
-    Ok(Json(Committed { held: done.held, results }))
+    Ok(Committed { held: done.held, results })
 }
 
 pub(super) fn parse_sequencer(text: &str) -> Result<v1::Sequencer> {
