@@ -112,12 +112,13 @@ impl Call {
         Sender { principal: self.principal().clone(), address, session: None, over_http: true }
     }
 
-    pub(super) async fn read(&self, operation: Operation) -> Result<Outcome> {
-        self.execute(operation, Deduplication::NONE).await
+    /// Executes an operation, whatever the headers say about conditions and retries.
+    pub(super) async fn execute(&self, operation: Operation) -> Result<Outcome> {
+        self.execute_if(self.front().conditions_of(&self.identity), operation, Deduplication::NONE).await
     }
 
-    pub(super) async fn stat(&self, path: &str) -> Result<v1::Stat> {
-        match self.read(Operation::GetStat(v1::GetStat { path: path.to_owned() })).await? {
+    pub(super) async fn stat(&self) -> Result<v1::Stat> {
+        match self.execute(Operation::GetStat(v1::GetStat { path: self.path.clone() })).await? {
             Outcome::Stat(stat) => Ok(stat),
             _ => Err(Problem::answer_of_another_request()),
         }
@@ -148,14 +149,6 @@ impl Call {
             }
             None => self.execute_if(conditions, operation, deduplication).await,
         }
-    }
-
-    pub(super) async fn execute(
-        &self,
-        operation: Operation,
-        deduplication: Deduplication,
-    ) -> Result<Outcome> {
-        self.execute_if(self.front().conditions_of(&self.identity), operation, deduplication).await
     }
 
     pub(super) async fn execute_if(

@@ -71,7 +71,7 @@ struct QuotaUse {
 }
 
 async fn read_acl(call: Call, _: Empty, (): ()) -> Result<Tagged<AclNames>> {
-    let stat = call.stat(&call.path).await?;
+    let stat = call.stat().await?;
     Ok(Tagged::of(&call, stat.acl_generation, stat.modified_revision, stat.acl.unwrap_or_default().into()))
 }
 
@@ -86,7 +86,7 @@ async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Ta
 }
 
 async fn read_quota(call: Call, _: Empty, (): ()) -> Result<QuotaUse> {
-    let outcome = call.read(Operation::GetQuota(v1::GetQuota { path: call.path.clone() })).await?;
+    let outcome = call.execute(Operation::GetQuota(v1::GetQuota { path: call.path.clone() })).await?;
     let Outcome::Quota(v1::QuotaState { nodes, bytes, used_nodes, used_bytes }) = outcome else {
         return Err(Problem::answer_of_another_request());
     };

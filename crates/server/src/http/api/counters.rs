@@ -85,7 +85,7 @@ impl TryFrom<Outcome> for Counter {
 }
 
 async fn read(call: Call, _: Empty, (): ()) -> Result<Counter> {
-    call.read(Operation::GetCounter(v1::GetCounter { path: call.path.clone() })).await?.try_into()
+    call.execute(Operation::GetCounter(v1::GetCounter { path: call.path.clone() })).await?.try_into()
 }
 
 async fn increment(call: Call, options: IncrementOptions, (): ()) -> Result<Counter> {

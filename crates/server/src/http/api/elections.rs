@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::locks::{AcquireOptions, ReleaseOptions, acquire, release, wait_time};
-use crate::front::calls::Deduplication;
 use crate::http::call::{Arrival, Call};
 use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
@@ -99,7 +98,7 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
         then: vec![v1::TxnOperation { operation: Some(Part::SetContents(set)) }],
         otherwise: Vec::new(),
     };
-    match call.execute(Operation::Txn(publish), Deduplication::NONE).await {
+    match call.execute(Operation::Txn(publish)).await {
         Ok(Outcome::Txn(done)) if done.held => Ok(leadership),
         Ok(_) => Err(Problem::new(
             Code::LockNotHeld,

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::ephemeral::{self, OfOthers};
 use super::yes;
-use crate::front::calls::Deduplication;
 use crate::http::call::Call;
 use crate::http::headers::{CALL, EXACTLY_ONCE, IF_MATCH, IF_NONE_MATCH, SEQUENCER, required_generation};
 use crate::http::problem::{Problem, Result};
@@ -72,7 +71,7 @@ async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Raw>> {
 }
 
 pub(super) async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
-    match call.read(Operation::GetContents(v1::GetContents { path: path.to_owned() })).await? {
+    match call.execute(Operation::GetContents(v1::GetContents { path: path.to_owned() })).await? {
         Outcome::Contents(file) => Ok(file),
         _ => Err(Problem::answer_of_another_request()),
     }
@@ -118,7 +117,7 @@ pub(super) async fn update(
         };
         let (contents, if_generation) = (change(&file)?, Some(generation(&file)));
         let set = v1::SetContents { path: path.to_owned(), contents, if_generation, parents: true };
-        match call.execute(Operation::SetContents(set), Deduplication::NONE).await {
+        match call.execute(Operation::SetContents(set)).await {
             Err(problem) if problem.code() == Code::GenerationMismatch && Instant::now() < deadline => {}
             written => return written.map(drop),
         }

@@ -286,14 +286,14 @@ pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Resu
 
 async fn check(call: Call, _: Empty, Json(check): Json<SequencerCheck>) -> Result<Empty> {
     let sequencer = Some(parse_sequencer(&check.sequencer)?);
-    call.read(Operation::CheckSequencer(v1::CheckSequencer { sequencer })).await?;
+    call.execute(Operation::CheckSequencer(v1::CheckSequencer { sequencer })).await?;
     Ok(Empty {})
 }
 
 async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<LockPage> {
     let list =
         v1::ListLocks { below: call.path.clone(), after, limit: limit.unwrap_or(0), waited_for: false };
-    let Outcome::Locks(page) = call.read(Operation::ListLocks(list)).await? else {
+    let Outcome::Locks(page) = call.execute(Operation::ListLocks(list)).await? else {
         return Err(Problem::answer_of_another_request());
     };
     let idle_ms = call.context.overview.idle_ms();

@@ -205,7 +205,7 @@ impl TryFrom<Outcome> for Deleted {
 }
 
 async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Node>> {
-    let stat = call.stat(&call.path).await?;
+    let stat = call.stat().await?;
     let (state, path) = (call.cell().view(), call.node()?);
     let may = |right| {
         state.node(&path).is_some_and(|node| state.permissions(call.principal()).may(&node.acl, right))
@@ -235,7 +235,7 @@ async fn list(
             .await;
     }
     let read = v1::ReadDirectory { path: call.path.clone(), after, limit, at_revision };
-    let Outcome::Directory(page) = call.read(Operation::ReadDirectory(read)).await? else {
+    let Outcome::Directory(page) = call.execute(Operation::ReadDirectory(read)).await? else {
         return Err(Problem::answer_of_another_request());
     };
     let (state, directory) = (call.cell().view(), call.node()?);

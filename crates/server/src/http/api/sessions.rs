@@ -222,7 +222,7 @@ fn report(call: &Call, session: SessionKey, operation: &'static str) {
 
 async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<SessionPage> {
     let list = v1::ListSessions { after, limit: limit.unwrap_or(0) };
-    let Outcome::Sessions(page) = call.read(Operation::ListSessions(list)).await? else {
+    let Outcome::Sessions(page) = call.execute(Operation::ListSessions(list)).await? else {
         return Err(Problem::answer_of_another_request());
     };
     let idle_ms = call.context.overview.idle_ms();
