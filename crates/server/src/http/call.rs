@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::{Instant, timeout_at};
 
 use super::context::Context;
-use super::fencing::Fence;
+use super::fencing;
 use super::headers::{
     CALL, CONFIRMED, IDEMPOTENCY_KEY, SEQUENCER, SESSION, SessionKey, number, required_tag,
 };
@@ -143,12 +143,11 @@ impl Call {
             conditions.created_by = Some((self.node()?, revision));
         }
         let deduplication = self.deduplication().await?;
-        match SEQUENCER.read(self.headers(), Fence::parse)? {
-            Some(fence) => {
-                Fence::outcome(self.execute_if(conditions, fence.around(operation)?, deduplication).await?)
-            }
-            None => self.execute_if(conditions, operation, deduplication).await,
-        }
+        let Some(sequencer) = SEQUENCER.read(self.headers(), fencing::parse)? else {
+            return self.execute_if(conditions, operation, deduplication).await;
+        };
+        let fenced = fencing::under(sequencer, operation)?;
+        fencing::outcome(self.execute_if(conditions, fenced, deduplication).await?)
     }
 
     pub(super) async fn execute_if(

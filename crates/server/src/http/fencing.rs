@@ -11,44 +11,38 @@ use percent_encoding::percent_decode_str;
 use super::problem::{Problem, Result};
 
 /// The sequencer in `Bramah-Sequencer`.
-pub(super) struct Fence(v1::Sequencer);
+pub(super) fn parse(header: &str) -> Option<v1::Sequencer> {
+    bramah_wire::sequencer::parse(&percent_decode_str(header).decode_utf8().ok()?)
+}
 
-impl Fence {
-    pub(super) fn parse(header: &str) -> Option<Fence> {
-        bramah_wire::sequencer::parse(&percent_decode_str(header).decode_utf8().ok()?).map(Fence)
-    }
+/// A transaction that does the operation if the lock is held.
+pub(super) fn under(sequencer: v1::Sequencer, operation: Operation) -> Result<Operation> {
+    let part = match operation {
+        Operation::SetContents(set) => Part::SetContents(set),
+        Operation::CreateDirectory(create) => Part::CreateDirectory(create),
+        Operation::Delete(delete) => Part::Delete(delete),
+        Operation::DeleteTree(delete) => Part::DeleteTree(delete),
+        Operation::Increment(increment) => Part::Increment(increment),
+        Operation::ResetCounter(reset) => Part::ResetCounter(reset),
+        _ => return Err(Problem::invalid("this request does not support `Bramah-Sequencer`")),
+    };
+    Ok(Operation::Txn(v1::Txn {
+        guards: vec![v1::Guard { guard: Some(Guard::Held(sequencer)) }],
+        then: vec![v1::TxnOperation { operation: Some(part) }],
+        otherwise: Vec::new(),
+    }))
+}
 
-    /// A transaction that does the operation if the lock is held.
-    pub(super) fn around(self, operation: Operation) -> Result<Operation> {
-        let part = match operation {
-            Operation::SetContents(set) => Part::SetContents(set),
-            Operation::CreateDirectory(create) => Part::CreateDirectory(create),
-            Operation::Delete(delete) => Part::Delete(delete),
-            Operation::DeleteTree(delete) => Part::DeleteTree(delete),
-            Operation::Increment(increment) => Part::Increment(increment),
-            Operation::ResetCounter(reset) => Part::ResetCounter(reset),
-            _ => return Err(Problem::invalid("this request does not support `Bramah-Sequencer`")),
-        };
-        Ok(Operation::Txn(v1::Txn {
-            guards: vec![v1::Guard { guard: Some(Guard::Held(self.0)) }],
-            then: vec![v1::TxnOperation { operation: Some(part) }],
-            otherwise: Vec::new(),
-        }))
-    }
-
-    /// The outcome of the operation, from that of its transaction.
-    pub(super) fn outcome(outcome: Outcome) -> Result<Outcome> {
-        match outcome {
-            Outcome::Txn(done) if !done.held => Err(Problem::new(
-                Code::SequencerInvalid,
-                "the lock of this sequencer is no longer held; nothing was written",
-            )),
-            Outcome::Txn(mut done) => done
-                .outcomes
-                .pop()
-                .and_then(|part| part.outcome)
-                .ok_or_else(Problem::answer_of_another_request),
-            _ => Err(Problem::answer_of_another_request()),
+/// The outcome of the operation, from that of its transaction.
+pub(super) fn outcome(outcome: Outcome) -> Result<Outcome> {
+    match outcome {
+        Outcome::Txn(done) if !done.held => Err(Problem::new(
+            Code::SequencerInvalid,
+            "the lock of this sequencer is no longer held; nothing was written",
+        )),
+        Outcome::Txn(mut done) => {
+            done.outcomes.pop().and_then(|part| part.outcome).ok_or_else(Problem::answer_of_another_request)
         }
+        _ => Err(Problem::answer_of_another_request()),
     }
 }

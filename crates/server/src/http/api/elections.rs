@@ -5,10 +5,8 @@ use bramah_machine::{Extent, MAX_CONTENTS_BYTES, Path, Principal, Refusal, Sessi
 use bramah_wire::election;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use bramah_wire::v1::guard::Guard;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
-use bramah_wire::v1::txn_operation::Operation as Part;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,6 +14,7 @@ use tokio::time::Instant;
 
 use super::locks::{AcquireOptions, ReleaseOptions, acquire, release, wait_time};
 use crate::http::call::{Arrival, Call};
+use crate::http::fencing;
 use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
 use crate::http::route::Route;
@@ -93,12 +92,7 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
     let leadership = Leadership { term: sequencer.generation, sequencer: sequencer.to_string() };
     let contents = election::encode(leadership.term, &value);
     let set = v1::SetContents { path: call.path.clone(), contents, ..v1::SetContents::default() };
-    let publish = v1::Txn {
-        guards: vec![v1::Guard { guard: Some(Guard::Held(sequencer)) }],
-        then: vec![v1::TxnOperation { operation: Some(Part::SetContents(set)) }],
-        otherwise: Vec::new(),
-    };
-    match call.execute(Operation::Txn(publish)).await {
+    match call.execute(fencing::under(sequencer, Operation::SetContents(set))?).await {
         Ok(Outcome::Txn(done)) if done.held => Ok(leadership),
         Ok(_) => Err(Problem::new(
             Code::LockNotHeld,
