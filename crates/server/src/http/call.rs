@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Begun, Cell, Follower, Interest};
-use bramah_machine::{
-    Conditions, Extent, HISTORY_VERSION, Path, Permissions, Principal, Session, SessionId, State,
-};
+use bramah_machine::{Conditions, Extent, HISTORY_VERSION, Path, Principal, Session, SessionId, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
@@ -177,13 +175,13 @@ impl Call {
 
     /// Reads many nodes linearizably, on a thread for blocking work.
     pub(super) async fn read_many<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&Permissions<'_>, u64) -> Result<T> + Send + 'static,
+        self,
+        read: impl FnOnce(&Call, &State) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (deadline, principal) = (self.deadline(), self.principal().clone());
+        let (deadline, front) = (self.deadline(), Arc::clone(&self.context.front));
         self.counted(RequestKind::List, self.barrier()).await?;
-        let read = move |state: &State| read(&state.permissions(&principal), state.revision());
-        self.front().admission.read_page(self.cell(), deadline, read).await.map_err(v1::Failure::from)?
+        let reading = front.admission.read_page(&front.cell, deadline, move |state| read(&self, state));
+        reading.await.map_err(v1::Failure::from)?
     }
 
     /// Refuses a request that would keep one of the last connections for long.

@@ -144,7 +144,7 @@ async fn list(call: Call, KeysOptions { prefix, after, limit }: KeysOptions, ():
     // No key is empty, so without `after` this is the first possible one.
     range.start = range.start.max([escape::parse(after.as_bytes()), vec![0]].concat().into());
     let limit = limit.unwrap_or(MAX_PAGE).min(MAX_PAGE) as usize;
-    look(&call, range, move |state, range| {
+    look(call, range, move |state, range| {
         let store = state.keyspace().store();
         let mut found = store.scan(range, store.revision()).flatten().peekable();
         let (mut keys, mut bytes) = (Vec::new(), 0);
@@ -159,7 +159,7 @@ async fn list(call: Call, KeysOptions { prefix, after, limit }: KeysOptions, ():
 
 async fn read(call: Call, KeyOptions { key, revision }: KeyOptions, (): ()) -> Result<Key> {
     let revision = revision.unwrap_or(0).try_into().unwrap_or(i64::MAX);
-    look(&call, KeyRange::key(escape::parse(key.as_bytes()).into()), move |state, key| {
+    look(call, KeyRange::key(escape::parse(key.as_bytes()).into()), move |state, key| {
         let (store, leases) = (state.keyspace().store(), state.keyspace().leases());
         let missing = || Problem::new(Code::NotFound, "the key does not exist");
         let version = at(store, key, store.readable(revision).map_err(refused)?).ok_or_else(missing)?;
@@ -185,18 +185,14 @@ fn at<'a>(store: &'a Store, key: &KeyRange, revision: i64) -> Option<&'a Version
 
 /// Reads a range linearizably, if the caller may read all of it.
 async fn look<T: Send + 'static>(
-    call: &Call,
+    call: Call,
     range: KeyRange,
     read: impl FnOnce(&State, &KeyRange) -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (cell, principal) = (call.cell().clone(), call.principal().clone());
-    let reading = call.read_many(move |_, _| {
-        let state = cell.view();
-        state
-            .keyspace_access(&principal, None)
-            .and_then(|access| access.permit_read(&range))
-            .map_err(refused)?;
-        read(&state, &range)
+    let reading = call.read_many(move |call, state| {
+        let access = state.keyspace_access(call.principal(), None).map_err(refused)?;
+        access.permit_read(&range).map_err(refused)?;
+        read(state, &range)
     });
     reading.await
 }

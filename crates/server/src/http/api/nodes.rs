@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bramah_machine::{Extent, Path, Permissions, Principal, Right, State};
+use bramah_machine::{Extent, Path, Permissions, Right, State};
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
@@ -224,14 +224,9 @@ async fn list(
     if contents && at_revision != 0 {
         return Err(Problem::invalid("`revision` cannot be used with `contents`"));
     } else if contents {
-        let (own, directory) = (call.clone(), call.node()?);
-        let limit = if limit == 0 { MAX_PAGE } else { limit };
+        let (directory, limit) = (call.node()?, if limit == 0 { MAX_PAGE } else { limit });
         return call
-            .read_many(move |_, _| {
-                let state = own.cell().view();
-                own.check_owned(&state, Extent::Children)?;
-                with_contents(&state, own.principal(), &directory, &after, limit)
-            })
+            .read_many(move |call, state| with_contents(call, state, &directory, &after, limit))
             .await;
     }
     let read = v1::ReadDirectory { path: call.path.clone(), after, limit, at_revision };
@@ -239,19 +234,19 @@ async fn list(
         return Err(Problem::answer_of_another_request());
     };
     let (state, directory) = (call.cell().view(), call.node()?);
-    let entries =
-        page.entries.into_iter().map(|found| entry(&state, call.principal(), &directory, found)).collect();
+    let entries = page.entries.into_iter().map(|found| entry(&call, &state, &directory, found)).collect();
     Ok(DirectoryPage { entries, more: page.more, revision: page.revision })
 }
 
 fn with_contents(
+    call: &Call,
     state: &State,
-    principal: &Principal,
     directory: &Path,
     after: &str,
     limit: u32,
 ) -> Result<DirectoryPage> {
-    let permissions = state.permissions(principal);
+    call.check_owned(state, Extent::Children)?;
+    let permissions = state.permissions(call.principal());
     let (found, more) = permissions
         .read(directory)?
         .directory(Some(after).filter(|name| !name.is_empty()), limit as usize)?;
@@ -262,12 +257,8 @@ fn with_contents(
             break;
         }
         let file = child(directory, &name).and_then(|path| permissions.read(&path).ok()?.contents().ok());
-        let mut entry = entry(
-            state,
-            principal,
-            directory,
-            v1::DirectoryEntry { name, stat: Some(translate::stat(&stat)) },
-        );
+        let found = v1::DirectoryEntry { name, stat: Some(translate::stat(&stat)) };
+        let mut entry = entry(call, state, directory, found);
         if let Some(file) = file {
             bytes += file.contents.len();
             match str::from_utf8(&file.contents) {
@@ -284,14 +275,10 @@ fn child(directory: &Path, name: &str) -> Option<Path> {
     Path::parse(&format!("{}/{name}", directory.as_str().trim_end_matches('/'))).ok()
 }
 
-fn entry(
-    state: &State,
-    principal: &Principal,
-    directory: &Path,
-    found: v1::DirectoryEntry,
-) -> DirectoryEntry {
+fn entry(call: &Call, state: &State, directory: &Path, found: v1::DirectoryEntry) -> DirectoryEntry {
     let stat = found.stat.unwrap_or_default();
-    let node = child(directory, &found.name).and_then(|path| state.permissions(principal).read(&path).ok());
+    let permissions = state.permissions(call.principal());
+    let node = child(directory, &found.name).and_then(|path| permissions.read(&path).ok());
     let lock = node.as_ref().and_then(|node| state.lock(node.path()));
     DirectoryEntry {
         name: found.name,
@@ -307,12 +294,10 @@ fn entry(
 
 async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<Tree> {
     let (top, depth) = (call.node()?, depth.map_or(u32::MAX, NonZeroU32::get));
-    let own = call.clone();
-    let reading = call.read_many(move |_, _| {
-        let state = own.cell().view();
-        own.check_owned(&state, if depth == 1 { Extent::Children } else { Extent::Subtree })?;
+    let reading = call.read_many(move |call, state| {
+        call.check_owned(state, if depth == 1 { Extent::Children } else { Extent::Subtree })?;
         let mut tree = Tree { nodes: Vec::new(), more: false, revision: state.revision() };
-        tree.add_below(&state.permissions(own.principal()), &top, depth).map(|()| tree)
+        tree.add_below(&state.permissions(call.principal()), &top, depth).map(|()| tree)
     });
     reading.await
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::services::{Registered, instances, service_names};
+use super::services::{Registered, instances, readable};
 use crate::http::call::Call;
 use crate::http::problem::Result;
 use crate::http::route::Route;
@@ -38,26 +38,20 @@ struct TargetGroup {
     labels: BTreeMap<String, String>,
 }
 
-async fn targets(
-    call: Call,
-    TargetOptions { service, tag, healthy }: TargetOptions,
-    (): (),
-) -> Result<Vec<TargetGroup>> {
-    let reading = call.read_many(move |permissions, _| {
-        let services = match service {
-            Some(service) => vec![(instances(permissions, &service)?, service)],
-            None => {
-                let readable = |name: String| Some((instances(permissions, &name).ok()?, name));
-                service_names(permissions)?.into_iter().filter_map(readable).collect()
-            }
+async fn targets(call: Call, wanted: TargetOptions, (): ()) -> Result<Vec<TargetGroup>> {
+    let reading = call.read_many(move |call, state| {
+        let permissions = &state.permissions(call.principal());
+        let services = match &wanted.service {
+            Some(service) => vec![(service.clone(), instances(permissions, service)?)],
+            None => readable(permissions)?.collect(),
         };
         let is_wanted = |Registered { instance, .. }: &&Registered| {
-            (!healthy || instance.health.serves())
-                && tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
+            (!wanted.healthy || instance.health.serves())
+                && wanted.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
         };
         Ok(services
             .iter()
-            .flat_map(|(all, service)| all.iter().filter(is_wanted).map(|one| group(service, one)))
+            .flat_map(|(service, all)| all.iter().filter(is_wanted).map(|one| group(service, one)))
             .collect())
     });
     reading.await

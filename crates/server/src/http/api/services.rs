@@ -131,38 +131,36 @@ pub(super) struct Registered {
 }
 
 async fn list(call: Call, _: Empty, (): ()) -> Result<Services> {
-    let reading = call.read_many(|permissions, _| {
-        Ok(service_names(permissions)?.into_iter().filter_map(|name| service(permissions, name)).collect())
+    let reading = call.read_many(|call, state| {
+        let permissions = state.permissions(call.principal());
+        Ok(Services { services: readable(&permissions)?.map(service).collect() })
     });
-    Ok(Services { services: reading.await? })
+    reading.await
 }
 
-pub(super) fn service_names(permissions: &Permissions<'_>) -> Result<Vec<String>> {
-    children(permissions, registry::ROOT, NodeKind::Directory)
+/// The services that the caller may read, with their instances.
+pub(super) fn readable<'a>(
+    permissions: &'a Permissions<'_>,
+) -> Result<impl Iterator<Item = (String, Vec<Registered>)> + 'a> {
+    let names = children(permissions, registry::ROOT, NodeKind::Directory)?.into_iter();
+    Ok(names.filter_map(|name| instances(permissions, &name).ok().map(|all| (name, all))))
 }
 
-/// `None` if the caller may not read it.
-fn service(permissions: &Permissions<'_>, name: String) -> Option<Service> {
+fn service((name, all): (String, Vec<Registered>)) -> Service {
     use registry::Health::{Critical, Passing, Warning};
-    let all = instances(permissions, &name).ok()?;
     let count = |health| all.iter().filter(|one| one.instance.health == health).count();
-    Some(Service { name, passing: count(Passing), warning: count(Warning), critical: count(Critical) })
+    Service { name, passing: count(Passing), warning: count(Warning), critical: count(Critical) }
 }
 
-async fn look_up(
-    call: Call,
-    LookUpOptions { healthy, tag, zone }: LookUpOptions,
-    (): (),
-) -> Result<Instances> {
-    let service = call.path[1..].to_owned();
-    let reading = call.read_many(move |permissions, revision| {
-        let mut instances = instances(permissions, &service)?;
+async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances> {
+    let reading = call.read_many(move |call, state| {
+        let mut instances = instances(&state.permissions(call.principal()), &call.path[1..])?;
         instances.retain(|Registered { instance, .. }| {
-            (!healthy || instance.health.serves())
-                && tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
-                && (zone.is_none() || zone == instance.zone)
+            (!wanted.healthy || instance.health.serves())
+                && wanted.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
+                && (wanted.zone.is_none() || wanted.zone == instance.zone)
         });
-        Ok(Instances { instances, revision })
+        Ok(Instances { instances, revision: state.revision() })
     });
     reading.await
 }
