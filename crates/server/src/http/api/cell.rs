@@ -35,11 +35,10 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct HistoryOptions {
     /// Return only samples after this `time_ms`.
-    #[serde(default)]
     after_ms: u64,
 }
 

@@ -47,13 +47,11 @@ struct KeyspaceFigures {
 }
 
 /// In keys and prefixes, `\xNN` stands for any byte, and `\\` for a backslash.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct KeysOptions {
-    #[serde(default)]
     prefix: String,
     /// The last key on the previous page.
-    #[serde(default)]
     after: String,
     /// Maximum number of keys. A page never has more than 1000.
     limit: Option<u32>,

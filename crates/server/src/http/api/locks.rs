@@ -86,11 +86,10 @@ struct SequencerCheck {
     sequencer: String,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct ListOptions {
     /// The last path on the previous page.
-    #[serde(default)]
     after: String,
     /// Maximum number of locks: 100 by default, and never more than 1000.
     limit: Option<u32>,

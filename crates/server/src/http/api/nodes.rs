@@ -116,11 +116,10 @@ struct Node {
     may_change_acl: bool,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct ListOptions {
     /// The last name on the previous page.
-    #[serde(default)]
     after: String,
     /// Maximum number of entries. A page never has more than 1000.
     limit: Option<u32>,
@@ -128,7 +127,6 @@ struct ListOptions {
     /// keeps the revision for 30 s.
     revision: Option<u64>,
     /// Include file contents. Each page then shows the latest state, and is limited to 1 MiB of contents.
-    #[serde(default)]
     contents: bool,
 }
 
@@ -180,11 +178,10 @@ struct TreeNode {
     kind: NodeKind,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct DeleteOptions {
     /// Also delete everything below the node.
-    #[serde(default)]
     recursive: bool,
 }
 

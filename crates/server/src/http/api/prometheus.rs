@@ -17,15 +17,14 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct TargetOptions {
     /// Only instances of this service. Default: all services that the caller may read.
     service: Option<String>,
     /// Only instances with this tag.
     tag: Option<String>,
     /// Omit instances whose health is critical.
-    #[serde(default)]
     healthy: bool,
 }
 

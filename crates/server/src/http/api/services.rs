@@ -99,11 +99,10 @@ struct Service {
     critical: usize,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct LookUpOptions {
     /// Omit instances whose health is critical.
-    #[serde(default)]
     healthy: bool,
     /// Only instances with this tag.
     tag: Option<String>,

@@ -36,16 +36,14 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct OpenOptions {
     /// How long the session lives without a keep-alive, in milliseconds: 1000 to 60000. Default: 12000.
     lease_ms: Option<u32>,
     /// A human-readable client name.
-    #[serde(default)]
     client: String,
     /// Use the session for writes with `Bramah-Call`, instead of for locks, elections and services.
-    #[serde(default)]
     numbered: bool,
 }
 
@@ -67,11 +65,10 @@ struct Lease {
     locks: Vec<String>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct ListOptions {
     /// The last ID on the previous page.
-    #[serde(default)]
     after: u64,
     /// Maximum number of sessions: 100 by default, and never more than 1000.
     limit: Option<u32>,

@@ -41,14 +41,12 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 struct WatchOptions {
     /// Include everything below the node.
-    #[serde(default)]
     recursive: bool,
     /// Include lock events.
-    #[serde(default)]
     locks: bool,
     /// Start with the changes after this revision. Default: only future changes.
     after: Option<u64>,
