@@ -16,7 +16,6 @@ pub(super) struct Header {
     pub(super) pattern: &'static str,
     /// The same for people.
     form: &'static str,
-    pub(super) required: bool,
 }
 
 pub(super) const TIMEOUT: Header = Header {
@@ -24,7 +23,6 @@ pub(super) const TIMEOUT: Header = Header {
     about: "The request timeout in milliseconds. The default is 10000, and the maximum is 60000.",
     pattern: "^[0-9]{1,19}$",
     form: "a number of milliseconds",
-    required: false,
 };
 
 pub(super) const IDEMPOTENCY_KEY: Header = Header {
@@ -32,7 +30,6 @@ pub(super) const IDEMPOTENCY_KEY: Header = Header {
     about: "For ten minutes, a request with the same key, method and path receives the original response again.",
     pattern: "^[\\t -~]{1,255}$",
     form: "1 to 255 ASCII characters, such as a UUID",
-    required: false,
 };
 
 pub(super) const SESSION: Header = Header {
@@ -40,7 +37,6 @@ pub(super) const SESSION: Header = Header {
     about: "The `session` field from `POST /v1/sessions`.",
     pattern: "^[0-9]{1,19}-[0-9a-fA-F]{32}$",
     form: "the `session` field from `POST /v1/sessions`",
-    required: false,
 };
 
 pub(super) const CALL: Header = Header {
@@ -48,7 +44,6 @@ pub(super) const CALL: Header = Header {
     about: "The sequence number of this write in a numbered session, starting at 1. A retry uses the same number.",
     pattern: "^[0-9]{1,19}$",
     form: "a number from 1",
-    required: false,
 };
 
 pub(super) const CONFIRMED: Header = Header {
@@ -56,7 +51,6 @@ pub(super) const CONFIRMED: Header = Header {
     about: "Acknowledges the responses to all writes up to this number. Default: all writes before this one.",
     pattern: "^[0-9]{1,19}$",
     form: "a number lower than the one in `Bramah-Call`",
-    required: false,
 };
 
 pub(super) const IF_MATCH: Header = Header {
@@ -64,7 +58,6 @@ pub(super) const IF_MATCH: Header = Header {
     about: "The `ETag` that the node must have. A generation alone also matches a later node of the same name.",
     pattern: r#"^(W/)?"?[0-9]{1,19}(-[0-9]{1,19})?"?$"#,
     form: "one generation, or one tag from the `ETag` header",
-    required: false,
 };
 
 pub(super) const IF_NONE_MATCH: Header = Header {
@@ -72,7 +65,6 @@ pub(super) const IF_NONE_MATCH: Header = Header {
     about: "With `*`, the node must not exist.",
     pattern: "^[*]$",
     form: "`*`",
-    required: false,
 };
 
 pub(super) const SEQUENCER: Header = Header {
@@ -80,7 +72,6 @@ pub(super) const SEQUENCER: Header = Header {
     about: "The write is applied only while the lock of this sequencer is held. Escape it like a path.",
     pattern: "^/[!-~]*$",
     form: "the `sequencer` from the response that granted a lock",
-    required: false,
 };
 
 pub(super) const LAST_EVENT_ID: Header = Header {
@@ -88,17 +79,12 @@ pub(super) const LAST_EVENT_ID: Header = Header {
     about: "Resumes after this event, on any replica.",
     pattern: "^([0-9]{1,19}(-[0-9]{1,19})?)?$",
     form: "the id of an event",
-    required: false,
 };
 
 /// The headers that make the retry of a write safe.
 pub(super) const EXACTLY_ONCE: &[Header] = &[IDEMPOTENCY_KEY, SESSION, CALL, CONFIRMED];
 
 impl Header {
-    pub(super) const fn required(self) -> Self {
-        Self { required: true, ..self }
-    }
-
     /// The value, if the request has this header.
     pub(super) fn read<'a, T>(
         &self,

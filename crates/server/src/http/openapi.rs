@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 use super::api::ROUTES;
-use super::headers::{Header, TIMEOUT};
+use super::headers::{Header, SESSION, TIMEOUT};
 use super::problem::{self, ProblemDetails};
 use super::response::json_line;
 use super::route::Route;
@@ -41,7 +41,7 @@ fn document() -> Value {
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let mut parameters: Vec<Value> = route.placeholders().map(in_path).collect();
     parameters.extend(in_query((route.query_schema)(schemas).as_value()));
-    parameters.extend(route.headers.iter().chain([&TIMEOUT]).map(in_header));
+    parameters.extend(route.headers.iter().chain([&TIMEOUT]).map(|header| in_header(route, header)));
     let mut success = (route.describe_output)(schemas);
     success["description"] = "The request succeeded.".into();
     let problem = json!({ problem::MEDIA_TYPE: { "schema": schemas.subschema_for::<ProblemDetails>() } });
@@ -85,8 +85,9 @@ fn in_query(query: &Value) -> impl Iterator<Item = Value> {
     })
 }
 
-fn in_header(header: &Header) -> Value {
-    let Header { name, about, pattern, required, .. } = header;
+fn in_header(route: &Route, header: &Header) -> Value {
+    let Header { name, about, pattern, .. } = header;
+    let required = route.needs_session && *name == SESSION.name;
     let schema = json!({ "type": "string", "pattern": pattern });
     json!({ "name": name, "in": "header", "required": required, "description": about, "schema": schema })
 }

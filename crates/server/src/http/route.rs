@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::headers::Header;
+use super::headers::{Header, SESSION};
 use super::problem::{Problem, Result};
 use super::response::{BYTES, JSON, Response, json_line, respond, with_header};
 
@@ -31,6 +31,8 @@ pub(super) struct Route {
     pub(super) name: &'static str,
     pub(super) summary: &'static str,
     pub(super) headers: Vec<Header>,
+    /// It requires `Bramah-Session`. All other headers are optional.
+    pub(super) needs_session: bool,
     /// It also answers callers whose token is no longer valid, if it answers anonymous ones.
     pub(super) is_public: bool,
     /// A session or a lock depends on it, so it is paced apart from the other routes.
@@ -59,6 +61,7 @@ impl Route {
             name: "",
             summary: "",
             headers: Vec::new(),
+            needs_session: false,
             is_public: false,
             is_urgent: false,
             max_body_bytes: I::MAX_BYTES,
@@ -80,6 +83,10 @@ impl Route {
     pub(super) fn with(mut self, headers: &[Header]) -> Route {
         self.headers.extend(headers);
         self
+    }
+
+    pub(super) fn in_session(self) -> Route {
+        Route { needs_session: true, ..self.with(&[SESSION]) }
     }
 
     pub(super) fn public(self) -> Route {

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use super::locks::{AcquireOptions, ReleaseOptions, acquire, release, wait_time};
 use crate::http::call::{Arrival, Call};
 use crate::http::fencing;
-use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
 use crate::http::route::Route;
 use crate::metrics::RequestKind;
@@ -24,11 +23,11 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/elections/{path}", campaign)
             .named("campaign", "Campaign for leadership, and publish the body as the leader's value")
-            .with(&[SESSION.required()]),
+            .in_session(),
         Route::new("DELETE /v1/elections/{path}", release)
             .urgent()
             .named("resign", "Resign, or stop campaigning")
-            .with(&[SESSION.required()]),
+            .in_session(),
         Route::new("GET /v1/elections/{path}", observe)
             .named("observe", "Read the current leader, or wait for a change"),
     ]

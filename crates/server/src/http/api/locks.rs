@@ -16,7 +16,6 @@ use super::handles::{Handles, Purpose, new_file};
 use super::transactions::parse_sequencer;
 use crate::front::translate;
 use crate::http::call::Call;
-use crate::http::headers::SESSION;
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Json, Route};
 
@@ -30,11 +29,11 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/locks/{path}", lock)
             .named("acquire", "Acquire a node's lock, creating the node if it is missing")
-            .with(&[SESSION.required()]),
+            .in_session(),
         Route::new("DELETE /v1/locks/{path}", release)
             .urgent()
             .named("release", "Release a lock, or stop waiting for it")
-            .with(&[SESSION.required()]),
+            .in_session(),
         Route::new("GET /v1/locks/{path}", list)
             .named("list_locks", "List the locks of a node and its descendants"),
         Route::new("POST /v1/sequencers/check", check)

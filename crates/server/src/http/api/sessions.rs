@@ -14,7 +14,7 @@ use crate::audit::{Change, Sender};
 use crate::front::opening::{self, Credentials};
 use crate::front::translate;
 use crate::http::call::Call;
-use crate::http::headers::{CONFIRMED, SESSION, SessionKey, number};
+use crate::http::headers::{CONFIRMED, SessionKey, number};
 use crate::http::problem::{Problem, Result};
 use crate::http::route::{Empty, Route};
 
@@ -28,11 +28,12 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST /v1/session/keep-alive", keep_alive)
             .urgent()
             .named("keep_alive", "Renew the lease of a session")
-            .with(&[SESSION.required(), CONFIRMED]),
+            .in_session()
+            .with(&[CONFIRMED]),
         Route::new("DELETE /v1/session", end)
             .urgent()
             .named("end_session", "End a session, and release its locks")
-            .with(&[SESSION.required()]),
+            .in_session(),
     ]
 }
 
