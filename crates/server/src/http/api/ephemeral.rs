@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bramah_machine::{Path, Stat};
+use bramah_machine::{HandleId, Path, Stat};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::on_handle::Verb;
@@ -58,12 +58,7 @@ pub(super) async fn write(
             }
             Some((id, _)) => {
                 let set = v1::SetContents { contents: contents.clone(), ..v1::SetContents::default() };
-                handles
-                    .step(Operation::OnHandle(v1::OnHandle {
-                        handle: id.0,
-                        verb: Some(Verb::SetContents(set)),
-                    }))
-                    .await?;
+                handles.step(on_handle(*id, Verb::SetContents(set))).await?;
             }
         }
     }
@@ -85,8 +80,11 @@ pub(super) async fn delete(call: &Call, path: Path) -> Result<bool> {
             handles.close(&[id]).await?;
         } else {
             // Closing alone would leave the file while another session has it open.
-            let delete = v1::OnHandle { handle: id.0, verb: Some(Verb::Delete(v1::Delete::default())) };
-            handles.step(Operation::OnHandle(delete)).await?;
+            handles.step(on_handle(id, Verb::Delete(v1::Delete::default()))).await?;
         }
     }
+}
+
+fn on_handle(handle: HandleId, verb: Verb) -> Operation {
+    Operation::OnHandle(v1::OnHandle { handle: handle.0, verb: Some(verb) })
 }

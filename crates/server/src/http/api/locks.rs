@@ -302,25 +302,21 @@ async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> 
 }
 
 fn listed(lock: v1::LockInfo, idle_ms: u64) -> Lock {
-    let v1::LockInfo {
-        path,
+    let party = |v1::LockParty { session, client, principal, for_ms, shared, .. }| LockParty {
+        session,
+        client,
+        principal,
+        for_ms: for_ms + idle_ms,
         shared,
-        generation,
-        holders,
-        waiters,
-        holder_count,
-        waiter_count,
-        delay_left_ms,
-    } = lock;
-    let [holders, waiters] =
-        [holders, waiters].map(|parties| parties.into_iter().map(|one| party(one, idle_ms)).collect());
-    let delay_left_ms = delay_left_ms.saturating_sub(idle_ms);
-    Lock { path, shared, generation, holders, waiters, holder_count, waiter_count, delay_left_ms }
-}
-
-fn party(
-    v1::LockParty { session, client, principal, for_ms, shared, .. }: v1::LockParty,
-    idle_ms: u64,
-) -> LockParty {
-    LockParty { session, client, principal, for_ms: for_ms + idle_ms, shared }
+    };
+    Lock {
+        path: lock.path,
+        shared: lock.shared,
+        generation: lock.generation,
+        holders: lock.holders.into_iter().map(party).collect(),
+        waiters: lock.waiters.into_iter().map(party).collect(),
+        holder_count: lock.holder_count,
+        waiter_count: lock.waiter_count,
+        delay_left_ms: lock.delay_left_ms.saturating_sub(idle_ms),
+    }
 }

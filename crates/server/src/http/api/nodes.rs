@@ -212,11 +212,8 @@ async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Node>> {
     Ok(Tagged::of(&call, node.stat.content_generation, node.stat.modified_revision, node))
 }
 
-async fn list(
-    call: Call,
-    ListOptions { after, limit, revision, contents }: ListOptions,
-    (): (),
-) -> Result<DirectoryPage> {
+async fn list(call: Call, options: ListOptions, (): ()) -> Result<DirectoryPage> {
+    let ListOptions { after, limit, revision, contents } = options;
     let (limit, at_revision) = (limit.unwrap_or(MAX_PAGE).min(MAX_PAGE), revision.unwrap_or(0));
     if contents && at_revision != 0 {
         return Err(Problem::invalid("`revision` cannot be used with `contents`"));

@@ -215,18 +215,14 @@ async fn register(call: Call, _: Empty, Json(instance): Json<Instance>) -> Resul
 }
 
 async fn register_permanently(call: &Call, path: Path, contents: Bytes) -> Result<()> {
-    let refuse_ephemeral = |file: &v1::FileContents| match file
-        .stat
-        .as_ref()
-        .is_some_and(|stat| stat.ephemeral)
-    {
-        true => Err(Problem::new(
+    let refuse_ephemeral = |file: &v1::FileContents| match &file.stat {
+        Some(stat) if stat.ephemeral => Err(Problem::new(
             Code::AlreadyExists,
             format!(
                 "{path} belongs to a session, and is removed with it: deregister it first, or use another id"
             ),
         )),
-        false => Ok(()),
+        _ => Ok(()),
     };
     if call.headers().contains_key(IDEMPOTENCY_KEY.name) {
         read_file(call, path.as_str()).await.map_or(Ok(()), |file| refuse_ephemeral(&file))?;

@@ -136,17 +136,6 @@ fn id_in_path(call: &Call) -> Result<SessionId> {
 }
 
 fn details(call: &Call, details: sessions::SessionDetails) -> SessionDetails {
-    let sessions::SessionDetails {
-        session,
-        client,
-        principal,
-        lease_ms,
-        open_for_ms,
-        handles,
-        more,
-        address,
-        ..
-    } = details;
     let handle = |sessions::OpenHandle { path, holding, waiting, ephemeral }| OpenHandle {
         path,
         holding,
@@ -154,22 +143,19 @@ fn details(call: &Call, details: sessions::SessionDetails) -> SessionDetails {
         ephemeral,
     };
     SessionDetails {
-        id: session,
-        client,
-        principal,
-        lease_ms,
-        open_for_ms: open_for_ms + call.context.overview.idle_ms(),
-        address: Some(address).filter(|address| !address.is_empty()),
-        handles: handles.into_iter().map(handle).collect(),
-        more,
+        id: details.session,
+        client: details.client,
+        principal: details.principal,
+        lease_ms: details.lease_ms,
+        open_for_ms: details.open_for_ms + call.context.overview.idle_ms(),
+        address: Some(details.address).filter(|address| !address.is_empty()),
+        handles: details.handles.into_iter().map(handle).collect(),
+        more: details.more,
     }
 }
 
-async fn open(
-    call: Call,
-    OpenOptions { lease_ms, client, numbered }: OpenOptions,
-    (): (),
-) -> Result<OpenedSession> {
+async fn open(call: Call, options: OpenOptions, (): ()) -> Result<OpenedSession> {
+    let OpenOptions { lease_ms, client, numbered } = options;
     let secret = SessionKey::new_secret(numbered);
     let open = v1::OpenSession { lease_ms: lease_ms.unwrap_or(0), client, ..v1::OpenSession::default() };
     let credentials = Credentials { principal: call.principal(), secret };
