@@ -14,7 +14,10 @@ use http_body_util::BodyExt;
 use serde_json::json;
 use tonic::body::Body;
 
+use super::health::{excluded, query};
+use super::pacing::Turn;
 use super::response::{JSON, Response, respond, streamed};
+use super::{body, problem};
 use crate::admission::Charge;
 use crate::etcd::{Answer, Etcd, REPLY_TOO_LARGE, Requests, unread};
 use crate::front::connection::Connection;
@@ -26,50 +29,44 @@ const SHORT_BYTES: usize = 64 << 10;
 const COPIES: usize = 3;
 const VALUE_BYTES: usize = 512;
 
-/// The body of a call.
-pub(super) enum RequestBody {
-    Whole(Bytes),
-    /// Its requests are done as they arrive.
-    Arriving(Body),
-}
-
-/// The largest request in base64, and the JSON around it.
-pub(super) fn max_body_bytes(etcd: &Etcd) -> usize {
-    etcd.options.max_request_bytes.saturating_mul(2)
-}
-
 pub(super) fn version() -> Response {
     let versions = json!({ "etcdserver": VERSION, "etcdcluster": VERSION, "storage": VERSION });
     respond(StatusCode::OK, JSON, versions.to_string())
 }
 
 pub(super) async fn health(etcd: &Etcd, head: &Parts) -> Response {
-    let query = || head.uri.query().unwrap_or_default().split('&');
-    let excluded: Vec<_> = query().filter_map(|part| part.strip_prefix("exclude=")).collect();
-    let (status, health, reason) =
-        match etcd.illness(query().any(|part| part == "serializable=true"), &excluded).await {
-            None => (StatusCode::OK, "true", String::new()),
-            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, "false", reason),
-        };
+    let serializable = query(head).any(|part| part == "serializable=true");
+    let excluded: Vec<_> = excluded(head).collect();
+    let (status, health, reason) = match etcd.illness(serializable, &excluded).await {
+        None => (StatusCode::OK, "true", String::new()),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, "false", reason),
+    };
     let mut response = respond(status, JSON, json!({ "health": health, "reason": reason }).to_string());
     response.headers_mut().extend(etcd.front.cause_header());
     response
 }
 
-pub(super) async fn call(etcd: &Arc<Etcd>, method: Method, head: &Parts, body: RequestBody) -> Response {
+pub(super) async fn call(
+    etcd: &Arc<Etcd>,
+    method: Method,
+    head: &Parts,
+    body: &mut Body,
+    turn: &Turn<'_>,
+) -> problem::Result<Response> {
     let connection = Connection::of(&head.extensions);
-    let charge = connection.memory.empty_charge();
-    let requests = match body {
-        RequestBody::Whole(body) => {
-            stream::once(only_request(Arc::clone(etcd), method, body, charge)).boxed()
-        }
-        RequestBody::Arriving(body) => {
-            let arriving = Arriving { method, body, unparsed: BytesMut::new(), charge, is_first: true };
-            stream::try_unfold(arriving, async |mut arriving| {
-                Ok(arriving.next().await?.map(|it| (it, arriving)))
-            })
+    let (mut body_charge, charge) = (connection.memory.empty_charge(), connection.memory.empty_charge());
+    let requests = if matches!(method, Method::Watch | Method::LeaseKeepAlive) {
+        // Their requests are done as they arrive.
+        let body = std::mem::take(body);
+        let arriving = Arriving { method, body, unparsed: BytesMut::new(), charge, is_first: true };
+        stream::try_unfold(arriving, async |mut arriving| Ok(arriving.next().await?.map(|it| (it, arriving))))
             .boxed()
-        }
+    } else {
+        // The largest request in base64, and the JSON around it.
+        let max_bytes = etcd.max_request_bytes().saturating_mul(2);
+        let body = body::read(&head.headers, body, max_bytes, &mut body_charge).await?;
+        turn.charge(body.len() as u64);
+        stream::once(only_request(Arc::clone(etcd), method, body, charge)).boxed()
     };
     let answering = async {
         let pieces =
@@ -97,9 +94,8 @@ pub(super) async fn call(etcd: &Arc<Etcd>, method: Method, head: &Parts, body: R
         });
         Ok(streamed(JSON, stream::iter(first).chain(lines).map(io::Result::Ok)))
     };
-    answering
-        .await
-        .unwrap_or_else(|status| respond(json::http_status(&status), JSON, json::error(method, &status)))
+    let failed = |status| respond(json::http_status(&status), JSON, json::error(method, &status));
+    Ok(answering.await.unwrap_or_else(failed))
 }
 
 async fn only_request(

@@ -81,11 +81,11 @@ fn own_name(name: &str) -> &str {
     }
 }
 
-fn query(head: &Parts) -> impl Iterator<Item = &str> {
+pub(super) fn query(head: &Parts) -> impl Iterator<Item = &str> {
     head.uri.query().unwrap_or_default().split('&')
 }
 
-fn excluded(head: &Parts) -> impl Iterator<Item = &str> {
+pub(super) fn excluded(head: &Parts) -> impl Iterator<Item = &str> {
     query(head).filter_map(|part| part.strip_prefix("exclude="))
 }
 

@@ -21,7 +21,6 @@ use tower::{BoxError, Service};
 use super::api::ROUTES;
 use super::call::{Arrival, Call};
 use super::context::Context;
-use super::etcd_gateway::RequestBody;
 use super::headers::{CALL, IF_MATCH, IF_NONE_MATCH, SEQUENCER, TIMEOUT, number};
 use super::pacing::Turn;
 use super::problem::{Problem, Result};
@@ -207,21 +206,8 @@ async fn call_etcd(
     let is_urgent = method == bramah_etcd::Method::LeaseKeepAlive;
     let turn = admit(context, head, Principal::anonymous(), is_urgent).await?;
     context.browsers.permit_change(head, false)?;
-    let mut memory = Connection::of(&head.extensions).memory.empty_charge();
-    let body = match method {
-        bramah_etcd::Method::Watch | bramah_etcd::Method::LeaseKeepAlive => {
-            RequestBody::Arriving(std::mem::take(body))
-        }
-        _ => {
-            let body =
-                body::read(&head.headers, body, etcd_gateway::max_body_bytes(&context.etcd), &mut memory)
-                    .await?;
-            turn.charge(body.len() as u64);
-            RequestBody::Whole(body)
-        }
-    };
     // Boxed, so that the future of all other requests stays small.
-    Ok(charged(Box::pin(etcd_gateway::call(&context.etcd, method, head, body)).await, &turn))
+    Ok(charged(Box::pin(etcd_gateway::call(&context.etcd, method, head, body, &turn)).await?, &turn))
 }
 
 /// Counts a response towards the share of its client.
