@@ -71,8 +71,7 @@ impl StoredHistory {
             match self.read(stored).await {
                 Ok(backup) => {
                     let mut replay = Replay::new(backup, Until::End);
-                    let replayed = self.replay(&mut replay, |changes| finder.see(&changes)).await;
-                    let ended = replayed.and_then(|()| self.check_end(&replay, Until::End));
+                    let ended = self.replay(&mut replay, Until::End, |changes| finder.see(&changes)).await;
                     problems.extend(ended.err().map(|error| error.to_string()));
                     searched = Some(replay.index());
                 }

@@ -49,14 +49,9 @@ impl StoredHistory {
                 return Err(with_reasons(why, &passed_over));
             }
             let mut replay = Replay::new(backup, until);
-            let replayed =
-                self.replay(&mut replay, |_| {}).await.and_then(|()| self.check_end(&replay, until));
-            return match replayed {
-                Ok(()) => {
-                    Ok(Rebuilt { backup: replay.into_backup(), base: stored.name.clone(), passed_over })
-                }
-                Err(error) => Err(with_reasons(error.to_string(), &passed_over)),
-            };
+            let replayed = self.replay(&mut replay, until, |_| {}).await;
+            replayed.map_err(|error| with_reasons(error.to_string(), &passed_over))?;
+            return Ok(Rebuilt { backup: replay.into_backup(), base: stored.name.clone(), passed_over });
         }
         let oldest = &self.backups[0];
         let why = match passed_over.is_empty() {
@@ -87,8 +82,13 @@ impl StoredHistory {
         }
     }
 
-    /// Applies segments until the replay stops, or none continues it.
-    pub(super) async fn replay(&self, replay: &mut Replay, mut seen: impl FnMut(Changes)) -> io::Result<()> {
+    /// Applies segments until the replay stops, or none continues it. Fails unless it then has the state of the moment.
+    pub(super) async fn replay(
+        &self,
+        replay: &mut Replay,
+        until: Until,
+        mut seen: impl FnMut(Changes),
+    ) -> io::Result<()> {
         let archive = &self.backups[0].archive();
         let mut segments = self.segments.clone();
         let mut damaged: Option<(u64, io::Error)> = None;
@@ -116,12 +116,12 @@ impl StoredHistory {
         }
         match damaged.filter(|(last, _)| !replay.has_stopped() && *last > replay.index()) {
             Some((_, error)) => Err(stopped_short(&error.to_string(), replay)),
-            None => Ok(()),
+            None => self.check_end(replay, until),
         }
     }
 
     /// Checks that a replay without further segments has the state of the moment.
-    pub(super) fn check_end(&self, replay: &Replay, until: Until) -> io::Result<()> {
+    fn check_end(&self, replay: &Replay, until: Until) -> io::Result<()> {
         let index = replay.index();
         // The cell was idle from its last change until that backup.
         let is_idle_until = |backup: &StoredBackup| {

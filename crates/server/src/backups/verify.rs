@@ -63,7 +63,7 @@ impl StoredHistory {
     async fn carry(&self, backup: Backup, until: Until, verified: &mut Verified) -> Option<Backup> {
         let from = backup.header().index;
         let mut replay = Replay::new(backup, until);
-        let replayed = self.replay(&mut replay, |_| {}).await.and_then(|()| self.check_end(&replay, until));
+        let replayed = self.replay(&mut replay, until, |_| {}).await;
         verified.entries += replay.index() - from;
         replayed
             .map_err(|error| verified.problems.push(error.to_string()))
