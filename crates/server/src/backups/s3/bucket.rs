@@ -3,13 +3,12 @@
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::AmazonS3Builder;
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
-use super::credentials::Credentials;
+use super::credentials::{fixed, in_file};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one request: a part over a slow line.
@@ -76,17 +75,13 @@ impl S3Bucket {
             RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
         // With credentials of its own, the client asks no metadata service.
         let credentials = match &self.credentials_file {
-            Some((path, profile)) => Credentials::in_file(path, profile)?,
-            None => Credentials::fixed(
-                &self.access_key_id,
-                &self.secret_access_key,
-                self.session_token.as_deref(),
-            )?,
+            Some((path, profile)) => in_file(path, profile)?,
+            None => fixed(&self.access_key_id, &self.secret_access_key, self.session_token.as_deref())?,
         };
         let builder = AmazonS3Builder::new()
             .with_bucket_name(&self.name)
             .with_region(&self.region)
-            .with_credentials(Arc::new(credentials))
+            .with_credentials(credentials)
             .with_client_options(self.client_options()?)
             .with_retry(retry)
             // Not every store supports the deletion of several objects at once.

@@ -4,41 +4,36 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use object_store::CredentialProvider;
-use object_store::aws::AwsCredential;
+use object_store::aws::{AwsCredential, AwsCredentialProvider};
+use object_store::{CredentialProvider, StaticCredentialProvider};
 
-#[derive(Debug)]
-pub(super) enum Credentials {
-    Fixed(Arc<AwsCredential>),
-    File { path: PathBuf, profile: String },
+pub(super) fn fixed(id: &str, secret: &str, token: Option<&str>) -> io::Result<AwsCredentialProvider> {
+    Ok(Arc::new(StaticCredentialProvider::new(checked(id, secret, token)?)))
 }
 
-impl Credentials {
-    pub(super) fn fixed(id: &str, secret: &str, token: Option<&str>) -> io::Result<Self> {
-        checked(id, secret, token).map(Self::Fixed)
-    }
+/// Reads the file once, so that a mistake shows now. Blocks.
+pub(super) fn in_file(path: &Path, profile: &str) -> io::Result<AwsCredentialProvider> {
+    of_file(path, profile, std::fs::read_to_string(path))?;
+    Ok(Arc::new(InFile { path: path.to_owned(), profile: profile.to_owned() }))
+}
 
-    /// Reads the file once, so that a mistake shows now. Blocks.
-    pub(super) fn in_file(path: &Path, profile: &str) -> io::Result<Self> {
-        of_file(path, profile, std::fs::read_to_string(path))?;
-        Ok(Self::File { path: path.to_owned(), profile: profile.to_owned() })
-    }
+#[derive(Debug)]
+struct InFile {
+    path: PathBuf,
+    profile: String,
 }
 
 #[tonic::async_trait]
-impl CredentialProvider for Credentials {
+impl CredentialProvider for InFile {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        match self {
-            Self::Fixed(credential) => Ok(Arc::clone(credential)),
-            Self::File { path, profile } => of_file(path, profile, tokio::fs::read_to_string(path).await)
-                .map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() }),
-        }
+        let read = of_file(&self.path, &self.profile, tokio::fs::read_to_string(&self.path).await);
+        read.map(Arc::new).map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })
     }
 }
 
-fn checked(id: &str, secret: &str, token: Option<&str>) -> io::Result<Arc<AwsCredential>> {
+fn checked(id: &str, secret: &str, token: Option<&str>) -> io::Result<AwsCredential> {
     let checked = |what: &str, value: &str| match value.trim() {
         value if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic()) => {
             Ok(value.to_owned())
@@ -47,15 +42,15 @@ fn checked(id: &str, secret: &str, token: Option<&str>) -> io::Result<Arc<AwsCre
             "the {what} is empty, or contains a space or a non-ASCII character"
         ))),
     };
-    Ok(Arc::new(AwsCredential {
+    Ok(AwsCredential {
         key_id: checked("access key id", id)?,
         // It only goes into a signature.
         secret_key: secret.trim().to_owned(),
         token: token.map(|token| checked("session token", token)).transpose()?,
-    }))
+    })
 }
 
-fn of_file(path: &Path, profile: &str, text: io::Result<String>) -> io::Result<Arc<AwsCredential>> {
+fn of_file(path: &Path, profile: &str, text: io::Result<String>) -> io::Result<AwsCredential> {
     let parse = |text: String| {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
         let is_profile = |line: &str| {
@@ -90,11 +85,11 @@ mod tests {
             std::fs::write(&path, format!("\u{feff}{other}{ours}aws_session_token = {token}\r\n")).unwrap();
         };
         write("first");
-        let credentials = Credentials::in_file(&path, "cell").unwrap();
+        let credentials = in_file(&path, "cell").unwrap();
         write("second");
         let keys = credentials.get_credential().await.unwrap();
         assert_eq!((&*keys.key_id, &*keys.secret_key, keys.token.as_deref()), ("id", "a=b", Some("second")));
-        let error = Credentials::in_file(&path, "default").unwrap_err().to_string();
+        let error = in_file(&path, "default").unwrap_err().to_string();
         assert!(error.contains("[default] has no aws_secret_access_key"), "{error}");
     }
 }
