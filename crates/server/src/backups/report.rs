@@ -40,7 +40,7 @@ pub(super) struct LeaderReport {
 }
 
 /// Clears the leader's part of the report when it is dropped.
-pub(super) struct LeaderPart<'a>(&'a BackupReports);
+pub(super) struct LeaderPart<'a>(pub(super) &'a BackupReports);
 
 impl Drop for LeaderPart<'_> {
     fn drop(&mut self) {
@@ -49,10 +49,6 @@ impl Drop for LeaderPart<'_> {
 }
 
 impl BackupReports {
-    pub(super) fn of_leader(&self) -> LeaderPart<'_> {
-        LeaderPart(self)
-    }
-
     pub(super) fn begin(&self, every: Duration, clock: WallClock) {
         *self.0.lock() =
             Some(Report { started_ms: clock.now_ms(), clock, every, of_leader: LeaderReport::default() });

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::archive::{Archiver, until_continued};
 use super::name::{StoredBackup, StoredSegment};
-use super::report::BackupReports;
+use super::report::{BackupReports, LeaderPart};
 use super::target::BackupTarget;
 
 /// How long to wait after a failure. The pause doubles with each further one, up to [`LONGEST_PAUSE`].
@@ -92,7 +92,7 @@ impl Backups<'_> {
     /// Runs for as long as it is polled. Dropping it abandons an unfinished backup, which never becomes visible.
     async fn survive_panics(&mut self, clock: &WallClock) {
         loop {
-            let _report = self.reports.of_leader();
+            let _report = LeaderPart(self.reports);
             let _ = AssertUnwindSafe(self.lead(clock)).catch_unwind().await;
             tracing::error!(again_in = ?FIRST_PAUSE, "the backup task has panicked");
             self.reports.change(|report| report.failure = "the backup task has panicked".to_owned());
