@@ -3,7 +3,6 @@
 //! Callers put records into a queue, and a thread writes them, so that a slow disk delays nobody. The queue has
 //! a limit. If the log cannot be written, changes continue, and records beyond the limit are lost and counted.
 
-mod timestamp;
 mod record;
 mod writer;
 mod rotating_file;

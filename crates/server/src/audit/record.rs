@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bramah_etcd::escape;
 use bramah_machine::keyspace::KeyRange;
 use bramah_machine::{Path, Principal};
+use chrono::{DateTime, SecondsFormat};
 use serde::Serialize;
 
 use super::Origin;
-use super::timestamp::rfc_3339;
 
 /// About how many bytes a record takes besides its paths.
 const RECORD_BYTES: usize = 300;
@@ -88,28 +88,25 @@ impl Record {
     /// Adds the line for this record.
     pub(super) fn encode(&self, origin: &Origin, lines: &mut Vec<u8>) {
         let Change { operation, path, handle, members, parts, keyspace } = &self.change;
-        let part = |(operation, path): &(&'static str, Path)| Part { operation, path: path.clone() };
         let principal = self.sender.principal.name();
-        push_line(
-            lines,
-            &Line {
-                time: rfc_3339(self.unix_ms),
-                cell: &origin.cell,
-                replica: origin.replica,
-                principal: Some(principal).filter(|name| !name.is_empty()),
-                address: self.sender.address,
-                session: self.sender.session,
-                call: self.call,
-                operation,
-                path: path.as_ref().map(Path::as_str),
-                handle: *handle,
-                members: members.clone(),
-                operations: parts.iter().map(part).collect(),
-                revision: self.revision,
-                etcd: keyspace.as_deref(),
-                records: None,
-            },
-        );
+        let line = Line {
+            time: rfc_3339(self.unix_ms),
+            cell: &origin.cell,
+            replica: origin.replica,
+            principal: Some(principal).filter(|name| !name.is_empty()),
+            address: self.sender.address,
+            session: self.sender.session,
+            call: self.call,
+            operation,
+            path: path.as_ref(),
+            handle: *handle,
+            members: members.clone(),
+            operations: parts.iter().map(|(operation, path)| Part { operation, path }).collect(),
+            revision: self.revision,
+            etcd: keyspace.as_deref(),
+            records: None,
+        };
+        push_line(lines, &line);
     }
 }
 
@@ -149,13 +146,13 @@ struct Line<'a> {
     call: Option<u64>,
     operation: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<&'a str>,
+    path: Option<&'a Path>,
     #[serde(skip_serializing_if = "Option::is_none")]
     handle: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     members: Vec<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    operations: Vec<Part>,
+    operations: Vec<Part<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -165,10 +162,9 @@ struct Line<'a> {
 }
 
 #[derive(Serialize)]
-struct Part {
+struct Part<'a> {
     operation: &'static str,
-    #[serde(serialize_with = "as_text")]
-    path: Path,
+    path: &'a Path,
 }
 
 fn as_ranges<S: serde::Serializer>(
@@ -184,6 +180,28 @@ fn as_ranges<S: serde::Serializer>(
     }))
 }
 
-fn as_text<S: serde::Serializer>(path: &Path, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(path.as_str())
+/// The time that is this many milliseconds after the beginning of 1970, such as `2026-01-31T09:05:00.250Z`.
+fn rfc_3339(unix_ms: u64) -> String {
+    let time = DateTime::from_timestamp_millis(unix_ms.cast_signed()).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_those_of_the_calendar() {
+        for (unix_ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_399_999, "2000-02-28T23:59:59.999Z"),
+            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+            (951_868_800_000, "2000-03-01T00:00:00.000Z"),
+            (1_767_225_599_001, "2025-12-31T23:59:59.001Z"),
+            (1_767_225_600_000, "2026-01-01T00:00:00.000Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+        ] {
+            assert_eq!(rfc_3339(unix_ms), text);
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The thread that writes the audit log.
 
 use std::io::{self, Write};
+use std::vec::Drain;
 
 use bramah_cell::WallClock;
 use bramah_cell::internal::Backoff;
@@ -14,7 +15,9 @@ const WRITE_BYTES: usize = 64 << 10;
 /// What lines are written to.
 pub(super) trait Sink: Send + 'static {
     /// Prepares for whole lines of this length.
-    fn begin(&mut self, length: usize) -> io::Result<()>;
+    fn begin(&mut self, _length: usize) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Writes a part of them, and returns how much.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize>;
@@ -23,10 +26,6 @@ pub(super) trait Sink: Send + 'static {
 pub(super) struct StandardOutput;
 
 impl Sink for StandardOutput {
-    fn begin(&mut self, _: usize) -> io::Result<()> {
-        Ok(())
-    }
-
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // The standard output of this process has a buffer, which would keep the end of a line for later.
         let mut output = io::stdout().lock();
@@ -39,7 +38,6 @@ impl Sink for StandardOutput {
 /// Writes records until the queue is closed and empty, or cannot be written after it was closed.
 pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
     let (mut records, mut lines) = (Vec::new(), Vec::new());
-    let mut was_failing = false;
     loop {
         let lost = {
             let mut queue = shared.queue.lock();
@@ -57,9 +55,9 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             queue.writing = true;
             std::mem::take(&mut queue.lost)
         };
-        let mut left = records.drain(..).peekable();
+        let mut left = records.drain(..);
         while let Some(bytes) = next_lines(&mut left, origin, &mut lines) {
-            if !write(shared, &mut sink, &lines, &mut was_failing) {
+            if !write(shared, &mut sink, &lines) {
                 return;
             }
             shared.queue.lock().bytes -= bytes;
@@ -72,7 +70,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             shared.health.lock().note_lost(lost);
             lines.clear();
             encode_lost(WallClock::system().now_ms(), lost, origin, &mut lines);
-            if !write(shared, &mut sink, &lines, &mut was_failing) {
+            if !write(shared, &mut sink, &lines) {
                 return;
             }
         }
@@ -80,12 +78,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
 }
 
 /// Encodes the next records. Returns their size in the queue, or `None` if there are none left.
-fn next_lines(
-    left: &mut std::iter::Peekable<impl Iterator<Item = Record>>,
-    origin: &Origin,
-    lines: &mut Vec<u8>,
-) -> Option<usize> {
-    left.peek()?;
+fn next_lines(left: &mut Drain<'_, Record>, origin: &Origin, lines: &mut Vec<u8>) -> Option<usize> {
     lines.clear();
     let mut bytes = 0;
     while lines.len() < WRITE_BYTES
@@ -94,12 +87,12 @@ fn next_lines(
         bytes += record.bytes();
         record.encode(origin, lines);
     }
-    Some(bytes)
+    (bytes > 0).then_some(bytes)
 }
 
 /// Writes the lines, and tries until it succeeds. After an error it continues where it stopped, so that no line
 /// is cut off. Returns `false` if the log was closed meanwhile.
-fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8], was_failing: &mut bool) -> bool {
+fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8]) -> bool {
     let (mut written, mut backoff) = (0, Backoff::default());
     while written < lines.len() {
         let result = match written {
@@ -113,14 +106,13 @@ fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8], was_failing: &mut 
         match result {
             Ok(length) => {
                 written += length;
-                if std::mem::take(was_failing) {
-                    shared.health.lock().failure = None;
+                if shared.health.lock().failure.take().is_some() {
                     tracing::info!("the audit log can be written again");
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
-                if !std::mem::replace(was_failing, true) {
+                if shared.health.lock().failure.is_none() {
                     shared.health.lock().failure = Some(error.to_string());
                     tracing::error!(%error, "the audit log cannot be written: changes continue, and their records are \
                          buffered in memory until the buffer is full");
