@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -137,7 +138,9 @@ impl TokenKey {
         let path = file.display().to_string();
         let unreadable = |error| KeyFileError::Unreadable { path: path.clone(), error };
         let opened = std::fs::File::open(file).map_err(unreadable)?;
-        if let Some(mode) = open_mode(&opened.metadata().map_err(unreadable)?) {
+        let metadata = opened.metadata().map_err(unreadable)?;
+        let mode = metadata.mode() & 0o7777;
+        if !is_private(mode, metadata.uid(), rustix::process::geteuid().as_raw()) {
             return Err(KeyFileError::Open { path, mode });
         }
         let mut bytes = Vec::new();
@@ -232,23 +235,8 @@ fn named(name: &str) -> Result<Principal, TokenError> {
     Principal::named(name).map_err(|refusal| TokenError::Name(refusal.to_string()))
 }
 
-/// The permissions of a file, if they let others than its user access it.
-#[cfg(unix)]
-fn open_mode(metadata: &std::fs::Metadata) -> Option<u32> {
-    use std::os::unix::fs::MetadataExt;
-    let user = rustix::process::geteuid().as_raw();
-    let mode = metadata.mode() & 0o7777;
-    (!is_private(mode, metadata.uid(), user)).then_some(mode)
-}
-
-#[cfg(not(unix))]
-fn open_mode(_: &std::fs::Metadata) -> Option<u32> {
-    None
-}
-
 /// Whether a key file with these permissions may be used by `user`. The group of a file that belongs to root may read it:
 /// root has chosen this group for the program, as Kubernetes does for secrets, and nobody else can change the file.
-#[cfg(unix)]
 fn is_private(mode: u32, owner: u32, user: u32) -> bool {
     let allowed = if owner == 0 && user != 0 { 0o740 } else { 0o700 };
     mode & 0o777 & !allowed == 0
@@ -258,7 +246,6 @@ fn is_private(mode: u32, owner: u32, user: u32) -> bool {
 mod tests {
     use super::*;
 
-    #[cfg(unix)]
     #[test]
     fn only_root_can_let_a_group_read_a_key() {
         for (mode, owner, user, is_good) in [
@@ -337,7 +324,6 @@ mod tests {
         }
     }
 
-    #[cfg(unix)]
     #[test]
     fn a_key_file_must_be_its_owners_alone() {
         use std::os::unix::fs::PermissionsExt;
