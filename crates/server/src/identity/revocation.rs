@@ -5,7 +5,6 @@
 //! encodings are as in the files of ACLs.
 
 use std::fmt;
-use std::fmt::Write;
 use std::str::FromStr;
 
 use bramah_machine::text_lines;
@@ -79,17 +78,9 @@ pub fn revoke(
         Some((id, expires)) => id != token && expires.is_none_or(|expires| expires > now),
         None => true,
     };
-    let mut text = String::new();
-    for line in text_lines(file.as_ref()).into_iter().filter(is_needed) {
-        let _ = writeln!(text, "{line}");
-    }
-    let _ = write!(text, "{token}");
-    if let Some(expires) = expires {
-        let _ = write!(text, " {expires}");
-    }
-    let comment = comment.replace(char::is_control, " ");
-    let _ = writeln!(text, " # {comment}");
-    text
+    let expires = expires.map(|expires| format!(" {expires}")).unwrap_or_default();
+    let added = format!("{token}{expires} # {}", comment.replace(char::is_control, " "));
+    text_lines(file.as_ref()).into_iter().filter(is_needed).chain([added]).map(|line| line + "\n").collect()
 }
 
 fn parse(line: &str) -> Option<(TokenId, Option<u64>)> {
