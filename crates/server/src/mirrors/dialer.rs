@@ -14,6 +14,7 @@ use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Channel;
 
 use super::messages::{is_transient, root_cause, unavailable};
@@ -36,23 +37,7 @@ pub(crate) struct Dialer {
     requires_tls: bool,
 }
 
-/// A connection to one replica of a source.
-pub(super) struct Link {
-    pub(super) client: MirrorsClient<Channel>,
-    authorization: Option<AsciiMetadataValue>,
-}
-
 type Secured = (Arc<dyn Transport>, Option<AsciiMetadataValue>);
-
-impl Link {
-    pub(super) fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(authorization) = self.authorization.clone() {
-            request.metadata_mut().insert("authorization", authorization);
-        }
-        request
-    }
-}
 
 impl Dialer {
     pub(crate) fn new(options: &ServerOptions) -> Dialer {
@@ -64,7 +49,12 @@ impl Dialer {
         }
     }
 
-    pub(super) async fn connect(&self, cell: &str, address: &str) -> Result<Link, Failure> {
+    /// Connects to one replica of a source.
+    pub(super) async fn connect(
+        &self,
+        cell: &str,
+        address: &str,
+    ) -> Result<MirrorsClient<InterceptedService<Channel, impl Interceptor + use<>>>, Failure> {
         let (address, wants_tls) =
             address.strip_prefix("https://").map_or((address, false), |rest| (rest, true));
         let wants_tls = wants_tls || (self.requires_tls && !is_loopback(address));
@@ -78,10 +68,13 @@ impl Dialer {
         };
         let channel =
             channel(transport, address, TIMEOUTS).await.map_err(|error| unavailable(root_cause(&error)))?;
-        Ok(Link {
-            client: MirrorsClient::new(channel).max_decoding_message_size(MAX_REPLY_BYTES),
-            authorization,
-        })
+        let authorize = move |mut request: Request<()>| {
+            if let Some(authorization) = authorization.clone() {
+                request.metadata_mut().insert("authorization", authorization);
+            }
+            Ok(request)
+        };
+        Ok(MirrorsClient::with_interceptor(channel, authorize).max_decoding_message_size(MAX_REPLY_BYTES))
     }
 }
 

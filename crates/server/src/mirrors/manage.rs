@@ -105,9 +105,9 @@ impl Mirrors {
 
     async fn summary(&self, cell: &str, source: &Scope, deadline: Instant) -> Result<Summary, Failure> {
         let ask = |address: String| async move {
-            let mut link = self.dialer.connect(cell, &address).await?;
-            let request = link.request(wire_source(cell, source));
-            decode(&link.client.summarize(request).await.map_err(from_status)?.into_inner().summary)
+            let mut client = self.dialer.connect(cell, &address).await?;
+            let reply = client.summarize(wire_source(cell, source)).await.map_err(from_status)?;
+            decode(&reply.into_inner().summary)
         };
         self.ask_any(cell, deadline, ask).await
     }

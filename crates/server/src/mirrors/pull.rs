@@ -48,7 +48,7 @@ impl Mirrors {
         mirror: &Mirror,
         address: &str,
     ) -> Result<Option<(Pull, Step)>, Failure> {
-        let mut link = self.dialer.connect(&mirror.cell, address).await?;
+        let mut client = self.dialer.connect(&mirror.cell, address).await?;
         let (own, target) = (view.clone(), mirror.target.clone());
         let first = FollowRequest {
             source: Some(wire_source(&mirror.cell, &mirror.source)),
@@ -58,8 +58,8 @@ impl Mirrors {
         };
         let ((requests, sent), asked_ms) = (mpsc::channel(1), self.now_ms());
         requests.try_send(first).map_err(|_| ended())?;
-        let request = link.request(ReceiverStream::new(sent));
-        let mut pull = Pull { requests, replies: in_time(link.client.follow(request)).await?.into_inner() };
+        let replies = in_time(client.follow(ReceiverStream::new(sent))).await?.into_inner();
+        let mut pull = Pull { requests, replies };
         let Some((answer, end)) = pull.receive().await? else { return Ok(None) };
         let target = mirror.target.clone();
         let step = move |_: &_| Step::new(view.mirror_changes(&target, &end.buckets, answer), &end, asked_ms);
