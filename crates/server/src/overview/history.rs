@@ -105,6 +105,8 @@ fn add_difference(total: &mut Vec<u64>, before: &[u64], now: &[u64]) {
 mod tests {
     use std::time::Duration;
 
+    use bramah_wire::diagnosis::Reply;
+
     use super::*;
 
     /// Each replica has answered 100 writes a second.
@@ -112,7 +114,8 @@ mod tests {
         let mut round = Round::of_three(up);
         round.asked += Duration::from_secs(second);
         round.own.clock_ms = Some(second * 1_000);
-        for status in round.answers.iter_mut().filter_map(|answer| answer.status.as_mut()) {
+        for (_, reply) in &mut round.answers {
+            let Reply::Status(status) = reply else { continue };
             status.traffic = Some(v1::Traffic { writes: vec![100 * second], ..v1::Traffic::default() });
         }
         round

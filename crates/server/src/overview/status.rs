@@ -1,11 +1,11 @@
 //! The diagnosis of the cell and the figures of its replicas, as `/v1/status` returns them.
 
-use bramah_wire::diagnosis::{Diagnosis, Problem, Severity};
+use bramah_wire::diagnosis::{Diagnosis, Problem, Reply, Severity};
 use bramah_wire::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::round::{Answer, Round};
+use super::round::Round;
 
 /// The cell status, as seen by the responding replica within the last second or two.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -180,14 +180,14 @@ impl CellStatus {
     }
 }
 
-fn replica(answer: &Answer, diagnosis: &Diagnosis) -> Replica {
-    let role = match &answer.status {
-        Some(status) => &status.role,
-        None if answer.is_up => "unknown",
-        None => "down",
+fn replica((member, reply): &(v1::Member, Reply), diagnosis: &Diagnosis) -> Replica {
+    let (role, status) = match reply {
+        Reply::Status(status) => (status.role.as_str(), Some(status)),
+        Reply::Unsupported => ("unknown", None),
+        _ => ("down", None),
     };
-    let diagnosed = diagnosis.replicas.iter().find(|replica| replica.number == Some(answer.member.replica));
-    let figures = answer.status.as_ref().map(|status| Figures {
+    let diagnosed = diagnosis.replicas.iter().find(|replica| replica.number == Some(member.replica));
+    let figures = status.map(|status| Figures {
         version: status.version.clone(),
         applied_index: status.applied_index,
         lag: diagnosed.map_or(0, |replica| replica.lag),
@@ -206,12 +206,17 @@ fn replica(answer: &Answer, diagnosis: &Diagnosis) -> Replica {
             .map(|it| ReplicaWarning { about: it.about.clone(), text: it.text.clone() })
             .collect(),
     });
-    Replica { member: answer.member.clone().into(), role: role.to_owned(), figures }
+    Replica { member: member.clone().into(), role: role.to_owned(), figures }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn status_at(round: &mut Round, place: usize) -> &mut v1::StatusReply {
+        let (_, Reply::Status(status)) = &mut round.answers[place] else { panic!("it is up") };
+        status
+    }
 
     #[test]
     fn a_leader_counts_only_if_it_and_a_majority_answer() {
@@ -236,12 +241,12 @@ mod tests {
     #[test]
     fn a_slow_disk_and_an_older_version_leave_the_cell_healthy_and_lag_does_not() {
         let mut round = Round::of_three(&[1, 2, 3]);
-        round.answers[2].status = None;
-        round.answers[0].status.as_mut().expect("it is up").sync_us = Some(80_000);
+        round.answers[2].1 = Reply::Unsupported;
+        status_at(&mut round, 0).sync_us = Some(80_000);
         let status = CellStatus::of(&round);
         assert_eq!((status.health, status.problems[0].severity), (CellHealth::Ok, "notice"));
         assert_eq!(status.replicas[2].role, "unknown");
-        round.answers[0].status.as_mut().expect("it is up").applied_index = 20_000;
+        status_at(&mut round, 0).applied_index = 20_000;
         let status = CellStatus::of(&round);
         assert_eq!(status.health, CellHealth::Degraded);
         assert_eq!(status.replicas[1].figures.as_ref().map(|figures| figures.lag), Some(20_000));
@@ -251,7 +256,7 @@ mod tests {
     fn a_replica_that_is_cut_off_from_the_leader_is_unavailable_and_names_the_leader() {
         let mut round = Round::of_three(&[2, 3]);
         let link = v1::PeerLink { replica: 1, up: true, ..v1::PeerLink::default() };
-        round.answers[2].status.as_mut().expect("it is up").links.push(link);
+        status_at(&mut round, 2).links.push(link);
         let status = CellStatus::of(&round);
         assert_eq!((status.health, status.leader), (CellHealth::Unavailable, Some(1)));
     }
