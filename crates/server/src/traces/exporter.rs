@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use super::TraceOptions;
-use super::otlp::{EXPORT, ExportReply, ExportRequest, Now, Resource, export, text};
+use super::otlp::{EXPORT, ExportReply, ExportRequest, Resource, export, text};
 
 /// How long spans wait for others to be sent with them.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -99,7 +99,7 @@ impl Exporter {
         }
         let count = ended.spans.len();
         if count > 0 {
-            let request = export(self.resource.clone(), ended.spans, Now::read());
+            let request = export(self.resource.clone(), ended.spans);
             self.send(request, count).await;
         }
         count == MAX_SPANS

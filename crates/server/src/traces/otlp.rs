@@ -1,7 +1,7 @@
 //! The part of the OpenTelemetry protocol that spans need: version 1 of `opentelemetry/proto/trace/v1/trace.proto`
 //! and the messages around it. Their fields never change.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bramah_cell::spans::{Span as EndedSpan, SpanKind, SpanValue};
 use bytes::Bytes;
@@ -125,35 +125,18 @@ fn attribute(key: &str, value: Value) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }) }
 }
 
-/// The present moment by both clocks. Spans have the times of the monotonic clock, and the collector wants
-/// those of the time of day.
-#[derive(Clone, Copy)]
-pub(super) struct Now {
-    pub(super) monotonic: Instant,
-    pub(super) unix: Duration,
-}
-
-impl Now {
-    pub(super) fn read() -> Self {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self { monotonic: Instant::now(), unix }
-    }
-
-    fn unix_nanos(self, time: Instant) -> u64 {
-        let ago = self.monotonic.saturating_duration_since(time);
-        self.unix.saturating_sub(ago).as_nanos() as u64
-    }
-}
-
 /// The request for these spans of the replica that `resource` describes.
-pub(super) fn export(resource: Resource, spans: Vec<EndedSpan>, now: Now) -> ExportRequest {
+pub(super) fn export(resource: Resource, spans: Vec<EndedSpan>) -> ExportRequest {
+    // Spans have the times of the monotonic clock, and the collector wants those of the time of day.
+    let (unix, now) = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(), Instant::now());
+    let unix_nanos = |time| unix.saturating_sub(now.saturating_duration_since(time)).as_nanos() as u64;
     let scope = Scope { name: "bramah".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
-    let spans = spans.into_iter().map(|span| translated(span, now)).collect();
+    let spans = spans.into_iter().map(|span| translated(span, unix_nanos)).collect();
     let scope_spans = vec![ScopeSpans { scope: Some(scope), spans }];
     ExportRequest { resource_spans: vec![ResourceSpans { resource: Some(resource), scope_spans }] }
 }
 
-fn translated(span: EndedSpan, now: Now) -> Span {
+fn translated(span: EndedSpan, unix_nanos: impl Fn(Instant) -> u64) -> Span {
     let attributes = span.attributes.into_iter().map(|(key, value)| match value {
         SpanValue::Text(value) => text(key, value),
         SpanValue::Number(value) => attribute(key, Value::Number(i64::try_from(value).unwrap_or(i64::MAX))),
@@ -169,8 +152,8 @@ fn translated(span: EndedSpan, now: Now) -> Span {
             SpanKind::Server => 2,
             SpanKind::Client => 3,
         },
-        start_time_unix_nano: now.unix_nanos(span.began),
-        end_time_unix_nano: now.unix_nanos(span.ended),
+        start_time_unix_nano: unix_nanos(span.began),
+        end_time_unix_nano: unix_nanos(span.ended),
         attributes: attributes.chain(failure).collect(),
         status: span.error.map(|code| Status { message: code.to_owned(), code: STATUS_ERROR }),
     }
