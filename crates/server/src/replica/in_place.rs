@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, StartError, World};
-use tokio::sync::watch;
+use futures_util::FutureExt;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::STOP_LIMIT;
@@ -19,7 +20,7 @@ use crate::warnings::Warnings;
 /// A replica that runs on the caller's runtime. It stops when that runtime ends, or when [`InPlace::stop`] is called.
 pub struct InPlace {
     cell: Cell,
-    stop: watch::Sender<bool>,
+    stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
     backups: Option<JoinHandle<()>>,
 }
@@ -62,11 +63,8 @@ impl InPlace {
         let reports = services.sources.backups.clone();
         let backups =
             schedule.map(|schedule| tokio::spawn(backups::follow(cell.clone(), schedule, reports, clock)));
-        let (stop, mut stopped) = watch::channel(false);
-        let stopping = async move {
-            let _ = stopped.wait_for(|stop| *stop).await;
-        };
-        let serving = tokio::spawn(services.serve(cell.clone(), vec![listener], stopping));
+        let (stop, stopped) = oneshot::channel();
+        let serving = tokio::spawn(services.serve(cell.clone(), vec![listener], stopped.map(drop)));
         Ok(InPlace { cell, stop, serving, backups })
     }
 
@@ -79,7 +77,7 @@ impl InPlace {
     pub async fn stop(self) {
         self.cell.hand_over().await;
         self.backups.inspect(JoinHandle::abort);
-        self.stop.send_replace(true);
+        drop(self.stop);
         let _ = tokio::time::timeout(STOP_LIMIT, self.serving).await;
         self.cell.stop().await;
     }

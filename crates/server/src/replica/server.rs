@@ -190,13 +190,13 @@ async fn start_consensus(
     let cell = Cell::start_traced(config, world, spans).await?;
     Ok((cell.clone(), async move {
         tokio::select! {
-            ending = instructions.clone().ending() => match ending {
+            ending = instructions.clone() => match ending {
                 Ending::Kill => cell.kill().await,
                 Ending::Stop => cell.stop().await,
             },
             () = cell.failed() => {
                 ended.send_replace(true);
-                instructions.ending().await;
+                instructions.await;
             }
         }
     }))
@@ -224,12 +224,12 @@ async fn start_front(
     };
     let dns_addresses = dns.as_ref().map_or_else(Vec::new, |dns| dns.addresses().to_vec());
     Ok(((address, dns_addresses), async move {
-        let serving = services.serve(cell.clone(), listeners, instructions.clone().ending().map(drop));
+        let serving = services.serve(cell.clone(), listeners, instructions.clone().map(drop));
         let mut serving = std::pin::pin!(cell.supervise("the client port", serving));
         tokio::select! {
             // First, because `serving` ends by the same instruction.
             biased;
-            ending = instructions.ending() => if ending == Ending::Kill { return },
+            ending = instructions => if ending == Ending::Kill { return },
             () = &mut serving => return,
         }
         let _ = tokio::time::timeout(STOP_LIMIT, serving).await;

@@ -4,8 +4,10 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use bramah_cell::StartError;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
 use tokio::runtime::Builder;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use super::STOP_LIMIT;
 
@@ -19,18 +21,11 @@ pub(super) enum Ending {
 }
 
 /// Tells the work of a thread when to end.
-#[derive(Clone)]
-pub(super) struct Instructions(watch::Receiver<Option<Ending>>);
-
-impl Instructions {
-    pub(super) async fn ending(mut self) -> Ending {
-        self.0.wait_for(Option::is_some).await.ok().and_then(|ending| *ending).unwrap_or(Ending::Kill)
-    }
-}
+pub(super) type Instructions = Shared<BoxFuture<'static, Ending>>;
 
 /// A running thread. Dropping it has the effect of [`Ending::Kill`].
 pub(super) struct Thread {
-    instructions: watch::Sender<Option<Ending>>,
+    instructions: oneshot::Sender<Ending>,
     /// Closes when the thread has dropped all its tasks.
     ended: oneshot::Receiver<()>,
     #[cfg_attr(not(feature = "testing"), expect(dead_code))]
@@ -57,10 +52,11 @@ impl Thread {
             .thread_name(format!("{name}-{others}"))
             .build()
             .map_err(|error| StartError::Engine(format!("cannot create the runtime for {name}: {error}")))?;
-        let (instructions, received) = watch::channel(None);
+        let (instructions, received) = oneshot::channel();
+        let received = received.map(|ending| ending.unwrap_or(Ending::Kill)).boxed().shared();
         let ((started, starting), (ending, ended)) = (oneshot::channel(), oneshot::channel());
         let run = move || {
-            match runtime.block_on(start(Instructions(received))) {
+            match runtime.block_on(start(received)) {
                 Ok((result, work)) => {
                     let _ = started.send(Ok(result));
                     runtime.block_on(work);
@@ -85,7 +81,7 @@ impl Thread {
         let until_ending = |instructions: Instructions| async {
             tokio::select! {
                 () = work => {}
-                _ = instructions.ending() => {}
+                _ = instructions => {}
             }
         };
         Ok(Self::start(name, NonZeroUsize::MIN, async |told| Ok(((), until_ending(told)))).await?.0)
@@ -93,7 +89,7 @@ impl Thread {
 
     /// Waits until the thread has ended.
     pub(super) async fn end(self, ending: Ending) {
-        self.instructions.send_replace(Some(ending));
+        let _ = self.instructions.send(ending);
         let _ = self.ended.await;
     }
 
