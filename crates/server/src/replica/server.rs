@@ -34,7 +34,6 @@ pub struct Server {
     /// Scheduled backups, if there are any.
     backups: Option<Thread>,
     audit: Option<AuditLog>,
-    ended: watch::Receiver<bool>,
 }
 
 impl Server {
@@ -63,8 +62,8 @@ impl Server {
         let reports = services.sources.backups.clone();
         let traces = options.traces.map(|options| (options, spans.clone()));
 
-        let (cell_config, (ending, ended)) = (cell_config(&config), watch::channel(false));
-        let start = async |told| start_consensus(cell_config, peers, spans, ending, told).await;
+        let cell_config = cell_config(&config);
+        let start = async |told| start_consensus(cell_config, peers, spans, told).await;
         let (consensus, cell) = Thread::start("consensus", NonZeroUsize::MIN, start).await?;
         if let Some(priority) = options.leader_priority {
             cell.set_leader_priority(priority);
@@ -79,7 +78,7 @@ impl Server {
             }
             None => None,
         };
-        Ok(Server { client_address, dns_addresses, cell, consensus, front, backups, audit, ended })
+        Ok(Server { client_address, dns_addresses, cell, consensus, front, backups, audit })
     }
 
     /// Determines whether this replica, whose data folder is empty, is the one that restores a backup. All members must
@@ -117,8 +116,7 @@ impl Server {
     /// Completes when consensus has stopped on its own, because of corruption, a permanent disk error, or the replica's
     /// removal from the cell. The `trouble` field of the status says why.
     pub async fn failed(&self) {
-        let mut ended = self.ended.clone();
-        let _ = ended.wait_for(|ended| *ended).await;
+        self.cell.failed().await;
     }
 
     /// Finishes requests in progress, transfers leadership, and stops (guarantee G-12).
@@ -183,7 +181,6 @@ async fn start_consensus(
     config: CellConfig,
     transport: Arc<dyn Transport>,
     spans: SpanRecorder,
-    ended: watch::Sender<bool>,
     instructions: Instructions,
 ) -> Result<(Cell, impl Future<Output = ()>), StartError> {
     let world = World { disk: Arc::new(RealDisk), transport, clock: WallClock::system() };
@@ -194,10 +191,7 @@ async fn start_consensus(
                 Ending::Kill => cell.kill().await,
                 Ending::Stop => cell.stop().await,
             },
-            () = cell.failed() => {
-                ended.send_replace(true);
-                instructions.await;
-            }
+            () = cell.failed() => { instructions.await; }
         }
     }))
 }
