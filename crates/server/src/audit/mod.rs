@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex};
 
 pub(crate) use self::record::{Change, KeyspaceChange, Record, Sender};
 use self::rotating_file::RotatingFile;
-use self::writer::{Sink, StandardOutput};
+use self::writer::Sink;
 
 /// Maximum size of the records that wait to be written, by estimate. At a thousand changes a second, this is
 /// about a minute.
@@ -79,10 +79,8 @@ struct Queue {
     records: Vec<Record>,
     /// Size of the records that are not written yet, including those that the thread has taken.
     bytes: usize,
-    /// How many records did not fit since the thread last took some.
+    /// How many records did not fit, and are not reported in the log yet.
     lost: u64,
-    /// Whether the thread is writing what it has taken.
-    writing: bool,
     closing: bool,
 }
 
@@ -104,7 +102,7 @@ impl AuditLog {
     /// Opens the log, and starts its thread.
     pub(crate) fn open(options: &AuditOptions, origin: Origin) -> io::Result<AuditLog> {
         match options {
-            AuditOptions::StandardOutput => Self::start(StandardOutput, origin),
+            AuditOptions::StandardOutput => Self::start(io::stdout(), origin),
             AuditOptions::File { path, max_bytes, keep } => {
                 Self::start(RotatingFile::open(path.clone(), *max_bytes, *keep)?, origin)
             }
@@ -170,7 +168,7 @@ impl AuditLog {
     pub(crate) fn flush(&self, limit: Duration) {
         let until = Instant::now() + limit;
         let mut queue = self.0.0.queue.lock();
-        while queue.writing || !queue.records.is_empty() || queue.lost > 0 {
+        while queue.bytes > 0 || queue.lost > 0 {
             if self.0.0.changed.wait_until(&mut queue, until).timed_out() {
                 tracing::warn!(
                     bytes = queue.bytes,

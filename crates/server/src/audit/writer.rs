@@ -23,12 +23,10 @@ pub(super) trait Sink: Send + 'static {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize>;
 }
 
-pub(super) struct StandardOutput;
-
-impl Sink for StandardOutput {
+impl Sink for io::Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // The standard output of this process has a buffer, which would keep the end of a line for later.
-        let mut output = io::stdout().lock();
+        let mut output = self.lock();
         output.write_all(bytes)?;
         output.flush()?;
         Ok(bytes.len())
@@ -41,10 +39,6 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
     loop {
         let lost = {
             let mut queue = shared.queue.lock();
-            if std::mem::take(&mut queue.writing) {
-                // Somebody may wait until everything is written.
-                shared.changed.notify_all();
-            }
             while queue.records.is_empty() && queue.lost == 0 {
                 if queue.closing {
                     return;
@@ -52,8 +46,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
                 shared.changed.wait(&mut queue);
             }
             std::mem::swap(&mut queue.records, &mut records);
-            queue.writing = true;
-            std::mem::take(&mut queue.lost)
+            queue.lost
         };
         let mut left = records.drain(..);
         while let Some(bytes) = next_lines(&mut left, origin, &mut lines) {
@@ -73,7 +66,10 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             if !write(shared, &mut sink, &lines) {
                 return;
             }
+            shared.queue.lock().lost -= lost;
         }
+        // Somebody may wait until everything is written.
+        shared.changed.notify_all();
     }
 }
 
