@@ -181,11 +181,7 @@ impl StoredHistory {
         let oldest = &self.backups[0];
         match until {
             Until::Revision(revision) => Ok(oldest.revision <= revision),
-            Until::KeyspaceRevision(_) => {
-                let header = self.target.header(&oldest.name).await;
-                Ok(until
-                    .admits(&header.map_err(|error| io::Error::other(format!("{}: {error}", oldest.name)))?))
-            }
+            Until::KeyspaceRevision(_) => Ok(until.admits(&self.head_among([oldest].into_iter()).await?)),
             _ => Ok(true),
         }
     }
