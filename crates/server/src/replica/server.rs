@@ -22,7 +22,7 @@ use crate::backups;
 use crate::front::dns_directory;
 use crate::front::observer::Observer;
 use crate::options::ServerOptions;
-use crate::traces::{Exporter, Exporting, TraceOptions};
+use crate::traces::{Exporting, TraceOptions};
 
 /// A running replica. Dropping it has the same effect as [`Server::kill`].
 pub struct Server {
@@ -242,7 +242,7 @@ fn export(
     spans: SpanRecorder,
     config: &ServerConfig,
 ) -> Result<Exporting, StartError> {
-    Exporter::new(options, spans, &config.cell, config.replica).map(Exporter::spawn).map_err(|error| {
+    Exporting::start(options, spans, &config.cell, config.replica).map_err(|error| {
         StartError::Config(format!("spans cannot be sent to {:?}: {error}; use HOST:PORT", options.endpoint))
     })
 }

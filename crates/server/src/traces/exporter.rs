@@ -7,6 +7,7 @@ use bramah_cell::spans::SpanRecorder;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -29,7 +30,7 @@ const EXPORT_LIMIT: Duration = Duration::from_secs(5);
 const TRIES: usize = 3;
 
 /// Sends what a recorder has.
-pub(crate) struct Exporter {
+struct Exporter {
     spans: SpanRecorder,
     collector: Grpc<Channel>,
     /// How to connect to it.
@@ -46,9 +47,9 @@ pub(crate) struct Exporting {
     task: JoinHandle<()>,
 }
 
-impl Exporter {
-    /// Connects when there are spans to send.
-    pub(crate) fn new(
+impl Exporting {
+    /// Starts the task on this runtime. It connects when there are spans to send.
+    pub(crate) fn start(
         options: &TraceOptions,
         spans: SpanRecorder,
         cell: &str,
@@ -62,22 +63,26 @@ impl Exporter {
             text("service.instance.id", replica.to_string()),
             text("service.version", env!("CARGO_PKG_VERSION")),
         ];
-        Ok(Self {
+        let exporter = Exporter {
             spans,
             collector: Grpc::new(connecting.connect_lazy()),
             connecting,
             resource: Resource { attributes },
             endpoint: options.endpoint.clone(),
             is_failing: false,
-        })
-    }
-
-    /// Starts the task on this runtime.
-    pub(crate) fn spawn(self) -> Exporting {
+        };
         let (stop, stopped) = oneshot::channel();
-        Exporting { stop, task: tokio::spawn(self.run(stopped)) }
+        Ok(Self { stop, task: tokio::spawn(exporter.run(stopped)) })
     }
 
+    /// Sends the last spans, but stops after `limit`.
+    pub(crate) async fn finish(self, limit: Duration) {
+        drop(self.stop);
+        let _ = timeout(limit, AbortOnDropHandle::new(self.task)).await;
+    }
+}
+
+impl Exporter {
     async fn run(mut self, mut stop: oneshot::Receiver<()>) {
         loop {
             let stopping = tokio::select! {
@@ -144,16 +149,6 @@ impl Exporter {
         if let Some(part) = reply.partial_success.filter(|part| part.rejected_spans > 0) {
             let (spans, why) = (part.rejected_spans, part.error_message);
             tracing::warn!(spans, why, "the collector refused some spans");
-        }
-    }
-}
-
-impl Exporting {
-    /// Sends the last spans, but stops after `limit`.
-    pub(crate) async fn finish(mut self, limit: Duration) {
-        drop(self.stop);
-        if timeout(limit, &mut self.task).await.is_err() {
-            self.task.abort();
         }
     }
 }

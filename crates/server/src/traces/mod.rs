@@ -3,7 +3,7 @@
 mod otlp;
 mod exporter;
 
-pub(crate) use exporter::{Exporter, Exporting};
+pub(crate) use exporter::Exporting;
 
 /// Where a replica sends the spans of traced calls, and which calls it traces.
 #[derive(Clone, Debug, PartialEq, Eq)]

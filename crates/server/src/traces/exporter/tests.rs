@@ -109,8 +109,7 @@ async fn spans_are_sent_again_if_the_collector_refuses_them() {
     span.fail("NOT_FOUND");
     drop(span);
     let options = TraceOptions { endpoint, one_in: None };
-    let exporter = Exporter::new(&options, recorder, "west", 2).expect("a valid address");
-    let _exporting = exporter.spawn();
+    let _exporting = Exporting::start(&options, recorder, "west", 2).expect("a valid address");
     let mut request = next(&mut received).await;
     let resource = request.resource_spans[0].resource.take().expect("it is described");
     assert!(resource.attributes.contains(&text("service.instance.id", "2")), "{resource:?}");
@@ -132,7 +131,7 @@ async fn a_silent_connection_is_replaced() {
     let recorder = SpanRecorder::new(None);
     drop(recorder.begin_call(SAMPLED, "delete"));
     let options = TraceOptions { endpoint, one_in: None };
-    let _exporting = Exporter::new(&options, recorder, "west", 2).expect("a valid address").spawn();
+    let _exporting = Exporting::start(&options, recorder, "west", 2).expect("a valid address");
     let silent = tokio::time::timeout(LIMIT, listener.accept()).await.expect("it connects");
     assert_eq!(spans(next(&mut serve(listener, 0)).await).len(), 1);
     drop(silent);
@@ -143,7 +142,7 @@ async fn the_last_spans_are_sent_before_the_end() {
     let (endpoint, mut received) = collector(0).await;
     let recorder = SpanRecorder::new(Some(1));
     let options = TraceOptions { endpoint, one_in: Some(1) };
-    let exporting = Exporter::new(&options, recorder.clone(), "west", 1).expect("a valid address").spawn();
+    let exporting = Exporting::start(&options, recorder.clone(), "west", 1).expect("a valid address");
     drop(recorder.begin_call("", "delete"));
     exporting.finish(LIMIT).await;
     assert_eq!(spans(next(&mut received).await).len(), 1);
