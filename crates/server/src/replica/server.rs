@@ -1,6 +1,5 @@
 //! A replica on threads of its own: how it starts and stops.
 
-use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -50,15 +49,13 @@ impl Server {
     /// # Errors
     /// As for [`Server::start`], and if a certificate or the audit log cannot be used.
     pub async fn start_with(config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
-        // The operating system provides different keys for each hasher.
-        let process = RandomState::new().hash_one(config.replica).max(1);
         let (clients, peers) = (options.client_transport()?, options.peer_transport(&config.cell)?);
         let audit = options.audit.as_ref().map(|audit| open_audit(audit, &config)).transpose()?;
         let traced = options.traces.as_ref().map(|traces| SpanRecorder::new(traces.one_in));
         let spans = traced.unwrap_or_default();
         let observer = Observer::new(audit.clone(), spans.clone(), WallClock::system());
         let mut services = Services::new(&config, &options, observer, WallClock::system())?;
-        services.sources.process = process;
+        services.sources.process = rand::random_range(1..=u64::MAX);
         let reports = services.sources.backups.clone();
         let traces = options.traces.map(|options| (options, spans.clone()));
 
