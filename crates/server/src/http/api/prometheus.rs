@@ -57,23 +57,17 @@ async fn targets(call: Call, wanted: TargetOptions, (): ()) -> Result<Vec<Target
 }
 
 fn group(service: &str, Registered { id, instance, .. }: &Registered) -> TargetGroup {
+    let mut labels = BTreeMap::new();
+    let mut label =
+        |name: &str, value: &str| labels.insert(format!("__meta_bramah_{name}"), value.to_owned());
+    label("service", service);
+    label("instance", id);
+    label("health", instance.health.name());
+    label("zone", instance.zone.as_deref().unwrap_or_default());
     // The commas at both ends let a regular expression match any tag, as with Consul.
-    let tags = format!(",{},", instance.tags.join(","));
-    let zone = instance.zone.as_deref().unwrap_or_default();
-    let fixed = [
-        ("service", service),
-        ("instance", id),
-        ("health", instance.health.name()),
-        ("zone", zone),
-        ("tags", &tags),
-    ];
-    let metadata = instance.metadata.iter().map(|(name, value)| {
-        (
-            format!("metadata_{}", name.replace(|char: char| !char.is_ascii_alphanumeric(), "_")),
-            value.as_str(),
-        )
-    });
-    let labels = fixed.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(metadata);
-    let labels = labels.map(|(name, value)| (format!("__meta_bramah_{name}"), value.to_owned())).collect();
+    label("tags", &format!(",{},", instance.tags.join(",")));
+    for (name, value) in &instance.metadata {
+        label(&format!("metadata_{}", name.replace(|char: char| !char.is_ascii_alphanumeric(), "_")), value);
+    }
     TargetGroup { targets: vec![instance.authority()], labels }
 }
