@@ -19,7 +19,7 @@ use super::fencing;
 use super::headers::{
     CALL, CONFIRMED, IDEMPOTENCY_KEY, SEQUENCER, SESSION, SessionKey, number, required_tag,
 };
-use super::problem::{Problem, Result};
+use super::problem::{Problem, Result, answer};
 use crate::audit::Sender;
 use crate::front::calls::{Deduplication, Front, SingleCall, outage_failure};
 use crate::front::connection::Connection;
@@ -116,10 +116,7 @@ impl Call {
     }
 
     pub(super) async fn stat(&self) -> Result<v1::Stat> {
-        match self.execute(Operation::GetStat(v1::GetStat { path: self.path.clone() })).await? {
-            Outcome::Stat(stat) => Ok(stat),
-            _ => Err(Problem::answer_of_another_request()),
-        }
+        answer!(Stat, self.execute(Operation::GetStat(v1::GetStat { path: self.path.clone() })).await?)
     }
 
     /// Waits until this replica has everything that was acknowledged.

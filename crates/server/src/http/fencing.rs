@@ -8,7 +8,7 @@ use bramah_wire::v1::outcome::Outcome;
 use bramah_wire::v1::txn_operation::Operation as Part;
 use percent_encoding::percent_decode_str;
 
-use super::problem::{Problem, Result};
+use super::problem::{Problem, Result, answer};
 
 /// The sequencer in `Bramah-Sequencer`.
 pub(super) fn parse(header: &str) -> Option<v1::Sequencer> {
@@ -35,14 +35,10 @@ pub(super) fn under(sequencer: v1::Sequencer, operation: Operation) -> Result<Op
 
 /// The outcome of the operation, from that of its transaction.
 pub(super) fn outcome(outcome: Outcome) -> Result<Outcome> {
-    match outcome {
-        Outcome::Txn(done) if !done.held => Err(Problem::new(
-            Code::SequencerInvalid,
-            "the lock of this sequencer is no longer held; nothing was written",
-        )),
-        Outcome::Txn(mut done) => {
-            done.outcomes.pop().and_then(|part| part.outcome).ok_or_else(Problem::answer_of_another_request)
-        }
-        _ => Err(Problem::answer_of_another_request()),
+    let mut done = answer!(Txn, outcome)?;
+    if !done.held {
+        let why = "the lock of this sequencer is no longer held; nothing was written";
+        return Err(Problem::new(Code::SequencerInvalid, why));
     }
+    done.outcomes.pop().and_then(|part| part.outcome).ok_or_else(Problem::answer_of_another_request)
 }

@@ -121,6 +121,17 @@ impl Problem {
     }
 }
 
+/// The answer in an outcome of this kind. Any other kind answers another request.
+macro_rules! answer {
+    ($kind:ident, $outcome:expr) => {
+        match $outcome {
+            bramah_wire::v1::outcome::Outcome::$kind(answer) => Ok(answer),
+            _ => Err($crate::http::problem::Problem::answer_of_another_request()),
+        }
+    };
+}
+pub(super) use answer;
+
 /// The answer to a request for which, or for whose response, its connection has no memory.
 pub(crate) fn no_memory(was_done: bool) -> Response {
     Problem::from(v1::Failure { may_have_been_done: was_done, ..NoMemory.into() }).into_response()

@@ -2,13 +2,12 @@
 
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
-use bramah_wire::v1::outcome::Outcome;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::http::call::Call;
 use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, required_generation};
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Result, answer};
 use crate::http::route::{Empty, Json, Route, Tagged};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -78,25 +77,18 @@ async fn read_acl(call: Call, _: Empty, (): ()) -> Result<Tagged<AclNames>> {
 async fn set_acl(call: Call, _: Empty, Json(names): Json<AclNames>) -> Result<Tagged<AclSet>> {
     let if_generation = required_generation(call.headers())?;
     let set = v1::SetAcl { path: call.path.clone(), names: Some(names.into()), if_generation };
-    let Outcome::AclSet(v1::AclSet { generation, revision }) = call.write(Operation::SetAcl(set)).await?
-    else {
-        return Err(Problem::answer_of_another_request());
-    };
+    let v1::AclSet { generation, revision } = answer!(AclSet, call.write(Operation::SetAcl(set)).await?)?;
     Ok(Tagged::of(&call, generation, revision, AclSet { generation, revision }))
 }
 
 async fn read_quota(call: Call, _: Empty, (): ()) -> Result<QuotaUse> {
     let outcome = call.execute(Operation::GetQuota(v1::GetQuota { path: call.path.clone() })).await?;
-    let Outcome::Quota(v1::QuotaState { nodes, bytes, used_nodes, used_bytes }) = outcome else {
-        return Err(Problem::answer_of_another_request());
-    };
+    let v1::QuotaState { nodes, bytes, used_nodes, used_bytes } = answer!(Quota, outcome)?;
     Ok(QuotaUse { nodes, bytes, used_nodes, used_bytes })
 }
 
 async fn set_quota(call: Call, _: Empty, Json(Quota { nodes, bytes }): Json<Quota>) -> Result<Empty> {
     let set = v1::SetQuota { path: call.path.clone(), nodes, bytes };
-    let Outcome::Done(_) = call.write(Operation::SetQuota(set)).await? else {
-        return Err(Problem::answer_of_another_request());
-    };
+    answer!(Done, call.write(Operation::SetQuota(set)).await?)?;
     Ok(Empty {})
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::yes;
 use crate::http::call::Call;
 use crate::http::headers::{EXACTLY_ONCE, SEQUENCER};
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Problem, Result, answer};
 use crate::http::route::{Empty, Route};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -77,9 +77,7 @@ impl TryFrom<Outcome> for Counter {
     type Error = Problem;
 
     fn try_from(outcome: Outcome) -> Result<Self> {
-        let Outcome::Counter(v1::CounterValue { value, revision }) = outcome else {
-            return Err(Problem::answer_of_another_request());
-        };
+        let v1::CounterValue { value, revision } = answer!(Counter, outcome)?;
         Ok(Self { value: value.into(), revision })
     }
 }

@@ -13,7 +13,7 @@ use super::ephemeral::{self, OfOthers};
 use super::yes;
 use crate::http::call::Call;
 use crate::http::headers::{CALL, EXACTLY_ONCE, IF_MATCH, IF_NONE_MATCH, SEQUENCER, required_generation};
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Problem, Result, answer};
 use crate::http::route::{Empty, Raw, Route, Tagged};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -57,9 +57,7 @@ impl TryFrom<Outcome> for Written {
     type Error = Problem;
 
     fn try_from(outcome: Outcome) -> Result<Self> {
-        let Outcome::Written(v1::Written { generation, revision, created }) = outcome else {
-            return Err(Problem::answer_of_another_request());
-        };
+        let v1::Written { generation, revision, created } = answer!(Written, outcome)?;
         Ok(Self { generation, revision, created })
     }
 }
@@ -71,10 +69,7 @@ async fn read(call: Call, _: Empty, (): ()) -> Result<Tagged<Raw>> {
 }
 
 pub(super) async fn read_file(call: &Call, path: &str) -> Result<v1::FileContents> {
-    match call.execute(Operation::GetContents(v1::GetContents { path: path.to_owned() })).await? {
-        Outcome::Contents(file) => Ok(file),
-        _ => Err(Problem::answer_of_another_request()),
-    }
+    answer!(Contents, call.execute(Operation::GetContents(v1::GetContents { path: path.to_owned() })).await?)
 }
 
 fn generation(file: &v1::FileContents) -> u64 {

@@ -7,7 +7,6 @@ use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
-use bramah_wire::v1::outcome::Outcome;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -16,7 +15,7 @@ use super::handles::{Handles, Purpose, new_file};
 use super::transactions::parse_sequencer;
 use crate::front::translate;
 use crate::http::call::Call;
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Problem, Result, answer};
 use crate::http::route::{Empty, Json, Route};
 
 /// A long poll renews the lease and checks its place at least this often.
@@ -291,9 +290,7 @@ async fn check(call: Call, _: Empty, Json(check): Json<SequencerCheck>) -> Resul
 async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<LockPage> {
     let list =
         v1::ListLocks { below: call.path.clone(), after, limit: limit.unwrap_or(0), waited_for: false };
-    let Outcome::Locks(page) = call.execute(Operation::ListLocks(list)).await? else {
-        return Err(Problem::answer_of_another_request());
-    };
+    let page = answer!(Locks, call.execute(Operation::ListLocks(list)).await?)?;
     let idle_ms = call.context.overview.idle_ms();
     Ok(LockPage {
         locks: page.locks.into_iter().map(|lock| listed(lock, idle_ms)).collect(),

@@ -17,7 +17,7 @@ use super::files::{CreateOptions, Written};
 use crate::front::translate;
 use crate::http::call::Call;
 use crate::http::headers::{EXACTLY_ONCE, IF_MATCH, SEQUENCER, required_generation};
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Problem, Result, answer};
 use crate::http::route::{Empty, Route, Tagged};
 
 /// Maximum number of entries on a page. Encoding more would delay other clients.
@@ -194,9 +194,7 @@ impl TryFrom<Outcome> for Deleted {
     type Error = Problem;
 
     fn try_from(outcome: Outcome) -> Result<Self> {
-        let Outcome::Deleted(v1::Deleted { revision }) = outcome else {
-            return Err(Problem::answer_of_another_request());
-        };
+        let v1::Deleted { revision } = answer!(Deleted, outcome)?;
         Ok(Self { revision })
     }
 }
@@ -224,9 +222,7 @@ async fn list(call: Call, options: ListOptions, (): ()) -> Result<DirectoryPage>
             .await;
     }
     let read = v1::ReadDirectory { path: call.path.clone(), after, limit, at_revision };
-    let Outcome::Directory(page) = call.execute(Operation::ReadDirectory(read)).await? else {
-        return Err(Problem::answer_of_another_request());
-    };
+    let page = answer!(Directory, call.execute(Operation::ReadDirectory(read)).await?)?;
     let (state, directory) = (call.cell().view(), call.node()?);
     let entries = page.entries.into_iter().map(|found| entry(&call, &state, &directory, found)).collect();
     Ok(DirectoryPage { entries, more: page.more, revision: page.revision })

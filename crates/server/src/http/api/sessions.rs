@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bramah_machine::SessionId;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
-use bramah_wire::v1::outcome::Outcome;
 use bramah_wire::{sessions, v1};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,7 @@ use crate::front::opening::{self, Credentials};
 use crate::front::translate;
 use crate::http::call::Call;
 use crate::http::headers::{CONFIRMED, SessionKey, number};
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Problem, Result, answer};
 use crate::http::route::{Empty, Route};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -206,9 +205,7 @@ fn report(call: &Call, session: SessionKey, operation: &'static str) {
 
 async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> Result<SessionPage> {
     let list = v1::ListSessions { after, limit: limit.unwrap_or(0) };
-    let Outcome::Sessions(page) = call.execute(Operation::ListSessions(list)).await? else {
-        return Err(Problem::answer_of_another_request());
-    };
+    let page = answer!(Sessions, call.execute(Operation::ListSessions(list)).await?)?;
     let idle_ms = call.context.overview.idle_ms();
     Ok(SessionPage {
         sessions: page.sessions.into_iter().map(|info| session(info, idle_ms)).collect(),

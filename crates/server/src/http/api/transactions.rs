@@ -16,7 +16,7 @@ use super::nodes::Deleted;
 use super::yes;
 use crate::http::call::Call;
 use crate::http::headers::EXACTLY_ONCE;
-use crate::http::problem::{Problem, Result};
+use crate::http::problem::{Problem, Result, answer};
 use crate::http::route::{Empty, Json, Route};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -131,9 +131,7 @@ async fn commit(call: Call, _: Empty, Json(transaction): Json<Transaction>) -> R
         then: transaction.then.into_iter().map(part).collect(),
         otherwise: transaction.otherwise.into_iter().map(part).collect(),
     };
-    let Outcome::Txn(done) = call.write(Operation::Txn(txn)).await? else {
-        return Err(Problem::answer_of_another_request());
-    };
+    let done = answer!(Txn, call.write(Operation::Txn(txn)).await?)?;
     let results =
         done.outcomes.into_iter().filter_map(|part| part.outcome).map(result).collect::<Result<_>>()?;
     Ok(Committed { held: done.held, results })
