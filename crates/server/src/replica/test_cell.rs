@@ -115,10 +115,8 @@ impl TestCell {
 
     /// Stops the cell, and waits until everything is removed.
     pub async fn stop(mut self) {
-        for replica in &mut self.replicas {
-            if let Some(server) = replica.server.take() {
-                server.kill().await;
-            }
+        for replica in 1..=self.replicas.len() as u64 {
+            self.kill(replica).await;
         }
     }
 }
