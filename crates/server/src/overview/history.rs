@@ -33,7 +33,7 @@ pub(crate) struct Sample {
 
 #[derive(Default)]
 pub(super) struct History {
-    newest: Option<Round>,
+    pub(super) newest: Option<Round>,
     samples: VecDeque<Sample>,
 }
 
@@ -46,10 +46,6 @@ impl History {
         self.samples.truncate(self.samples.partition_point(|sample| sample.time_ms < round.time_ms()));
         self.samples.extend(self.newest.as_ref().map(|before| sample(before, &round)));
         self.newest = Some(round);
-    }
-
-    pub(super) fn newest(&self) -> Option<&Round> {
-        self.newest.as_ref()
     }
 
     pub(super) fn samples_after(&self, time_ms: u64) -> Vec<Sample> {

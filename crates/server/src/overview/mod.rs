@@ -59,7 +59,7 @@ impl Overview {
     }
 
     pub(crate) async fn status(&self) -> CellStatus {
-        if let Some(round) = self.history.lock().newest() {
+        if let Some(round) = &self.history.lock().newest {
             return CellStatus::of(round);
         }
         CellStatus::of(&Round::ask(&self.front, INTERVAL).await)
@@ -78,7 +78,8 @@ impl Overview {
     /// The port in `etcd.listen` of a member, which is 0 if it has none. `None` if the member has not told lately.
     pub(crate) fn etcd_port_of(&self, replica: u64) -> Option<u16> {
         let history = self.history.lock();
-        history.newest()?.statuses().find(|status| status.replica == replica)?.etcd_port.try_into().ok()
+        let status = history.newest.as_ref()?.statuses().find(|status| status.replica == replica)?;
+        status.etcd_port.try_into().ok()
     }
 
     /// The samples after a time of day, the oldest first.
