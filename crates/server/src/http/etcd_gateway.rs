@@ -63,7 +63,7 @@ pub(super) async fn call(
             .boxed()
     } else {
         // The largest request in base64, and the JSON around it.
-        let max_bytes = etcd.max_request_bytes().saturating_mul(2);
+        let max_bytes = etcd.options.max_request_bytes.saturating_mul(2);
         let body = body::read(&head.headers, body, max_bytes, &mut body_charge).await?;
         turn.charge(body.len() as u64);
         stream::once(only_request(Arc::clone(etcd), method, body, charge)).boxed()
