@@ -330,7 +330,7 @@ impl PeerApi for PeerService {
         self.participation.check_leader(&vote)?;
         let (file, _until_installed) = self.receive(first, &mut chunks).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file };
-        self.reply(&self.raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?)
+        self.reply(&self.raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?.vote)
     }
 
     async fn forward(

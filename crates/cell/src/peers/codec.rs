@@ -3,8 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 /// The largest message between replicas: a log entry of the largest size with room for its wrapping.
@@ -17,7 +16,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, io::Error> {
     postcard::to_stdvec(value).map(Bytes::from).map_err(io::Error::other)
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
+pub(crate) fn decode<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Status> {
     postcard::from_bytes(body).map_err(unreadable)
 }
 

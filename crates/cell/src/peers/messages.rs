@@ -8,8 +8,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use openraft::vote::leader_id_adv::LeaderId;
@@ -17,7 +17,7 @@ use openraft::{EntryPayload, Membership};
 use serde::{Deserialize, Serialize, Serializer};
 use tonic::Status;
 
-use super::codec::unreadable;
+use super::codec::{decode, unreadable};
 use crate::consensus::{EncodedBatch, Member, ReplicaId, TypeConfig};
 
 /// Room for the fields of an append request, and of each entry besides its batch. Most need far less.
@@ -76,12 +76,8 @@ enum Contents<'a> {
     Members(Members),
 }
 
-#[derive(Serialize, Deserialize)]
-enum AppendAnswer {
-    /// The member has the log up to this entry on its disk.
-    Stored(Option<EntryId>),
-    Refused(AppendRefusal),
-}
+/// Up to which entry the member has the log on its disk. `Ok` is variant 0, and `Err` variant 1.
+type AppendAnswer = Result<Option<EntryId>, AppendRefusal>;
 
 #[derive(Serialize, Deserialize)]
 enum AppendRefusal {
@@ -123,11 +119,7 @@ struct Transfer {
     last: Option<EntryId>,
 }
 
-#[derive(Serialize, Deserialize)]
-enum TransferAnswer {
-    Accepted,
-    Refused(TransferRefusal),
-}
+type TransferAnswer = Result<(), TransferRefusal>;
 
 #[derive(Serialize, Deserialize)]
 enum TransferRefusal {
@@ -165,10 +157,6 @@ fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, Status> {
     let (value, behind) = postcard::take_from_bytes(rest).map_err(unreadable)?;
     *rest = behind;
     Ok(value)
-}
-
-fn decode<'a, T: Deserialize<'a>>(mut body: &'a [u8]) -> Result<T, Status> {
-    take(&mut body)
 }
 
 fn invalid(what: impl Display) -> Status {
@@ -277,26 +265,19 @@ impl Body for AppendEntriesRequest<TypeConfig> {
 
 impl Body for AppendResult<TypeConfig> {
     fn to_body(&self) -> Bytes {
-        encode(&match *self {
-            Ok(last) => AppendAnswer::Stored(last.map(Into::into)),
-            Err(AppendError::Conflict { log_id, .. }) => {
-                AppendAnswer::Refused(AppendRefusal::Lacks(log_id.into()))
-            }
-            Err(AppendError::HigherVote(vote)) => {
-                AppendAnswer::Refused(AppendRefusal::LaterVote(vote.into()))
-            }
-        })
+        let answer: AppendAnswer = match *self {
+            Ok(last) => Ok(last.map(Into::into)),
+            Err(AppendError::Conflict { log_id, .. }) => Err(AppendRefusal::Lacks(log_id.into())),
+            Err(AppendError::HigherVote(vote)) => Err(AppendRefusal::LaterVote(vote.into())),
+        };
+        encode(&answer)
     }
 
     fn from_body(body: &Bytes) -> Result<Self, Status> {
-        Ok(match decode(body)? {
-            AppendAnswer::Stored(last) => Ok(last.map(Into::into)),
-            AppendAnswer::Refused(AppendRefusal::Lacks(id)) => {
-                Err(AppendError::Conflict { log_id: id.into(), hint: None })
-            }
-            AppendAnswer::Refused(AppendRefusal::LaterVote(vote)) => {
-                Err(AppendError::HigherVote(vote.into()))
-            }
+        Ok(match decode::<AppendAnswer>(body)? {
+            Ok(last) => Ok(last.map(Into::into)),
+            Err(AppendRefusal::Lacks(id)) => Err(AppendError::Conflict { log_id: id.into(), hint: None }),
+            Err(AppendRefusal::LaterVote(vote)) => Err(AppendError::HigherVote(vote.into())),
         })
     }
 }
@@ -378,7 +359,7 @@ impl Body for TransferLeaderRequest<TypeConfig> {
 impl Body for TransferLeaderResponse<TypeConfig> {
     fn to_body(&self) -> Bytes {
         let refusal = match *self {
-            Ok(()) => return encode(&TransferAnswer::Accepted),
+            Ok(()) => return encode(&TransferAnswer::Ok(())),
             Err(TransferLeaderError::VoteChanged { expected, actual }) => {
                 TransferRefusal::OtherVote { expected: expected.into(), actual: actual.into() }
             }
@@ -387,11 +368,11 @@ impl Body for TransferLeaderResponse<TypeConfig> {
                 actual: actual.map(Into::into),
             },
         };
-        encode(&TransferAnswer::Refused(refusal))
+        encode(&TransferAnswer::Err(refusal))
     }
 
     fn from_body(body: &Bytes) -> Result<Self, Status> {
-        let TransferAnswer::Refused(refusal) = decode(body)? else { return Ok(Ok(())) };
+        let Err(refusal) = decode::<TransferAnswer>(body)? else { return Ok(Ok(())) };
         Ok(Err(match refusal {
             TransferRefusal::OtherVote { expected, actual } => {
                 TransferLeaderError::VoteChanged { expected: expected.into(), actual: actual.into() }
@@ -429,17 +410,6 @@ impl Body for SnapshotMetaOf<TypeConfig> {
         let last_membership =
             StoredMembershipOf::<TypeConfig>::new(members_since.map(Into::into), members.into_membership()?);
         Ok(Self { last_log_id: last.map(Into::into), last_membership })
-    }
-}
-
-/// The answer to a snapshot is the vote of the member.
-impl Body for SnapshotResponse<TypeConfig> {
-    fn to_body(&self) -> Bytes {
-        self.vote.to_body()
-    }
-
-    fn from_body(body: &Bytes) -> Result<Self, Status> {
-        Body::from_body(body).map(|vote| Self { vote })
     }
 }
 

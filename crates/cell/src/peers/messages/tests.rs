@@ -104,7 +104,7 @@ fn snapshots_keep_their_bytes() {
     );
     check(SnapshotMetaOf::<TypeConfig>::default(), "0000000000");
     check(vote(9, true), "090301");
-    check(SnapshotResponse::<TypeConfig> { vote: vote(10, false) }, "0a0300");
+    check(vote(10, false), "0a0300");
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Peer {
         let chunks = chunks(cell_id, disk, to, vote, meta, file, offset)
             .inspect(move |chunk| link.record_snapshot_offset(chunk.checksum, chunk.offset));
         let reply = client.snapshot(chunks).await?.into_inner();
-        Body::from_body(&reply.body)
+        Ok(SnapshotResponse { vote: Body::from_body(&reply.body)? })
     }
 }
 
