@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::Peer;
-use crate::consensus::{ReplicaId, TypeConfig};
+use crate::consensus::TypeConfig;
 use crate::peers::codec::SNAPSHOT_CHUNK_BYTES;
 use crate::peers::link::Lane;
 use crate::peers::messages::Body;
@@ -85,57 +85,46 @@ impl Peer {
         vote: VoteOf<TypeConfig>,
         file: SnapshotFile,
     ) -> Result<SnapshotResponse<TypeConfig>, Status> {
-        let (cell_id, to, disk) = (self.network.cell_id, self.target, Arc::clone(&self.network.disk));
+        let (cell_id, to) = (self.network.cell_id, self.target);
         let mut client = self.network.client(to, Lane::Data).await?;
-        let vote = vote.to_body();
-        let meta = file.meta().to_body();
-        let mut question = tonic::Request::new(SnapshotOffsetRequest {
-            cell_id,
-            meta: meta.clone(),
-            length: file.length(),
-            checksum: file.checksum(),
-            to,
-        });
+        let (vote, meta) = (vote.to_body(), file.meta().to_body());
+        let (length, checksum) = (file.length(), file.checksum());
+        let mut question =
+            tonic::Request::new(SnapshotOffsetRequest { cell_id, meta: meta.clone(), length, checksum, to });
         question.set_timeout(Duration::from_secs(10));
         let offset = client.snapshot_offset(question).await?.into_inner().offset;
         let link = self.network.links.to(to)?;
-        tracing::info!(member = to, bytes = file.length(), offset, "sending a snapshot");
-        let chunks = chunks(cell_id, disk, to, vote, meta, file, offset)
+        tracing::info!(member = to, bytes = length, offset, "sending a snapshot");
+        let first = SnapshotChunk { cell_id, vote, meta, offset, length, checksum, data: Bytes::new(), to };
+        let chunks = chunks(Arc::clone(&self.network.disk), file, first)
             .inspect(move |chunk| link.record_snapshot_offset(chunk.checksum, chunk.offset));
         let reply = client.snapshot(chunks).await?.into_inner();
         Ok(SnapshotResponse { vote: Body::from_body(&reply.body)? })
     }
 }
 
-/// The file from `offset` to its end. The first chunk is sent even if it is empty: it carries the vote.
+/// The file from the offset of `first` to its end. That chunk is sent even if it is empty: only it carries the vote.
 fn chunks(
-    cell_id: u64,
     disk: Arc<dyn Disk>,
-    to: ReplicaId,
-    vote: Bytes,
-    meta: Bytes,
     file: SnapshotFile,
-    offset: u64,
-) -> impl Stream<Item = SnapshotChunk> + Send {
-    futures_util::stream::unfold((Some((vote, meta)), offset), move |(head, offset)| {
+    first: SnapshotChunk,
+) -> impl Stream<Item = SnapshotChunk> {
+    futures_util::stream::unfold(first, move |chunk| {
         let (disk, file) = (Arc::clone(&disk), file.clone());
         async move {
-            let (length, checksum) = (file.length(), file.checksum());
-            let path = file.path().to_owned();
+            let (path, offset) = (file.path().to_owned(), chunk.offset);
             let data = disk::run(&disk, move || file.read_at(offset, SNAPSHOT_CHUNK_BYTES)).await;
             let data = data
                 .inspect_err(
                     |error| tracing::error!(%error, offset, path = %path.display(), "cannot read a snapshot"),
                 )
                 .ok()?;
-            if data.is_empty() && head.is_none() {
+            if data.is_empty() && chunk.vote.is_empty() {
                 return None;
             }
-            let (vote, meta) = head.unwrap_or_default();
-            let next = offset + data.len() as u64;
-            let chunk =
-                SnapshotChunk { cell_id, vote, meta, offset, length, checksum, data: Bytes::from(data), to };
-            Some((chunk, (None, next)))
+            let offset = offset + data.len() as u64;
+            let next = SnapshotChunk { offset, vote: Bytes::new(), meta: Bytes::new(), ..chunk.clone() };
+            Some((SnapshotChunk { data: Bytes::from(data), ..chunk }, next))
         }
     })
 }
