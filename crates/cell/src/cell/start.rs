@@ -200,7 +200,6 @@ async fn build(
         disk: Arc::clone(&world.disk),
         snapshots,
         addresses,
-        reached: log.reached(),
         log: log.clone(),
     };
     let (settings, raft_log) = (raft_config(&config)?, state_machine.attach(&log));

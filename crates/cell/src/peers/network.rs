@@ -5,7 +5,6 @@ mod confirmations;
 mod heartbeats;
 mod snapshots;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +12,6 @@ use std::time::Duration;
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::PeerMessage;
 use bramah_wire::v1::peer_client::PeerClient;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
@@ -42,7 +40,7 @@ use super::links::Links;
 use super::messages::{Body, HeartbeatAnswer};
 use crate::consensus::{Member, ReplicaId, TypeConfig};
 use crate::storage::disk::Disk;
-use crate::storage::log::{Log, LogProgress};
+use crate::storage::log::Log;
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 
 /// How long a whole snapshot may take on its way before it is begun again where it stopped.
@@ -61,9 +59,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) addresses: PeerAddresses,
-    /// Up to which entry this replica's log has come.
-    pub(crate) reached: watch::Receiver<LogProgress>,
-    /// Holds this replica's own votes.
+    /// Holds this replica's own votes, and says how far its entries have come.
     pub(crate) log: Log,
 }
 
@@ -87,8 +83,7 @@ impl PeerNetwork {
         member: ReplicaId,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let answer = timeout(self.links.to(member)?.answer_limit(), call).await;
-        answer.map_err(|_| Status::deadline_exceeded("there was no response"))?
+        within(self.links.to(member)?.answer_limit(), call).await
     }
 
     /// The peer address at which a member was last found; that of `given` if there is no link to it.
@@ -108,7 +103,7 @@ impl PeerNetwork {
             self.links.local.transport.connect(&self.links.to(voter)?.address()).await?;
         }
         let only_asks = !writes && !planted::is(Bug::MinorityWritesVote);
-        let message = PeerMessage { only_asks, ..self.message(voter, rpc.to_body()) };
+        let message = PeerMessage { only_asks, ..self.message(voter, rpc) };
         let answer = self.client(voter, Lane::Control).await?.pre_vote(message).await?.into_inner();
         Ok((Body::from_body(&answer.body)?, answer.not_yet))
     }
@@ -119,13 +114,13 @@ impl PeerNetwork {
         voter: ReplicaId,
         rpc: &VoteRequest<TypeConfig>,
     ) -> Result<bool, Status> {
-        let message = PeerMessage { hand_over: true, ..self.message(voter, rpc.to_body()) };
+        let message = PeerMessage { hand_over: true, ..self.message(voter, rpc) };
         Ok(!self.client(voter, Lane::Control).await?.pre_vote(message).await?.into_inner().not_yet)
     }
 
-    fn message(&self, to: ReplicaId, body: Bytes) -> PeerMessage {
+    fn message(&self, to: ReplicaId, body: &impl Body) -> PeerMessage {
         let resigned = self.resigned.load(Ordering::Relaxed);
-        PeerMessage { cell_id: self.cell_id, body, to, resigned, ..PeerMessage::default() }
+        PeerMessage { cell_id: self.cell_id, body: body.to_body(), to, resigned, ..PeerMessage::default() }
     }
 }
 
@@ -166,40 +161,32 @@ pub(crate) struct Peer {
     damage_check: DamageCheck,
 }
 
-/// The calls of `peer.proto` that carry one body each way.
-enum PeerCall {
-    Heartbeat,
-    Vote,
-    TransferLeader,
+/// Waits for the answer to a call.
+async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("there was no response"))?
+}
+
+/// Makes a call on the control lane. openraft never cancels one, and sends no other heartbeat meanwhile.
+async fn call<R: Body>(
+    option: RPCOption,
+    exchange: impl Future<Output = Result<PeerMessage, Status>>,
+) -> Result<R, RPCError<TypeConfig>> {
+    let answer = within(option.hard_ttl(), exchange).await.map_err(unreachable)?;
+    R::from_body(&answer.body).map_err(network)
 }
 
 impl Peer {
-    /// Makes a call on the control lane. openraft never cancels one, and sends no other heartbeat meanwhile.
-    async fn call<R: Body>(
-        &mut self,
-        what: PeerCall,
-        request: &impl Body,
-        option: RPCOption,
-    ) -> Result<R, RPCError<TypeConfig>> {
-        let answer = timeout(option.hard_ttl(), self.exchange(what, request.to_body())).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("there was no response")));
-        let answer = answer.map_err(|status| unreachable(&status))?;
-        R::from_body(&answer.body).map_err(|e| network(&e))
+    async fn heartbeat(&mut self, message: PeerMessage) -> Result<PeerMessage, Status> {
+        let link = self.network.links.to(self.target)?;
+        let answer = self.heartbeats.send(&link, message);
+        if planted::is(Bug::LateAnswerIgnored) {
+            return within(link.local.tuning.heartbeat, answer).await;
+        }
+        answer.await
     }
 
-    async fn exchange(&mut self, what: PeerCall, body: Bytes) -> Result<PeerMessage, Status> {
-        let link = self.network.links.to(self.target)?;
-        let control = || self.network.client(self.target, Lane::Control);
-        let message = self.network.message(self.target, body);
-        match what {
-            PeerCall::Heartbeat if planted::is(Bug::LateAnswerIgnored) => {
-                let answer = timeout(link.local.tuning.heartbeat, self.heartbeats.send(&link, message)).await;
-                answer.map_err(|_| Status::deadline_exceeded("late"))?
-            }
-            PeerCall::Heartbeat => self.heartbeats.send(&link, message).await,
-            PeerCall::Vote => Ok(control().await?.vote(message).await?.into_inner()),
-            PeerCall::TransferLeader => Ok(control().await?.transfer_leader(message).await?.into_inner()),
-        }
+    async fn control(&self) -> Result<PeerClient<Channel>, Status> {
+        self.network.client(self.target, Lane::Control).await
     }
 }
 
@@ -223,12 +210,12 @@ fn note_answer(member: ReplicaId, acknowledged: &mut Option<u64>, answer: &Appen
     }
 }
 
-fn network(error: &Status) -> RPCError<TypeConfig> {
-    RPCError::Network(NetworkError::new(error))
+fn network(status: Status) -> RPCError<TypeConfig> {
+    RPCError::Network(NetworkError::new(&status))
 }
 
-fn unreachable(status: &Status) -> RPCError<TypeConfig> {
-    RPCError::Unreachable(Unreachable::new(status))
+fn unreachable(status: Status) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::new(&status))
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
@@ -239,8 +226,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let answer: HeartbeatAnswer = self.call(PeerCall::Heartbeat, &rpc, option).await?;
-        answer.result(rpc.prev_log_id).map_err(|status| network(&status))
+        let message = self.network.message(self.target, &rpc);
+        let answer: HeartbeatAnswer = call(option, self.heartbeat(message)).await?;
+        answer.result(rpc.prev_log_id).map_err(network)
     }
 
     fn stream_append<'s, S>(
@@ -261,27 +249,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let sender = self.network.clone();
         let answered = watch::Sender::default();
         let awaited = self.network.confirmations.awaited_by_followers();
-        let messages = piggyback_commits(input, self.network.reached.clone(), awaited, answered.subscribe());
-        let outbound = messages.map(move |rpc| sender.message(target, rpc.to_body()));
+        let messages = piggyback_commits(input, self.network.log.reached(), awaited, answered.subscribe());
+        let outbound = messages.map(move |rpc| sender.message(target, &rpc));
         Box::pin(async move {
             let opening = async { self.network.client(target, Lane::Data).await?.append(outbound).await };
-            let opened = self.network.answer_of(target, opening).await;
-            let inbound = opened.map_err(|status| unreachable(&status))?.into_inner();
-            let acknowledged = &mut self.acknowledged;
-            let answers = inbound.map(move |message| match message {
-                Ok(message) => {
-                    let answer =
-                        AppendResult::<TypeConfig>::from_body(&message.body).map_err(|e| network(&e))?;
-                    if let Ok(Some(has)) = &answer {
-                        answered.send_replace(Answered {
-                            index: has.index,
-                            commit_may_wait: message.commit_may_wait,
-                        });
-                    }
-                    note_answer(target, acknowledged, &answer);
-                    Ok(answer)
+            let inbound = self.network.answer_of(target, opening).await.map_err(unreachable)?.into_inner();
+            let answers = inbound.map(move |message| {
+                let PeerMessage { body, commit_may_wait, .. } = message.map_err(unreachable)?;
+                let answer = AppendResult::<TypeConfig>::from_body(&body).map_err(network)?;
+                if let Ok(Some(has)) = &answer {
+                    answered.send_replace(Answered { index: has.index, commit_may_wait });
                 }
-                Err(status) => Err(unreachable(&status)),
+                note_answer(target, &mut self.acknowledged, &answer);
+                Ok(answer)
             });
             Ok(answers.boxed())
         })
@@ -292,7 +272,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::Vote, &rpc, option).await
+        let message = self.network.message(self.target, &rpc);
+        call(option, async { Ok(self.control().await?.vote(message).await?.into_inner()) }).await
     }
 
     async fn transfer_leader(
@@ -300,7 +281,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(PeerCall::TransferLeader, &rpc, option).await
+        let message = self.network.message(self.target, &rpc);
+        call(option, async { Ok(self.control().await?.transfer_leader(message).await?.into_inner()) }).await
     }
 
     async fn full_snapshot(
