@@ -25,7 +25,7 @@ pub(crate) async fn set_capacity(replica: Arc<Replica>) {
 async fn follow_voters(replica: &Replica) {
     loop {
         let voters = memory_of_voters(replica);
-        let knows_all = replica.network.links.to_voters().iter().all(|(_, link)| link.condition().is_known);
+        let knows_all = replica.network.links.to_voters().iter().all(|(_, link)| link.has_answered());
         let change = replica.machine.read(|state| {
             // A voter that has never answered this replica may be the one that set the capacity.
             let ceiling = state.capacity().filter(|_| !knows_all);
@@ -47,7 +47,7 @@ fn memory_of_voters(replica: &Replica) -> Vec<Memory> {
     let links = &replica.network.links;
     let own = *links.local.gossip.memory.lock();
     let others = links.to_voters().into_iter().filter_map(|(_, link)| {
-        link.condition().memory.map(|memory| Memory { is_short: memory.is_short && link.is_up(), ..memory })
+        link.memory().map(|memory| Memory { is_short: memory.is_short && link.is_up(), ..memory })
     });
     others.chain(own).collect()
 }

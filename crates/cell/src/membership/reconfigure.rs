@@ -448,7 +448,7 @@ impl Reconfiguration {
 
     /// A voter that is too small for the data would stop all growth, and have the history compacted.
     fn check_memory(&self, id: ReplicaId) -> Result<(), ChangeError> {
-        let memory = self.elections.vitals.network.links.to(id).ok().and_then(|link| link.condition().memory);
+        let memory = self.elections.vitals.network.links.to(id).ok().and_then(|link| link.memory());
         let needed =
             self.machine.read(|state| state.memory_bytes().min(state.capacity().unwrap_or(u64::MAX)));
         let Some(memory) = memory.filter(|memory| memory.capacity < needed) else { return Ok(()) };

@@ -71,7 +71,7 @@ impl Dialer<'_> {
                 biased;
                 Some((opened, target)) = under_way.next() => match opened {
                     Ok((connection, probed)) => {
-                        link.record_probe(&probed);
+                        link.record_probe(probed);
                         self.last_good = Some(target.clone());
                         return (connection, target);
                     }

@@ -101,7 +101,7 @@ async fn probe(link: &Link, control: &Connection) -> Failure {
         let pause = if link.local.gossip.has_lossy_leader() { SHORT_PROBE_INTERVAL } else { PROBE_INTERVAL };
         let _ = timeout(pause, link.hurry.notified()).await;
         match control.probe(&link.local, link.answer_limit()).await {
-            Ok(probed) => link.record_probe(&probed),
+            Ok(probed) => link.record_probe(probed),
             Err(failure) => return failure,
         }
     }

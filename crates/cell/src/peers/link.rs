@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_wire::v1::IntroduceReply;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -15,7 +16,7 @@ use super::connection::{Failure, Local, Probed, Target};
 use super::round_trips::RoundTrips;
 use crate::consensus::ReplicaId;
 use crate::memory::Memory;
-use crate::policy::{Condition, Peer};
+use crate::policy::Peer;
 
 /// How long a call waits for a link that is down, in case it is about to come up.
 const CONNECT_WAIT: Duration = Duration::from_millis(500);
@@ -87,7 +88,7 @@ pub(crate) struct Link {
     state: watch::Sender<State>,
     round_trips: Mutex<RoundTrips>,
     /// The latest answer to a probe, and when it came.
-    condition: Mutex<(Condition, Option<Instant>)>,
+    condition: Mutex<(Arc<IntroduceReply>, Option<Instant>)>,
     /// The checksum of the latest snapshot for the member, the highest offset that was sent, and when.
     snapshot_progress: Mutex<Option<(u32, u64, Instant)>>,
     pub(super) lookup_problem: Mutex<Option<String>>,
@@ -195,8 +196,19 @@ impl Link {
         self.state.borrow().up.as_ref().err().map(|down| down.problem.clone())
     }
 
-    pub(crate) fn condition(&self) -> Condition {
-        self.condition.lock().0.clone()
+    pub(crate) fn condition(&self) -> Arc<IntroduceReply> {
+        Arc::clone(&self.condition.lock().0)
+    }
+
+    /// Whether the member has answered a probe since this replica started.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.condition.lock().1.is_some()
+    }
+
+    /// `None` unless the member has reported a memory limit.
+    pub(crate) fn memory(&self) -> Option<Memory> {
+        let said = self.condition();
+        Some(Memory { capacity: said.capacity_bytes?, is_short: said.is_short_of_memory })
     }
 
     /// The peer address at which the member was last found, or is expected.
@@ -319,38 +331,15 @@ impl Link {
         });
     }
 
-    pub(super) fn record_probe(&self, Probed { reply, round_trip }: &Probed) {
-        self.record_round_trip(*round_trip);
-        let condition = Condition {
-            is_known: true,
-            leads: reply.leads,
-            sync: reply.sync_us.map(Duration::from_micros),
-            majority_cost: reply.majority_cost_us.map(Duration::from_micros),
-            loses_packets: reply.loses_packets,
-            max_stall_percent: reply.max_stall_percent,
-            cannot_forward: reply.cannot_forward,
-            disk_is_stalled: reply.disk_is_stalled,
-            disk_was_slow: reply.disk_was_slow,
-            is_throttled: reply.is_throttled,
-            fit_to_commit: reply.fit_to_commit,
-            fit_voters: reply.fit_voters.as_slice().into(),
-            streams_heartbeats: reply.streams_heartbeats,
-            makes_backups: reply.makes_backups,
-            memory: reply
-                .capacity_bytes
-                .map(|capacity| Memory { capacity, is_short: reply.is_short_of_memory }),
-            applies_late: reply.applies_late,
-            scans_state: reply.scans_state,
-            next_to_apply: reply.next_to_apply,
-            leader_priority: reply.leader_priority.map(|priority| priority.try_into().unwrap_or(u8::MAX)),
-        };
-        *self.condition.lock() = (condition, Some(Instant::now()));
+    pub(super) fn record_probe(&self, Probed { reply, round_trip }: Probed) {
+        self.record_round_trip(round_trip);
         if reply.leads && reply.loses_packets {
             self.local.gossip.hear_of_lossy_leader();
         }
         if let Some(backups) = &reply.backups {
             self.local.gossip.hear_of_backups(backups);
         }
+        *self.condition.lock() = (Arc::new(reply), Some(Instant::now()));
     }
 }
 

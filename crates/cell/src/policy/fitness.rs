@@ -55,7 +55,7 @@ pub(super) struct Voter<'a> {
 impl Voter<'_> {
     /// Its round trip to a majority plus a disk sync, if it is fit.
     pub(super) fn commit_time(&self) -> Option<Duration> {
-        let (cost, sync) = self.peer.condition.majority_cost.zip(self.peer.condition.sync)?;
+        let (cost, sync) = self.peer.majority_cost().zip(self.peer.sync())?;
         (self.fitness == Fitness::Fit).then_some(cost + sync)
     }
 }
@@ -86,7 +86,7 @@ fn fitness(view: &View, peer: &Peer, needed: u64) -> Fitness {
         () if said.disk_is_stalled => Fitness::StalledDisk,
         () if !said.fit_to_commit => Fitness::Isolated,
         () if said.is_throttled => Fitness::Throttled,
-        () if said.majority_cost.is_none() => Fitness::SlowDisk,
+        () if said.majority_cost_us.is_none() => Fitness::SlowDisk,
         // If this leader's majority loses packets too, the voter is no worse.
         () if (said.loses_packets || peer.stall_percent > 0) && !view.loses_packets() => Fitness::Lossy,
         () if !answers(view, peer) || peer.drops_large_packets || said.cannot_forward => Fitness::Unreachable,
@@ -120,7 +120,7 @@ pub(crate) fn successor(view: &View, among: impl Fn(ReplicaId) -> bool) -> Optio
 
 /// Whether a voter reaches a majority much faster than in `cost`.
 pub(super) fn is_much_nearer(view: &View, peer: &Peer, cost: Duration) -> bool {
-    peer.condition.majority_cost.zip(peer.condition.sync).is_some_and(|(their_cost, their_sync)| {
+    peer.majority_cost().zip(peer.sync()).is_some_and(|(their_cost, their_sync)| {
         // A slower disk would take back what the links gain, and make that replica hand over in turn.
         let penalty = their_sync.saturating_sub(view.disk.sync);
         cost > their_cost.saturating_mul(COST_FACTOR).saturating_add(COST_MARGIN).saturating_add(penalty)
@@ -129,7 +129,7 @@ pub(super) fn is_much_nearer(view: &View, peer: &Peer, cost: Duration) -> bool {
 
 /// Whether a member's disk is much faster than one whose syncs take `sync`. One that does not say is assumed to be.
 pub(super) fn syncs_much_faster(peer: Option<&Peer>, sync: Duration) -> bool {
-    peer.and_then(|peer| peer.condition.sync).is_none_or(|theirs| theirs.saturating_mul(SYNC_FACTOR) < sync)
+    peer.and_then(Peer::sync).is_none_or(|theirs| theirs.saturating_mul(SYNC_FACTOR) < sync)
 }
 
 /// This replica's own side.

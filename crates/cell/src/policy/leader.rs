@@ -104,7 +104,7 @@ impl Round<'_> {
 
     fn commit_limit(&self) -> Duration {
         let working = self.view.voters().filter(|peer| peer.is_up() && !peer.condition.disk_is_stalled);
-        let syncs = working.clone().map(|peer| peer.condition.sync.unwrap_or(Duration::MAX));
+        let syncs = working.clone().map(|peer| peer.sync().unwrap_or(Duration::MAX));
         // Twice the usual bound, because an election does not cure slow disks.
         let sync = syncs.fold(self.view.disk.sync, Duration::max).min(LONGEST_SYNC * 2);
         let allowance = working.map(|peer| peer.allowance).max().unwrap_or_default();
@@ -201,7 +201,7 @@ impl Round<'_> {
             ARBITER_PRIORITY => return None,
             _ => PRIORITY_MARGIN,
         };
-        let (ours, theirs) = (view.of_majority(Peer::commit_cost)?, peer.condition.majority_cost?);
+        let (ours, theirs) = (view.of_majority(Peer::commit_cost)?, peer.majority_cost()?);
         let is_better =
             is_much_nearer(view, peer, ours.saturating_sub(margin)) && !planted::is(Bug::LossyLeaderStays);
         is_better.then_some(Motive::Links { ours, theirs })

@@ -34,7 +34,7 @@ use self::limits::{PROBATION, REPORT_AGE};
 use self::serving::Outages;
 pub(crate) use self::verdict::{Action, Stance, Verdict};
 pub use self::verdict::{Hindrance, Serving};
-pub(crate) use self::view::{Condition, Disk, Heard, Log, Peer, Role, State, View};
+pub(crate) use self::view::{Disk, Heard, Log, Peer, Role, State, View};
 use crate::consensus::ReplicaId;
 
 /// What the policy remembers between its decisions.

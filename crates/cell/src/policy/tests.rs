@@ -14,6 +14,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::{env, fs};
 
+use bramah_wire::v1::IntroduceReply;
+
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
@@ -50,14 +52,14 @@ impl Script {
             answer_age: Some(MS),
             matched: Some(100),
             condition_age: Some(Duration::ZERO),
-            condition: Condition {
-                sync: Some(MS),
-                majority_cost: Some(MS),
+            condition: Arc::new(IntroduceReply {
+                sync_us: Some(1_000),
+                majority_cost_us: Some(1_000),
                 max_stall_percent: Some(5),
                 fit_to_commit: true,
                 fit_voters: (1..=voters).filter(|other| *other != id).collect(),
-                ..Condition::default()
-            },
+                ..IntroduceReply::default()
+            }),
             ..Peer::default()
         };
         let view = View {
@@ -227,7 +229,7 @@ impl Script {
 
 fn set_peer(peer: &mut Peer, key: &str, value: &str) {
     let (yes, time) = (value != "no", || (value != "no").then(|| duration(value)));
-    let said = &mut peer.condition;
+    let said = Arc::make_mut(&mut peer.condition);
     match key {
         "down" => (peer.down_for, peer.cost) = (yes.then_some(Duration::ZERO), (!yes).then_some(MS)),
         "refuses" => peer.refuses = yes,
@@ -242,8 +244,8 @@ fn set_peer(peer: &mut Peer, key: &str, value: &str) {
         "probed" => peer.condition_age = time(),
         "leads" => said.leads = yes,
         "priority" => said.leader_priority = Some(value.parse().unwrap()),
-        "sync" => said.sync = time(),
-        "offer" => said.majority_cost = time(),
+        "sync" => said.sync_us = time().map(|it| it.as_micros() as u64),
+        "offer" => said.majority_cost_us = time().map(|it| it.as_micros() as u64),
         "lossy" => (said.loses_packets, said.max_stall_percent) = (yes, Some(if yes { 90 } else { 5 })),
         "cannot_forward" => said.cannot_forward = yes,
         "stalled" => (said.disk_is_stalled, said.fit_to_commit) = (yes, !yes),

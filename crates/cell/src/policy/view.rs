@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_wire::limits::DEFAULT_PRIORITY;
+use bramah_wire::v1::IntroduceReply;
 
 use super::limits::{LONGEST_SYNC, SYNCS};
 use crate::config::Tuning;
 use crate::consensus::ReplicaId;
-use crate::memory::Memory;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
@@ -134,33 +134,9 @@ pub(crate) struct Peer {
     pub(crate) gets_snapshot: bool,
     /// The part of this replica's log that it has yet to apply.
     pub(crate) unapplied_bytes: u64,
-    pub(crate) condition: Condition,
+    /// What it said in its answer to the latest probe, and the age of that. `peer.proto` describes the fields.
+    pub(crate) condition: Arc<IntroduceReply>,
     pub(crate) condition_age: Option<Duration>,
-}
-
-/// What a member said in its answer to the latest probe. `peer.proto` describes the fields.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Condition {
-    /// It has answered a probe since this replica started.
-    pub(crate) is_known: bool,
-    pub(crate) leads: bool,
-    pub(crate) leader_priority: Option<u8>,
-    pub(crate) sync: Option<Duration>,
-    pub(crate) majority_cost: Option<Duration>,
-    pub(crate) loses_packets: bool,
-    pub(crate) max_stall_percent: Option<u32>,
-    pub(crate) cannot_forward: bool,
-    pub(crate) disk_is_stalled: bool,
-    pub(crate) disk_was_slow: bool,
-    pub(crate) is_throttled: bool,
-    pub(crate) fit_to_commit: bool,
-    pub(crate) fit_voters: Arc<[ReplicaId]>,
-    pub(crate) applies_late: bool,
-    pub(crate) scans_state: bool,
-    pub(crate) next_to_apply: Option<u64>,
-    pub(crate) streams_heartbeats: bool,
-    pub(crate) makes_backups: Option<bool>,
-    pub(crate) memory: Option<Memory>,
 }
 
 impl Peer {
@@ -178,7 +154,15 @@ impl Peer {
     }
 
     pub(super) fn priority(&self) -> u8 {
-        self.condition.leader_priority.unwrap_or(DEFAULT_PRIORITY)
+        self.condition.leader_priority.map_or(DEFAULT_PRIORITY, |it| it.try_into().unwrap_or(u8::MAX))
+    }
+
+    pub(super) fn sync(&self) -> Option<Duration> {
+        self.condition.sync_us.map(Duration::from_micros)
+    }
+
+    pub(super) fn majority_cost(&self) -> Option<Duration> {
+        self.condition.majority_cost_us.map(Duration::from_micros)
     }
 
     /// A member whose disk is stalled still answers heartbeats, but helps no commit.
