@@ -275,7 +275,6 @@ async fn build(
         barriers_asked,
         leadership: publish,
         peer_service: PeerService {
-            cell: replica.config.cell.clone(),
             raft: replica.raft.clone(),
             intake: replica.intake.clone(),
             elections: Arc::clone(&replica.elections),
@@ -285,6 +284,7 @@ async fn build(
             digests: Arc::clone(&cell.digests),
             reports: Arc::clone(&cell.reports),
             caches: caches(),
+            stop: replica.stop.subscribe(),
         },
         entrance,
     };

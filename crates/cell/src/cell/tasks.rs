@@ -36,8 +36,7 @@ impl Tasks {
     pub(super) fn spawn(self, cell: &Inner, listener: Box<dyn Listener>) {
         let replica = || Arc::clone(&cell.replica);
         let stop = || cell.replica.stop.subscribe();
-        let Replica { raft, network, config, .. } = &*cell.replica;
-        let max_connections = config.tuning.max_peer_connections;
+        let Replica { raft, network, .. } = &*cell.replica;
         let participation = || Arc::clone(&cell.participation);
         let reconfiguration = || Arc::clone(&cell.reconfiguration);
         let spawn_to_end =
@@ -54,7 +53,7 @@ impl Tasks {
         spawn_to_end("proposals", self.proposer.run().boxed());
         spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
         spawn("caches", self.relay.run().boxed());
-        spawn_to_end("the peer port", serve(self.peer_service, listener, max_connections, stop()).boxed());
+        spawn_to_end("the peer port", serve(self.peer_service, listener).boxed());
 
         spawn("session leases", expire_sessions(replica(), Arc::clone(&cell.leases)).boxed());
         spawn("the capacity", set_capacity(replica()).boxed());

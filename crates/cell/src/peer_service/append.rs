@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
+use bramah_wire::v1::PeerMessage;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use tonic::Status;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
 
+use super::{PeerService, Replies};
 use crate::consensus::TypeConfig;
+use crate::peers::codec::internal;
 use crate::storage::log::{Log, Space};
 
 /// How often a stream checks whether a full disk delays its answers.
@@ -15,9 +20,44 @@ const SHORTAGE_TICK: Duration = Duration::from_millis(500);
 /// How long a message waits for room in the queue of the log.
 const CONGESTION_LIMIT: Duration = Duration::from_secs(1);
 
+impl PeerService {
+    pub(super) fn answer_entries(&self, messages: Streaming<PeerMessage>) -> Replies<PeerMessage> {
+        let open = self.elections.vitals.open_stream();
+        let (service, stream) = (self.clone(), Some(open.id));
+        let (refuse, refusal) = mpsc::channel(1);
+        // A message that is refused ends the stream, and the leader begins another one.
+        let requests = at_pace_of_disk(messages, self.network.log.clone()).scan((), move |(), message| {
+            let rpc = message.and_then(|message| service.hear_leader(&message, stream));
+            let rpc = rpc.and_then(|rpc| check_space(&service.network.log, &rpc).map(|()| rpc));
+            let rpc = rpc.inspect_err(log_refusal).map_err(|status| refuse.try_send(Err(status)));
+            std::future::ready(rpc.ok())
+        });
+        let service = self.clone();
+        let answers = without_repeats(self.raft.stream_append(requests)).map(move |answer| {
+            let message = service.reply(&answer.map_err(internal)?);
+            Ok(PeerMessage { commit_may_wait: !service.network.links.local.machine.is_awaited(), ..message })
+        });
+        // The reason for the refusal comes last. It tells the leader that nothing more is under way on this
+        // stream.
+        let answers = answers.chain(ReceiverStream::new(refusal)).boxed();
+        open.during(end_when_disk_is_full(answers, self.network.log.clone())).boxed()
+    }
+}
+
+fn log_refusal(status: &Status) {
+    match status.code() {
+        // These recur ten times a second while the disk is full or this replica waits to be let in, and the log has
+        // already said so.
+        Code::ResourceExhausted | Code::Unavailable => {
+            tracing::debug!(%status, "the replication stream from a peer ended")
+        }
+        code => tracing::warn!(?code, status = status.message(), "the replication stream from a peer ended"),
+    }
+}
+
 /// Refuses entries for which there is no space, before openraft sees them. It would have to keep what it has
 /// accepted, and the rest of the space is needed for elections (guarantee G-8).
-pub(super) fn check_space(log: &Log, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+fn check_space(log: &Log, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
     match shortage(log) {
         Some(shortage) if !rpc.entries.is_empty() => Err(shortage),
         _ => Ok(()),
@@ -25,7 +65,7 @@ pub(super) fn check_space(log: &Log, rpc: &AppendEntriesRequest<TypeConfig>) -> 
 }
 
 /// Holds messages back while the log is congested, and fails if that lasts. The leader then sends them again.
-pub(super) fn at_pace_of_disk<T: Send>(
+fn at_pace_of_disk<T: Send>(
     messages: impl Stream<Item = Result<T, Status>> + Send,
     log: Log,
 ) -> impl Stream<Item = Result<T, Status>> + Send {
@@ -55,7 +95,7 @@ fn shortage(log: &Log) -> Option<Status> {
 /// Passes answers on, and ends the stream when a full disk delays them. The leader deletes no part of its log
 /// that it believes to be under way (openraft's `try_purge_log`). If it waited for these answers, its own
 /// disk would soon be full, too.
-pub(super) fn end_when_disk_is_full<T: Send>(
+fn end_when_disk_is_full<T: Send>(
     answers: impl Stream<Item = Result<T, Status>> + Send + Unpin,
     log: Log,
 ) -> impl Stream<Item = Result<T, Status>> + Send {
@@ -82,7 +122,7 @@ pub(super) fn end_when_disk_is_full<T: Send>(
 
 /// Leaves out answers that repeat how far the log has come. They belong to messages that only told of a
 /// commit, and a leader never sends an entry twice on one stream.
-pub(super) fn without_repeats<E>(
+fn without_repeats<E>(
     answers: impl Stream<Item = Result<AppendResult<TypeConfig>, E>>,
 ) -> impl Stream<Item = Result<AppendResult<TypeConfig>, E>> {
     let mut said = None;

@@ -2,7 +2,6 @@
 //! Submits what arrives, and answers in messages of limited size, each request as soon as it is done.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -15,11 +14,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use crate::election::Elections;
+use super::PeerService;
 use crate::error::ProposeError;
+use crate::peers::Body;
 use crate::peers::codec::{MAX_MESSAGE_BYTES, encode};
-use crate::peers::{Body, Confirmations};
-use crate::raft::CellRaft;
 use crate::requests::{BarrierRequest, Intake, Outcomes, Submission, Traced};
 
 /// How long the leader tries to execute requests from a follower. The follower knows the deadline of the
@@ -56,16 +54,7 @@ impl Answer {
     }
 }
 
-/// The parts of this replica that answer a follower.
-pub(super) struct Leader {
-    pub(super) cell_id: u64,
-    pub(super) intake: Intake,
-    pub(super) raft: CellRaft,
-    pub(super) elections: Arc<Elections>,
-    pub(super) confirmations: Arc<Confirmations>,
-}
-
-impl Leader {
+impl PeerService {
     /// The read index, if the follower's vote is enough to confirm it.
     async fn confirm_by_vote(&self, barrier: &v1::Barrier) -> Option<u64> {
         // Leases are renewed by the task behind the intake.
@@ -73,13 +62,13 @@ impl Leader {
             return None;
         }
         let vote = Body::from_body(&barrier.vote).ok()?;
-        self.confirmations.read_index_with(&self.raft, barrier.follower, vote).await
+        self.network.confirmations.read_index_with(&self.raft, barrier.follower, vote).await
     }
 }
 
 /// Submits what arrives, and answers in lists.
 pub(super) fn answer_forwarded(
-    leader: Leader,
+    leader: PeerService,
     requests: Streaming<ForwardRequest>,
 ) -> impl Stream<Item = Result<ForwardReply, Status>> + Send {
     // The intake of the follower limits how much can wait here, because it counts each request until that is
@@ -113,7 +102,7 @@ fn next_reply(waiting: &mut VecDeque<Answer>) -> ForwardReply {
 }
 
 async fn submit_all(
-    leader: Leader,
+    leader: PeerService,
     mut requests: Streaming<ForwardRequest>,
     answers: mpsc::UnboundedSender<Answer>,
 ) {
@@ -126,7 +115,7 @@ async fn submit_all(
                 return;
             }
         };
-        if message.cell_id != leader.cell_id {
+        if message.cell_id != leader.network.cell_id {
             tracing::warn!(
                 theirs = message.cell_id,
                 "refused requests that a replica of another cell forwarded to this one"

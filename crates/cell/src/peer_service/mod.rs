@@ -30,14 +30,12 @@ use bramah_wire::v1::{
 };
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
-use tokio::sync::{oneshot, watch};
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
-use self::append::{at_pace_of_disk, check_space, end_when_disk_is_full, without_repeats};
-use self::forwarded::{Leader, answer_forwarded};
-use self::heartbeats::HeartbeatStreams;
+use self::forwarded::answer_forwarded;
 use self::listener::{MAX_SILENT, PeerListener};
 use crate::caches::{CacheLinks, answer_relayed};
 use crate::consensus::{ReplicaId, TypeConfig};
@@ -50,6 +48,7 @@ use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
 use crate::storage::snapshots::SnapshotFile;
 use crate::upkeep::StateDigests;
+use crate::vitals::StreamId;
 
 /// How often a silent connection is asked whether it still works, and how long the answer may take.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -66,10 +65,9 @@ const MAX_CANCELLED_CALLS: usize = 1_024;
 
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Answers the other replicas.
+/// Answers the other replicas. A stream that outlives its call has a clone.
+#[derive(Clone)]
 pub(crate) struct PeerService {
-    /// The name of the cell.
-    pub(crate) cell: String,
     pub(crate) raft: CellRaft,
     pub(crate) intake: Intake,
     pub(crate) elections: Arc<Elections>,
@@ -79,22 +77,15 @@ pub(crate) struct PeerService {
     pub(crate) digests: Arc<StateDigests>,
     pub(crate) reports: Arc<Reports>,
     pub(crate) caches: Arc<CacheLinks>,
+    pub(crate) stop: watch::Receiver<bool>,
 }
 
-/// Serves the other replicas until `stop` turns true.
-pub(crate) async fn serve(
-    service: PeerService,
-    listener: Box<dyn Listener>,
-    max_connections: usize,
-    mut stop: watch::Receiver<bool>,
-) {
-    let service = Arc::new(service);
-    let reports = PeerReportsServer::from_arc(Arc::clone(&service));
-    let caches = PeerCachesServer::from_arc(Arc::clone(&service));
-    let heartbeats = HeartbeatStreams { service: Arc::clone(&service), stop: stop.clone() };
-    let service = PeerServer::from_arc(service)
+/// Serves the other replicas until this one stops.
+pub(crate) async fn serve(service: PeerService, listener: Box<dyn Listener>) {
+    let peer = PeerServer::new(service.clone())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let max_connections = service.network.links.local.tuning.max_peer_connections;
     let incoming = transport::incoming(Box::new(PeerListener::new(listener)), max_connections + MAX_SILENT);
     let served = tonic::transport::Server::builder()
         // Otherwise the connection of a peer whose host vanished would count as open for ever.
@@ -102,13 +93,11 @@ pub(crate) async fn serve(
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_CALLS))
-        .add_service(service)
-        .add_service(reports)
-        .add_service(caches)
-        .add_service(PeerHeartbeatsServer::new(heartbeats))
-        .serve_with_incoming_shutdown(incoming, async move {
-            let _ = stop.wait_for(|stop| *stop).await;
-        })
+        .add_service(peer)
+        .add_service(PeerReportsServer::new(service.clone()))
+        .add_service(PeerCachesServer::new(service.clone()))
+        .add_service(PeerHeartbeatsServer::new(service.clone()))
+        .serve_with_incoming_shutdown(incoming, service.stopped())
         .await;
     if let Err(error) = served {
         tracing::error!(%error, "this replica has stopped serving peers");
@@ -116,26 +105,58 @@ pub(crate) async fn serve(
 }
 
 impl PeerService {
-    fn check(&self, cell_id: u64) -> Result<(), Status> {
-        check_cell(self.network.cell_id, cell_id)
+    fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stop = self.stop.clone();
+        async move { drop(stop.wait_for(|stop| *stop).await) }
     }
 
-    /// Checks that a message is for this replica of this cell.
+    fn check_cell(&self, theirs: u64) -> Result<(), Status> {
+        let ours = self.network.cell_id;
+        if ours == theirs {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "this replica belongs to cell {ours:016x}, the caller to {theirs:016x}: check the addresses in the \
+             caller's member list, and that all members were bootstrapped with the same list"
+        )))
+    }
+
+    /// Checks that a message is for this replica of this cell. Otherwise one replica could count as two because of a
+    /// wrong address.
     fn check_receiver(&self, cell_id: u64, to: ReplicaId) -> Result<(), Status> {
-        self.check(cell_id)?;
-        check_replica(self.network.replica, to)
+        self.check_cell(cell_id)?;
+        let ours = self.network.replica;
+        if to == 0 || to == ours {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "this is replica {ours}, but the caller expects replica {to}: check the member addresses"
+        )))
     }
 
-    /// Checks that this replica may vote, and that the candidate was not removed from the cell.
-    fn check_candidate(&self, rpc: &VoteRequest<TypeConfig>) -> Result<(), Status> {
+    /// Checks and decodes a heartbeat or entries, and notes that their leader was heard.
+    fn hear_leader(
+        &self,
+        message: &PeerMessage,
+        on: Option<StreamId>,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+        self.check_receiver(message.cell_id, message.to)?;
+        let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
+        self.participation.check_leader(&rpc.vote)?;
+        self.elections.vitals.hear(&rpc.vote, message.resigned, on);
+        Ok(rpc)
+    }
+
+    /// Decodes a candidate's request, if this replica may vote and the candidate was not removed from the cell.
+    fn hear_candidate(&self, message: &PeerMessage) -> Result<VoteRequest<TypeConfig>, Status> {
+        self.check_receiver(message.cell_id, message.to)?;
+        let rpc: VoteRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_voting()?;
         let candidate = rpc.vote.leader_id().node_id;
-        match self.reconfiguration.standing(candidate) {
-            Standing::Removed => {
-                Err(Status::permission_denied(format!("replica {candidate} was removed from the cell")))
-            }
-            _ => Ok(()),
+        if self.reconfiguration.standing(candidate) == Standing::Removed {
+            return Err(Status::permission_denied(format!("replica {candidate} was removed from the cell")));
         }
+        Ok(rpc)
     }
 
     /// Whether the vote is on this disk. If not, it is being written, and a later question finds it there.
@@ -144,34 +165,9 @@ impl PeerService {
         prepared.map_or(Ok(false), |prepared| prepared.map(|()| true).map_err(internal))
     }
 
-    fn reply(&self, body: &impl Body) -> Result<Response<PeerMessage>, Status> {
-        Ok(Response::new(message_of(self.network.cell_id, body)))
+    fn reply(&self, body: &impl Body) -> PeerMessage {
+        PeerMessage { cell_id: self.network.cell_id, body: body.to_body(), ..PeerMessage::default() }
     }
-}
-
-/// Refuses a message for another replica. Otherwise one replica could count as two because of a wrong
-/// address.
-fn check_replica(ours: ReplicaId, to: ReplicaId) -> Result<(), Status> {
-    if to == 0 || to == ours {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "this is replica {ours}, but the caller expects replica {to}: check the member addresses"
-    )))
-}
-
-fn check_cell(ours: u64, theirs: u64) -> Result<(), Status> {
-    if ours == theirs {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(format!(
-        "this replica belongs to cell {ours:016x}, the caller to {theirs:016x}: check the addresses in the \
-         caller's member list, and that all members were bootstrapped with the same list"
-    )))
-}
-
-fn message_of(cell_id: u64, body: &impl Body) -> PeerMessage {
-    PeerMessage { cell_id, body: body.to_body(), ..PeerMessage::default() }
 }
 
 #[tonic::async_trait]
@@ -179,11 +175,8 @@ impl PeerReports for PeerService {
     async fn report(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let PeerMessage { cell_id, to, .. } = request.into_inner();
         self.check_receiver(cell_id, to)?;
-        let body = self
-            .reports
-            .own()
-            .await
-            .ok_or_else(|| Status::unimplemented("this replica does not provide reports"))?;
+        let body = self.reports.own().await;
+        let body = body.ok_or_else(|| Status::unimplemented("this replica does not provide reports"))?;
         Ok(Response::new(PeerMessage { cell_id, body, ..PeerMessage::default() }))
     }
 }
@@ -210,56 +203,7 @@ impl PeerApi for PeerService {
         &self,
         request: Request<Streaming<PeerMessage>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let (cell_id, replica) = (self.network.cell_id, self.network.replica);
-        let vitals = Arc::clone(&self.elections.vitals);
-        let open = vitals.open_stream();
-        let stream = Some(open.id);
-        let participation = Arc::clone(&self.participation);
-        let log = self.network.log.clone();
-        let (refuse, refusal) = oneshot::channel();
-        let mut refuse = Some(refuse);
-        let requests = at_pace_of_disk(request.into_inner(), log.clone())
-            .map(move |message| {
-                let message = message?;
-                check_cell(cell_id, message.cell_id)?;
-                check_replica(replica, message.to)?;
-                let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
-                participation.check_leader(&rpc.vote)?;
-                vitals.hear(&rpc.vote, message.resigned, stream);
-                check_space(&log, &rpc)?;
-                Ok(rpc)
-            })
-            // A message that is refused ends the stream, and the leader begins another one.
-            .take_while(move |rpc: &Result<_, Status>| {
-                let Err(status) = rpc else { return std::future::ready(true) };
-                match status.code() {
-                    // These recur ten times a second while the disk is full or this replica waits to be let in,
-                    // and the log has already said so.
-                    Code::ResourceExhausted | Code::Unavailable => {
-                        tracing::debug!(%status, "the replication stream from a peer ended")
-                    }
-                    code => {
-                        let status = status.message();
-                        tracing::warn!(?code, status, "the replication stream from a peer ended")
-                    }
-                }
-                if let Some(refuse) = refuse.take() {
-                    let _ = refuse.send(status.clone());
-                }
-                std::future::ready(false)
-            })
-            .filter_map(|rpc| std::future::ready(rpc.ok()));
-        let machine = Arc::clone(&self.network.links.local.machine);
-        let answers = without_repeats(self.raft.stream_append(requests)).map(move |answer| {
-            let message = message_of(cell_id, &answer.map_err(internal)?);
-            Ok(PeerMessage { commit_may_wait: !machine.is_awaited(), ..message })
-        });
-        // The reason for the refusal comes last. It tells the leader that nothing more is under way on this
-        // stream.
-        let refusal = futures_util::stream::once(refusal);
-        let refusal = refusal.filter_map(|refusal| std::future::ready(refusal.ok().map(Err)));
-        let answers = end_when_disk_is_full(answers.chain(refusal).boxed(), self.network.log.clone());
-        Ok(Response::new(open.during(answers).boxed()))
+        Ok(Response::new(self.answer_entries(request.into_inner())))
     }
 
     async fn heartbeat(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
@@ -267,38 +211,31 @@ impl PeerApi for PeerService {
     }
 
     async fn vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
-        let message = request.into_inner();
-        self.check_receiver(message.cell_id, message.to)?;
-        let rpc = Body::from_body(&message.body)?;
-        self.check_candidate(&rpc)?;
-        self.reply(&self.elections.vote(rpc).await.map_err(internal)?)
+        let rpc = self.hear_candidate(request.get_ref())?;
+        Ok(Response::new(self.reply(&self.elections.vote(rpc).await.map_err(internal)?)))
     }
 
     async fn pre_vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
-        self.check_receiver(message.cell_id, message.to)?;
-        let rpc: VoteRequest<TypeConfig> = Body::from_body(&message.body)?;
-        self.check_candidate(&rpc)?;
-        let (vote, cell_id, log) = (rpc.vote, self.network.cell_id, &self.network.log);
+        let (rpc, cell_id) = (self.hear_candidate(&message)?, self.network.cell_id);
         if message.hand_over {
-            let not_yet = !self.is_ready_to_vote(&vote).await?;
+            let not_yet = !self.is_ready_to_vote(&rpc.vote).await?;
             return Ok(Response::new(PeerMessage { cell_id, not_yet, ..PeerMessage::default() }));
         }
         let answer = self.elections.pre_vote(&rpc).await.map_err(internal)?;
         let not_yet = match message.only_asks {
-            true => answer.vote_granted && !log.has_prepared(&vote),
-            false => answer.vote_granted && !self.is_ready_to_vote(&vote).await?,
+            true => answer.vote_granted && !self.network.log.has_prepared(&rpc.vote),
+            false => answer.vote_granted && !self.is_ready_to_vote(&rpc.vote).await?,
         };
-        Ok(Response::new(PeerMessage { not_yet, ..message_of(cell_id, &answer) }))
+        Ok(Response::new(PeerMessage { not_yet, ..self.reply(&answer) }))
     }
 
     async fn transfer_leader(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
         self.check_receiver(message.cell_id, message.to)?;
         self.participation.check_voting()?;
-        let answer =
-            self.raft.handle_transfer_leader(Body::from_body(&message.body)?).await.map_err(internal)?;
-        self.reply(&answer)
+        let answer = self.raft.handle_transfer_leader(Body::from_body(&message.body)?).await;
+        Ok(Response::new(self.reply(&answer.map_err(internal)?)))
     }
 
     async fn snapshot_offset(
@@ -308,13 +245,9 @@ impl PeerApi for PeerService {
         let request = request.into_inner();
         self.check_receiver(request.cell_id, request.to)?;
         self.participation.check_following()?;
-        let meta: SnapshotMetaOf<TypeConfig> = Body::from_body(&request.meta)?;
-        let snapshots = self.network.snapshots.clone();
-        let offset = disk::run(&self.network.disk, move || {
-            snapshots.receive(meta, request.length, request.checksum).map(|receiving| receiving.offset())
-        })
-        .await
-        .map_err(|error| self.not_received(error))?;
+        let (meta, snapshots) = (Body::from_body(&request.meta)?, self.network.snapshots.clone());
+        let resume = move || Ok(snapshots.receive(meta, request.length, request.checksum)?.offset());
+        let offset = self.store(resume).await?;
         Ok(Response::new(SnapshotOffsetReply { offset }))
     }
 
@@ -330,39 +263,32 @@ impl PeerApi for PeerService {
         self.participation.check_leader(&vote)?;
         let (file, _until_installed) = self.receive(first, &mut chunks).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file };
-        self.reply(&self.raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?.vote)
+        let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?;
+        Ok(Response::new(self.reply(&answer.vote)))
     }
 
     async fn forward(
         &self,
         request: Request<Streaming<ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
-        let leader = Leader {
-            cell_id: self.network.cell_id,
-            intake: self.intake.clone(),
-            raft: self.raft.clone(),
-            elections: Arc::clone(&self.elections),
-            confirmations: Arc::clone(&self.network.confirmations),
-        };
-        let replies = answer_forwarded(leader, request.into_inner());
-        Ok(Response::new(replies.boxed()))
+        Ok(Response::new(answer_forwarded(self.clone(), request.into_inner()).boxed()))
     }
 
     async fn readmit(&self, request: Request<ReadmitRequest>) -> Result<Response<ReadmitReply>, Status> {
         let request = request.into_inner();
-        self.check(request.cell_id)?;
+        self.check_cell(request.cell_id)?;
         let (replica, phase) = (request.replica, request.phase());
         if replica == self.network.replica || replica == 0 {
             return Err(Status::invalid_argument(format!(
                 "replica {replica} is not a valid peer of this replica"
             )));
         }
-        let reconfiguration = &self.reconfiguration;
+        let (cell, reconfiguration) = (&self.network.links.local.cell, &self.reconfiguration);
         reconfiguration.check_leads().await.map_err(refusal)?;
         // The replica is asked now, and again when it is the turn of this request.
         let address = reconfiguration.address_of(replica)?;
         let waits = || async {
-            let entering = waits_to_enter(&self.network, &self.cell, replica, &address, request.attempt);
+            let entering = waits_to_enter(&self.network, cell, replica, &address, request.attempt);
             let checked = reconfiguration.versions().check(replica, entering.await?);
             checked.map_err(|error| Status::failed_precondition(error.to_string()))
         };
@@ -380,17 +306,17 @@ impl PeerApi for PeerService {
         &self,
         request: Request<IntroduceRequest>,
     ) -> Result<Response<IntroduceReply>, Status> {
-        let caller = request.remote_addr();
+        let (caller, cell) = (request.remote_addr(), &self.network.links.local.cell);
         let request = request.into_inner();
-        if request.cell != self.cell {
-            let message = format!("this replica belongs to the cell {}, not to {}", self.cell, request.cell);
+        if request.cell != *cell {
+            let message = format!("this replica belongs to the cell {cell}, not to {}", request.cell);
             return Err(Status::failed_precondition(message));
         }
         if request.probe {
             return self.answer_probe(&request, caller).map(Response::new);
         }
         if request.cell_id != 0 {
-            self.check(request.cell_id)?;
+            self.check_cell(request.cell_id)?;
         }
         let (participation, reconfiguration) = (&self.participation, &self.reconfiguration);
         if request.new && request.replica != self.network.replica {
@@ -421,7 +347,7 @@ impl PeerApi for PeerService {
 
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeReply>, Status> {
         let request = request.into_inner();
-        self.check(request.cell_id)?;
+        self.check_cell(request.cell_id)?;
         let change: Change = decode(&request.change)?;
         let deadline = Instant::now() + Duration::from_millis(request.deadline_ms.into()).min(MAX_DEADLINE);
         let Err(error) = self.reconfiguration.make(&change, deadline).await else {
@@ -468,40 +394,35 @@ impl PeerService {
         first: SnapshotChunk,
         chunks: &mut Streaming<SnapshotChunk>,
     ) -> Result<(SnapshotFile, Option<Preloaded>), Status> {
-        let meta: SnapshotMetaOf<TypeConfig> = Body::from_body(&first.meta)?;
-        let snapshots = self.network.snapshots.clone();
-        let (length, checksum) = (first.length, first.checksum);
-        let mut receiving = disk::run(&self.network.disk, move || snapshots.receive(meta, length, checksum))
-            .await
-            .map_err(|error| self.not_received(error))?;
+        let (meta, snapshots) = (Body::from_body(&first.meta)?, self.network.snapshots.clone());
+        let mut receiving = self.store(move || snapshots.receive(meta, first.length, first.checksum)).await?;
         let (local, disk) = (&self.network.links.local, Arc::clone(&self.network.disk));
         let preload =
             Preload::begin(&mut receiving, Arc::clone(&local.machine), disk, local.tuning.newest_version);
         let mut next = Some(first);
-        while let Some(chunk) = next {
-            if chunk.offset != receiving.offset() {
-                let message = format!(
-                    "the snapshot has a chunk at {}, but the next one begins at {}",
-                    chunk.offset,
-                    receiving.offset()
-                );
-                return Err(Status::failed_precondition(message));
+        while let Some(SnapshotChunk { offset, data, .. }) = next {
+            let expected = receiving.offset();
+            if offset != expected {
+                return Err(Status::failed_precondition(format!(
+                    "the snapshot has a chunk at {offset}, but the next one begins at {expected}"
+                )));
             }
-            receiving =
-                disk::run(&self.network.disk, move || receiving.append(&chunk.data).map(|()| receiving))
-                    .await
-                    .map_err(|error| self.not_received(error))?;
+            receiving = self.store(move || receiving.append(&data).map(|()| receiving)).await?;
             next = chunks.message().await?;
         }
-        disk::run(&self.network.disk, move || preload.finish(receiving))
-            .await
-            .map_err(|error| self.not_received(error))
+        self.store(move || preload.finish(receiving)).await
     }
 
-    fn not_received(&self, error: io::Error) -> Status {
-        if is_no_space(&error) {
-            self.network.snapshots.note_no_room();
-        }
-        internal(error)
+    /// Does the disk's part of receiving a snapshot.
+    async fn store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Status> {
+        disk::run(&self.network.disk, work).await.map_err(|error| {
+            if is_no_space(&error) {
+                self.network.snapshots.note_no_room();
+            }
+            internal(error)
+        })
     }
 }

@@ -19,7 +19,7 @@ impl PeerService {
     ) -> Result<IntroduceReply, Status> {
         let PeerNetwork { cell_id, replica, links, .. } = &self.network;
         let gossip = &links.local.gossip;
-        self.check(request.cell_id).and_then(|()| self.check_history(request.history)).map_err(
+        self.check_cell(request.cell_id).and_then(|()| self.check_history(request.history)).map_err(
             |refusal| {
                 let from =
                     caller.filter(|_| request.peer_address.is_empty()).map(|caller| caller.ip().to_string());
