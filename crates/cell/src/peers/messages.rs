@@ -33,7 +33,7 @@ pub(crate) trait Body: Sized {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Vote {
+pub(crate) struct Vote {
     term: u64,
     candidate: ReplicaId,
     /// Whether a majority has elected the candidate.
@@ -41,7 +41,7 @@ struct Vote {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct EntryId {
+pub(crate) struct EntryId {
     term: u64,
     leader: ReplicaId,
     index: u64,
@@ -87,10 +87,7 @@ enum AppendRefusal {
 
 /// It is about the entry that the heartbeat names.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HeartbeatAnswer(Following);
-
-#[derive(Debug, Serialize, Deserialize)]
-enum Following {
+pub(crate) enum HeartbeatAnswer {
     Follows,
     StoredInPart(Option<EntryId>),
     LacksPrevious,
@@ -284,11 +281,11 @@ impl Body for AppendResult<TypeConfig> {
 
 impl HeartbeatAnswer {
     pub(crate) fn of(result: AppendResult<TypeConfig>) -> Self {
-        Self(match result {
-            Ok(_) => Following::Follows,
-            Err(AppendError::Conflict { .. }) => Following::LacksPrevious,
-            Err(AppendError::HigherVote(vote)) => Following::LaterVote(vote.into()),
-        })
+        match result {
+            Ok(_) => Self::Follows,
+            Err(AppendError::Conflict { .. }) => Self::LacksPrevious,
+            Err(AppendError::HigherVote(vote)) => Self::LaterVote(vote.into()),
+        }
     }
 
     /// The result of a heartbeat that named the entry `previous`.
@@ -296,15 +293,15 @@ impl HeartbeatAnswer {
         self,
         previous: Option<LogIdOf<TypeConfig>>,
     ) -> Result<AppendResult<TypeConfig>, Status> {
-        Ok(match self.0 {
-            Following::Follows => Ok(previous),
-            Following::StoredInPart(last) => Ok(last.map(Into::into)),
-            Following::LacksPrevious => {
+        Ok(match self {
+            Self::Follows => Ok(previous),
+            Self::StoredInPart(last) => Ok(last.map(Into::into)),
+            Self::LacksPrevious => {
                 let log_id =
                     previous.ok_or_else(|| invalid("the heartbeat named no entry that could be missing"))?;
                 Err(AppendError::Conflict { log_id, hint: None })
             }
-            Following::LaterVote(vote) => Err(AppendError::HigherVote(vote.into())),
+            Self::LaterVote(vote) => Err(AppendError::HigherVote(vote.into())),
         })
     }
 }

@@ -24,14 +24,13 @@ use openraft::raft::{
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, network::Backoff};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 
 use self::commit_piggyback::{Answered, piggyback_commits};
 pub(crate) use self::confirmations::Confirmations;
-use self::heartbeats::Heartbeats;
-use self::snapshots::DamageCheck;
+use self::heartbeats::HeartbeatStream;
 use super::addresses::PeerAddresses;
 use super::codec::MAX_MESSAGE_BYTES;
 use super::keeper::RECONNECT_PAUSE;
@@ -134,14 +133,8 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = Peer;
 
     async fn new_client(&mut self, target: ReplicaId, _: &Member) -> Peer {
-        Peer {
-            network: self.clone(),
-            target,
-            acknowledged: None,
-            only_heartbeats: false,
-            heartbeats: Heartbeats::default(),
-            damage_check: DamageCheck::default(),
-        }
+        let network = self.clone();
+        Peer { network, target, acknowledged: None, only_heartbeats: false, idle: None, checked: None }
     }
 
     async fn new_heartbeat_client(&mut self, target: ReplicaId, node: &Member) -> Peer {
@@ -157,8 +150,11 @@ pub(crate) struct Peer {
     acknowledged: Option<u64>,
     /// This is for heartbeats, whose call a member answers whatever its disk does.
     only_heartbeats: bool,
-    heartbeats: Heartbeats,
-    damage_check: DamageCheck,
+    /// It is taken out while a heartbeat is unanswered. A cancelled heartbeat thus ends its stream, and its late answer
+    /// can never confirm a later one (guarantee G-2).
+    idle: Option<HeartbeatStream>,
+    /// The snapshot that the member could not take, by its checksum, and when this replica last checked the file.
+    checked: Option<(u32, Instant)>,
 }
 
 /// Waits for the answer to a call.
@@ -168,26 +164,11 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>
 
 /// Makes a call on the control lane. openraft never cancels one, and sends no other heartbeat meanwhile.
 async fn call<R: Body>(
-    option: RPCOption,
+    limit: Duration,
     exchange: impl Future<Output = Result<PeerMessage, Status>>,
 ) -> Result<R, RPCError<TypeConfig>> {
-    let answer = within(option.hard_ttl(), exchange).await.map_err(unreachable)?;
+    let answer = within(limit, exchange).await.map_err(unreachable)?;
     R::from_body(&answer.body).map_err(network)
-}
-
-impl Peer {
-    async fn heartbeat(&mut self, message: PeerMessage) -> Result<PeerMessage, Status> {
-        let link = self.network.links.to(self.target)?;
-        let answer = self.heartbeats.send(&link, message);
-        if planted::is(Bug::LateAnswerIgnored) {
-            return within(link.local.tuning.heartbeat, answer).await;
-        }
-        answer.await
-    }
-
-    async fn control(&self) -> Result<PeerClient<Channel>, Status> {
-        self.network.client(self.target, Lane::Control).await
-    }
 }
 
 /// Remembers which entries a member has acknowledged, and logs an error when the member has lost some of
@@ -227,7 +208,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let message = self.network.message(self.target, &rpc);
-        let answer: HeartbeatAnswer = call(option, self.heartbeat(message)).await?;
+        let limit = match planted::is(Bug::LateAnswerIgnored) {
+            true => self.network.links.local.tuning.heartbeat,
+            false => option.hard_ttl(),
+        };
+        let answer: HeartbeatAnswer = call(limit, self.heartbeat(message)).await?;
         answer.result(rpc.prev_log_id).map_err(network)
     }
 
@@ -273,7 +258,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = self.network.message(self.target, &rpc);
-        call(option, async { Ok(self.control().await?.vote(message).await?.into_inner()) }).await
+        let client = self.network.client(self.target, Lane::Control);
+        call(option.hard_ttl(), async { Ok(client.await?.vote(message).await?.into_inner()) }).await
     }
 
     async fn transfer_leader(
@@ -282,7 +268,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = self.network.message(self.target, &rpc);
-        call(option, async { Ok(self.control().await?.transfer_leader(message).await?.into_inner()) }).await
+        let client = self.network.client(self.target, Lane::Control);
+        call(option.hard_ttl(), async { Ok(client.await?.transfer_leader(message).await?.into_inner()) })
+            .await
     }
 
     async fn full_snapshot(

@@ -70,8 +70,8 @@ fn appends_and_heartbeats_keep_their_bytes() {
         check(HeartbeatAnswer::of(result.clone()), hex);
         assert_eq!(HeartbeatAnswer::of(result.clone()).result(Some(id(7))).unwrap(), result);
     }
-    check(HeartbeatAnswer(Following::StoredInPart(Some(id(7).into()))), "0101ac020207");
-    assert!(HeartbeatAnswer(Following::LacksPrevious).result(None).is_err());
+    check(HeartbeatAnswer::StoredInPart(Some(id(7).into())), "0101ac020207");
+    assert!(HeartbeatAnswer::LacksPrevious.result(None).is_err());
 }
 
 #[test]

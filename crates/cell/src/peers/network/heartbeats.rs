@@ -7,55 +7,41 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::client;
+use super::{Peer, client};
 use crate::peers::link::{Lane, Link};
 
-/// The heartbeats to one member, one at a time.
-#[derive(Default)]
-pub(super) struct Heartbeats {
-    /// It is taken out while a heartbeat is unanswered. A cancelled heartbeat thus ends its stream, and its late answer
-    /// can never confirm a later one (guarantee G-2).
-    idle: Option<OpenStream>,
-}
-
-struct OpenStream {
+pub(super) struct HeartbeatStream {
     requests: mpsc::Sender<PeerMessage>,
     answers: Streaming<PeerMessage>,
 }
 
-impl Heartbeats {
+impl Peer {
     /// Returns the member's answer to this very message. The caller limits the time.
-    pub(super) async fn send(&mut self, link: &Link, message: PeerMessage) -> Result<PeerMessage, Status> {
+    pub(super) async fn heartbeat(&mut self, message: PeerMessage) -> Result<PeerMessage, Status> {
+        let link = self.network.links.to(self.target)?;
         // After an error the link may have reconnected, so a new stream is tried at once.
         if let Some(open) = self.idle.take()
             && open.requests.try_send(message.clone()).is_ok()
-            && let Ok(answer) = timed(link, self.answer_on(open)).await
+            && let Ok(answer) = timed(&link, self.answer_on(open)).await
         {
             return Ok(answer);
         }
         let channel = link.channel(Lane::Control).await?;
-        timed(link, self.call(link, channel, message)).await
+        let first_answer = async {
+            if !link.condition().streams_heartbeats {
+                return Ok(client(channel).heartbeat(message).await?.into_inner());
+            }
+            let (requests, later) = mpsc::channel(1);
+            let outbound = stream::iter([message]).chain(ReceiverStream::new(later));
+            let answers = PeerHeartbeatsClient::new(channel).beat(outbound).await?.into_inner();
+            self.answer_on(HeartbeatStream { requests, answers }).await
+        };
+        timed(&link, first_answer).await
     }
 
-    async fn call(
-        &mut self,
-        link: &Link,
-        channel: Channel,
-        message: PeerMessage,
-    ) -> Result<PeerMessage, Status> {
-        if !link.condition().streams_heartbeats {
-            return Ok(client(channel).heartbeat(message).await?.into_inner());
-        }
-        let (requests, later) = mpsc::channel(1);
-        let outbound = stream::iter([message]).chain(ReceiverStream::new(later));
-        let answers = PeerHeartbeatsClient::new(channel).beat(outbound).await?.into_inner();
-        self.answer_on(OpenStream { requests, answers }).await
-    }
-
-    async fn answer_on(&mut self, mut open: OpenStream) -> Result<PeerMessage, Status> {
+    async fn answer_on(&mut self, mut open: HeartbeatStream) -> Result<PeerMessage, Status> {
         let answer =
             open.answers.message().await?.ok_or_else(|| Status::unavailable("the member is stopping"))?;
         self.idle = Some(open);

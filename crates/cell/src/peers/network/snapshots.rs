@@ -26,23 +26,6 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(500);
 /// A file that was found intact is not checked again before this, however often members refuse it.
 const CHECK_PAUSE: Duration = Duration::from_secs(60);
 
-/// The snapshot that a member could not take, by its checksum, and when this replica last checked the file.
-#[derive(Default)]
-pub(super) struct DamageCheck(Option<(u32, Instant)>);
-
-impl DamageCheck {
-    /// Whether it is time to read the file.
-    fn is_due(&mut self, file: &SnapshotFile) -> bool {
-        let known = self
-            .0
-            .is_some_and(|(checksum, looked)| checksum == file.checksum() && looked.elapsed() < CHECK_PAUSE);
-        if !known {
-            self.0 = Some((file.checksum(), Instant::now()));
-        }
-        !known
-    }
-}
-
 impl Peer {
     pub(super) async fn send_snapshot(
         &mut self,
@@ -57,7 +40,7 @@ impl Peer {
         if let Err(refusal) = &sent
             && refusal.code() == Code::Internal
         {
-            if self.damage_check.is_due(&file) && !planted::is(Bug::DamageUnnoticed) {
+            if !planted::is(Bug::DamageUnnoticed) {
                 self.check_for_damage(file, refusal).await;
             }
             sleep(REFUSED_PAUSE).await;
@@ -67,6 +50,10 @@ impl Peer {
 
     /// What is wrong may be the file here: each further try would then end like this one.
     async fn check_for_damage(&mut self, file: SnapshotFile, refusal: &Status) {
+        if self.checked.is_some_and(|(it, at)| it == file.checksum() && at.elapsed() < CHECK_PAUSE) {
+            return;
+        }
+        self.checked = Some((file.checksum(), Instant::now()));
         let (member, snapshots) = (self.target, self.network.snapshots.clone());
         let path = file.path().display().to_string();
         let looked = disk::run(&self.network.disk, move || Ok(snapshots.look_for_damage(&file))).await;
