@@ -22,7 +22,6 @@ use tokio::time::Instant;
 pub use self::counts::Counts;
 use self::tasks::until_stop;
 use crate::caches::{CacheLink, CacheLinks};
-use crate::clock::LastTime;
 use crate::config::Tuning;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::error::ProposeError;
@@ -30,7 +29,7 @@ use crate::events::{EventStream, Follower};
 use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
 use crate::peers::{LinkStatus, PeerReport, Reports};
-use crate::policy::{self, Outage};
+use crate::policy;
 use crate::raft::{Leadership, LongEntries};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
@@ -54,11 +53,7 @@ struct Inner {
     digests: Arc<StateDigests>,
     reports: Arc<Reports>,
     caches: Arc<CacheLinks>,
-    /// When the runtime of consensus last ran a task.
-    pulse: Arc<LastTime>,
-    outage: watch::Sender<Option<Outage>>,
     peer_address: SocketAddr,
-    started: Instant,
     /// Whether this replica has asked another one to take over leadership, because it stops.
     handed_over: AtomicBool,
 }
@@ -386,7 +381,7 @@ impl Cell {
             snapshot_bytes: replica.machine.snapshot_bytes(),
             disk_free_bytes: free_bytes.unwrap_or(0),
             sync_time: replica.log.sync_time(),
-            uptime: self.inner.started.elapsed(),
+            uptime: replica.elections.vitals.began.elapsed(),
             members: replica.members(),
             voter_sets: metrics.membership_config.membership().get_joint_config().clone(),
             trouble: self.trouble(free_bytes).unwrap_or_default(),

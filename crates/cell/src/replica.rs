@@ -14,12 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use crate::clock::CellTime;
+use crate::clock::{CellTime, LastTime};
 use crate::config::{CellConfig, World};
 use crate::consensus::{Members, ReplicaId};
 use crate::election::Elections;
 use crate::error::ProposeError;
 use crate::peers::PeerNetwork;
+use crate::policy::Outage;
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::requests::{Barrier, BarrierRequest, Done, Intake, Requests, Submission};
 use crate::storage::data_folder::{DataFolder, FolderError};
@@ -42,6 +43,9 @@ pub(crate) struct Replica {
     pub(crate) network: PeerNetwork,
     pub(crate) elections: Arc<Elections>,
     pub(crate) members: watch::Sender<Members>,
+    pub(crate) outage: watch::Sender<Option<Outage>>,
+    /// When the runtime of consensus last ran a task.
+    pub(crate) pulse: LastTime,
     /// Turns true when this replica ends.
     pub(crate) stop: watch::Sender<bool>,
     /// Why this replica has ended by itself.

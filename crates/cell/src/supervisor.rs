@@ -14,7 +14,6 @@ use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until};
 
-use crate::clock::LastTime;
 use crate::consensus::TypeConfig;
 use crate::policy::{Action, Motive, NoLeader, Outage, OutageCause, Policy, Role, Stance, Verdict, View};
 use crate::raft::{Leadership, role};
@@ -30,12 +29,10 @@ const SLOW_SYNC: (Duration, Duration) = (Duration::from_millis(50), Duration::fr
 /// Work that takes longer than a decision, while it is under way.
 type Job = Fuse<BoxFuture<'static, ()>>;
 
-pub(crate) struct Supervisor {
-    replica: Arc<Replica>,
+struct Supervisor<'a> {
+    replica: &'a Replica,
     policy: Policy,
     leadership: watch::Sender<Leadership>,
-    outage: watch::Sender<Option<Outage>>,
-    pulse: Arc<LastTime>,
     campaign: Job,
     hand_over: Job,
     /// When the log next reports that there is no leader, and a slow disk.
@@ -43,34 +40,26 @@ pub(crate) struct Supervisor {
     warn_of_disk_at: Duration,
 }
 
-impl Supervisor {
-    pub(crate) fn new(
-        replica: Arc<Replica>,
-        leadership: watch::Sender<Leadership>,
-        outage: watch::Sender<Option<Outage>>,
-        pulse: Arc<LastTime>,
-    ) -> Self {
-        let (policy, campaign, hand_over) = (Policy::default(), Fuse::terminated(), Fuse::terminated());
-        let (warn_of_leader_at, warn_of_disk_at) = (None, Duration::ZERO);
-        Self {
-            replica,
-            policy,
-            leadership,
-            outage,
-            pulse,
-            campaign,
-            hand_over,
-            warn_of_leader_at,
-            warn_of_disk_at,
-        }
-    }
+/// Runs until openraft stops.
+pub(crate) async fn run_policy(replica: Arc<Replica>, leadership: watch::Sender<Leadership>) {
+    let supervisor = Supervisor {
+        replica: &replica,
+        policy: Policy::default(),
+        leadership,
+        campaign: Fuse::terminated(),
+        hand_over: Fuse::terminated(),
+        warn_of_leader_at: None,
+        warn_of_disk_at: Duration::ZERO,
+    };
+    supervisor.run().await;
+}
 
-    /// Runs until openraft stops.
-    pub(crate) async fn run(mut self) {
-        let replica = Arc::clone(&self.replica);
+impl Supervisor<'_> {
+    async fn run(mut self) {
+        let replica = self.replica;
         let vitals = &replica.elections.vitals;
         let mut metrics = replica.raft.server_metrics();
-        let mut measuring = measure_free_space(&replica).boxed();
+        let mut measuring = measure_free_space(replica).boxed();
         loop {
             let raft = metrics.borrow_and_update().clone();
             let view = vitals.view_as(&raft);
@@ -100,7 +89,7 @@ impl Supervisor {
     }
 
     fn publish(&mut self, raft: &RaftServerMetrics<TypeConfig>, view: &View, verdict: &Verdict) {
-        self.pulse.now();
+        self.replica.pulse.now();
         let before = std::mem::replace(&mut *self.replica.elections.verdict.lock(), verdict.clone());
         self.replica.network.resigned.store(matches!(verdict.stance, Stance::Resign(_)), Ordering::Relaxed);
         let member = |id| Some((id, raft.membership_config.membership().get_node(&id)?.clone()));
@@ -111,7 +100,7 @@ impl Supervisor {
         let now =
             Leadership { term: view.term, leader, here, role: role(state), elections: verdict.elections };
         self.leadership.send_if_modified(|published| std::mem::replace(published, now) != *published);
-        self.outage.send_if_modified(|published| std::mem::replace(published, verdict.outage) != *published);
+        self.replica.outage.send_if_modified(|known| std::mem::replace(known, verdict.outage) != *known);
         self.log(view, &before, verdict);
     }
 
@@ -152,7 +141,7 @@ impl Supervisor {
         stance: Stance,
         actions: Vec<Action>,
     ) -> Result<(), Fatal<TypeConfig>> {
-        let Replica { raft, log, network, elections, .. } = &*self.replica;
+        let Replica { raft, log, network, elections, .. } = self.replica;
         if view.role == Role::Leader {
             raft.trigger().heartbeat().await?;
         }
@@ -176,11 +165,8 @@ impl Supervisor {
                     self.hand_over = async move { elections.hand_over_to(successor).await }.boxed().fuse();
                 }
                 Action::Snapshot => {
-                    tracing::info!(
-                        applied = view.log.applied,
-                        log_bytes = log.bytes_on_disk(),
-                        "writing a snapshot"
-                    );
+                    let (applied, log_bytes) = (view.log.applied, log.bytes_on_disk());
+                    tracing::info!(applied, log_bytes, "writing a snapshot");
                     raft.trigger().snapshot().await?;
                 }
                 Action::Purge { keep_bytes, archived, hold_bytes } => {

@@ -23,7 +23,7 @@ impl Cell {
     pub fn report_memory(&self, limit: u64, resident: u64) -> Memory {
         let replica = &self.inner.replica;
         let is_stalled =
-            self.inner.outage.borrow().is_some_and(|it| it.is_stall() && it.cause != OutageCause::Memory);
+            replica.outage.borrow().is_some_and(|it| it.is_stall() && it.cause != OutageCause::Memory);
         replica.machine.pressure.report(limit, resident);
         let is_tight = replica.machine.pressure.is_tight();
         replica.log.save_memory(is_tight);
@@ -65,7 +65,7 @@ impl Cell {
     /// The time since the consensus runtime last ran a task that is due every second. More than a few seconds
     /// means that the consensus thread is blocked.
     pub fn last_active(&self) -> Duration {
-        self.inner.pulse.ago()
+        self.inner.replica.pulse.ago()
     }
 
     /// Whether this replica is stopping, or has handed over leadership in preparation for stopping.
@@ -76,7 +76,7 @@ impl Cell {
     /// Subscribes to outages, during which this replica cannot keep its state current. An ordinary election
     /// is not an outage.
     pub fn outage(&self) -> watch::Receiver<Option<Outage>> {
-        self.inner.outage.subscribe()
+        self.inner.replica.outage.subscribe()
     }
 
     pub(crate) fn serving(&self) -> Serving {
@@ -108,7 +108,7 @@ impl Cell {
         if let Some(free) = free.filter(|free| *free < LEAST_FREE_BYTES) {
             return Some(format!("the disk is full: it has {free} bytes free; free some space"));
         }
-        let stall = self.inner.outage.borrow().filter(Outage::is_stall);
+        let stall = self.inner.replica.outage.borrow().filter(Outage::is_stall);
         network.snapshots.damage().or(ailment.map(|it| it.to_string())).or(stall.map(|it| it.to_string()))
     }
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::tasks::Tasks;
 use super::{Cell, Inner};
 use crate::caches::{CacheLinks, Relay};
-use crate::clock::CellTime;
+use crate::clock::{CellTime, LastTime};
 use crate::config::{CellConfig, Tuning, World};
 use crate::consensus::ReplicaId;
 use crate::election::Elections;
@@ -222,6 +222,8 @@ async fn build(
         leadership,
         network,
         members: watch::Sender::default(),
+        outage: watch::Sender::default(),
+        pulse: LastTime::default(),
         stop: watch::Sender::new(false),
         ended_because: OnceLock::new(),
         folder,
@@ -317,10 +319,7 @@ fn services(
         digests: Arc::new(StateDigests::new(Arc::clone(machine), Arc::clone(&world.disk))),
         reports: Arc::default(),
         caches,
-        pulse: Arc::default(),
-        outage: watch::Sender::default(),
         peer_address,
-        started: Instant::now(),
         handed_over: AtomicBool::new(false),
     }
 }

@@ -16,7 +16,7 @@ use crate::raft::Leadership;
 use crate::replica::Replica;
 use crate::requests::{BarrierRequest, Proposer, ReadIndexes};
 use crate::storage::data_folder::Entrance;
-use crate::supervisor::Supervisor;
+use crate::supervisor::run_policy;
 use crate::upkeep::{compare_states, forget_confirmed_answers, stop_if_wrong, store_addresses};
 
 /// What the tasks need besides the parts of [`Inner`].
@@ -46,9 +46,7 @@ impl Tasks {
         spawn("stored addresses", store_addresses(replica(), network.links.local.found.subscribe()).boxed());
         spawn("peer links", Arc::clone(&network.links).run(raft.clone(), network.addresses.clone()).boxed());
         // This one ends with openraft.
-        let supervisor =
-            Supervisor::new(replica(), self.leadership, cell.outage.clone(), Arc::clone(&cell.pulse));
-        spawn_to_end("the policy", supervisor.run().boxed());
+        spawn_to_end("the policy", run_policy(replica(), self.leadership).boxed());
         // The proposer and the service for peers still have something to do when the replica stops.
         spawn_to_end("proposals", self.proposer.run().boxed());
         spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
