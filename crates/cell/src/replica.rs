@@ -82,11 +82,7 @@ impl Replica {
     /// Tells those who follow the members if they have changed.
     pub(crate) fn publish_members(&self) {
         let now = self.members();
-        self.members.send_if_modified(|known| {
-            let changed = *known != now;
-            *known = now;
-            changed
-        });
+        self.members.send_if_modified(|known| std::mem::replace(known, now) != *known);
     }
 
     /// The cell's time, at the leader of `term`.
@@ -143,9 +139,7 @@ impl Replica {
                 Err(ProposeError::Stopping { why: "it is shutting down".to_owned(), under_way: false })
             }
             Ok(Ok(passed)) => passed,
-            Ok(Err(_)) => {
-                Err(ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way: false })
-            }
+            Ok(Err(_)) => Err(ProposeError::stopping(false)),
             Err(_) => Err(ProposeError::NoLeader { waited: asked.elapsed(), members: members() }),
         }
     }
@@ -166,7 +160,7 @@ impl Replica {
             return Err(ProposeError::TooLarge { bytes, limit });
         }
         let list = self.outcomes_of(|done| requests.submission(deadline, done)).await?;
-        list.into_iter().next().ok_or_else(was_stopped)
+        list.into_iter().next().ok_or_else(|| ProposeError::stopping(true))
     }
 
     /// Executes requests if this replica leads, and fails otherwise.
@@ -175,26 +169,16 @@ impl Replica {
         requests: Requests,
         deadline: Instant,
     ) -> Result<Vec<Outcome>, ProposeError> {
-        let submission = |done| Submission {
-            only_if_leading: true,
-            internal: true,
-            retriable: false,
-            ..requests.submission(deadline, done)
-        };
-        self.outcomes_of(submission).await
+        self.outcomes_of(|done| of_leader(requests.submission(deadline, done))).await
     }
 
     /// Executes a request if this replica leads, without waiting for the outcome.
     pub(crate) fn propose_detached(&self, request: &Request, deadline: Instant) -> Result<(), BatchError> {
         let mut requests = Requests::default();
         requests.push(request)?;
-        let submission = requests.submission(deadline, Box::new(|_| {}));
-        self.intake.submit(Submission {
-            only_if_leading: !planted::is(Bug::ExpiryByDeposedLeader),
-            internal: true,
-            retriable: false,
-            ..submission
-        });
+        let submission = of_leader(requests.submission(deadline, Box::new(|_| {})));
+        let only_if_leading = !planted::is(Bug::ExpiryByDeposedLeader);
+        self.intake.submit(Submission { only_if_leading, ..submission });
         Ok(())
     }
 
@@ -204,12 +188,13 @@ impl Replica {
     ) -> Result<Vec<Outcome>, ProposeError> {
         let (sender, receiver) = oneshot::channel();
         self.intake.submit(submission(Box::new(move |outcomes| drop(sender.send(outcomes)))));
-        Ok(receiver.await.unwrap_or_else(|_| Err(was_stopped()))?.list)
+        Ok(receiver.await.map_err(|_| ProposeError::stopping(true))??.list)
     }
 }
 
-fn was_stopped() -> ProposeError {
-    ProposeError::Stopping { why: "it was asked to stop".to_owned(), under_way: true }
+/// What a leader proposes by itself is neither forwarded nor tried again.
+fn of_leader(submission: Submission) -> Submission {
+    Submission { only_if_leading: true, internal: true, retriable: false, ..submission }
 }
 
 /// Ending by itself.
