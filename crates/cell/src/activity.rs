@@ -1,27 +1,19 @@
 //! Tells other tasks that a kind of work is under way.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
 
+/// Each piece of work holds a reference.
 #[derive(Debug, Default)]
-pub(crate) struct Activity(AtomicUsize);
-
-/// The work is under way until this is dropped.
-#[must_use]
-pub(crate) struct UnderWay<'a>(&'a Activity);
+pub(crate) struct Activity(Arc<()>);
 
 impl Activity {
-    pub(crate) fn begin(&self) -> UnderWay<'_> {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        UnderWay(self)
+    /// The work is under way until the result is dropped.
+    #[must_use]
+    pub(crate) fn begin(&self) -> Arc<()> {
+        Arc::clone(&self.0)
     }
 
     pub(crate) fn is_under_way(&self) -> bool {
-        self.0.load(Ordering::Relaxed) > 0
-    }
-}
-
-impl Drop for UnderWay<'_> {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        Arc::strong_count(&self.0) > 1
     }
 }
