@@ -74,7 +74,7 @@ impl Supervisor<'_> {
                 biased;
                 changed = metrics.changed() => if changed.is_err() { break },
                 () = vitals.news.notified() => {}
-                () = vitals.network.links.changed() => {}
+                () = vitals.network.links.local.link_changes.notified() => {}
                 Ok(()) = async { replica.machine.observe_index().changed().await }, if ends_by_progress => {}
                 () = sleep_until(vitals.began + self.policy.due_at()) => {}
                 () = &mut self.campaign => {}

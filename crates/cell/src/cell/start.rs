@@ -12,7 +12,7 @@ use bramah_machine::planted::{self, Bug};
 use bramah_wire::limits::DEFAULT_PRIORITY;
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use super::tasks::Tasks;
@@ -178,18 +178,15 @@ async fn build(
         log.entry_syncs().turn_on();
         machine.applications().turn_on();
     }
-    let addresses = PeerAddresses::new(&config.members, &config.join);
     let local = Local {
-        cell: config.cell.clone(),
+        config: config.clone(),
+        world: world.clone(),
         cell_id,
-        replica: config.replica,
-        peer_address: addresses.configured(config.replica).unwrap_or_default().peer_address,
-        transport: Arc::clone(&world.transport),
-        tuning: config.tuning.clone(),
         found: watch::Sender::new(found),
         machine: Arc::clone(&machine),
-        gossip: Gossip::new(world.clock.clone()),
+        gossip: Gossip::default(),
         leader_priority: DEFAULT_PRIORITY.into(),
+        link_changes: Notify::new(),
     };
     let network = PeerNetwork {
         cell_id,
@@ -199,7 +196,7 @@ async fn build(
         confirmations: Arc::default(),
         disk: Arc::clone(&world.disk),
         snapshots,
-        addresses,
+        addresses: PeerAddresses::new(&config.members, &config.join),
         log: log.clone(),
     };
     let (settings, raft_log) = (raft_config(&config)?, state_machine.attach(&log));

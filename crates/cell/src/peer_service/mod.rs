@@ -85,7 +85,7 @@ pub(crate) async fn serve(service: PeerService, listener: Box<dyn Listener>) {
     let peer = PeerServer::new(service.clone())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let max_connections = service.network.links.local.tuning.max_peer_connections;
+    let max_connections = service.network.links.local.config.tuning.max_peer_connections;
     let incoming = transport::incoming(Box::new(PeerListener::new(listener)), max_connections + MAX_SILENT);
     let served = tonic::transport::Server::builder()
         // Otherwise the connection of a peer whose host vanished would count as open for ever.
@@ -283,7 +283,7 @@ impl PeerApi for PeerService {
                 "replica {replica} is not a valid peer of this replica"
             )));
         }
-        let (cell, reconfiguration) = (&self.network.links.local.cell, &self.reconfiguration);
+        let (cell, reconfiguration) = (&self.network.links.local.config.cell, &self.reconfiguration);
         reconfiguration.check_leads().await.map_err(refusal)?;
         // The replica is asked now, and again when it is the turn of this request.
         let address = reconfiguration.address_of(replica)?;
@@ -306,7 +306,7 @@ impl PeerApi for PeerService {
         &self,
         request: Request<IntroduceRequest>,
     ) -> Result<Response<IntroduceReply>, Status> {
-        let (caller, cell) = (request.remote_addr(), &self.network.links.local.cell);
+        let (caller, cell) = (request.remote_addr(), &self.network.links.local.config.cell);
         let request = request.into_inner();
         if request.cell != *cell {
             let message = format!("this replica belongs to the cell {cell}, not to {}", request.cell);
@@ -397,8 +397,12 @@ impl PeerService {
         let (meta, snapshots) = (Body::from_body(&first.meta)?, self.network.snapshots.clone());
         let mut receiving = self.store(move || snapshots.receive(meta, first.length, first.checksum)).await?;
         let (local, disk) = (&self.network.links.local, Arc::clone(&self.network.disk));
-        let preload =
-            Preload::begin(&mut receiving, Arc::clone(&local.machine), disk, local.tuning.newest_version);
+        let preload = Preload::begin(
+            &mut receiving,
+            Arc::clone(&local.machine),
+            disk,
+            local.config.tuning.newest_version,
+        );
         let mut next = Some(first);
         while let Some(SnapshotChunk { offset, data, .. }) = next {
             let expected = receiving.offset();

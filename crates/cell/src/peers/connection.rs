@@ -14,7 +14,7 @@ use bramah_wire::v1::{IntroduceReply, IntroduceRequest};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 use super::gossip::Gossip;
 use super::round_trips::MAX_ALLOWANCE;
 use super::socket::SocketHandle;
-use crate::config::Tuning;
+use crate::config::{CellConfig, World};
 use crate::consensus::ReplicaId;
 use crate::raft::StateMachine;
 
@@ -38,18 +38,16 @@ const PADDING_BYTES: usize = 10_000;
 
 /// What all connections of a replica share.
 pub(crate) struct Local {
-    pub(crate) cell: String,
+    pub(crate) config: CellConfig,
+    pub(crate) world: World,
     pub(crate) cell_id: u64,
-    pub(crate) replica: ReplicaId,
-    /// The peer address of this replica in its settings; empty if they name none.
-    pub(crate) peer_address: String,
-    pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) tuning: Tuning,
     /// Where each member with a host name was last found, also by an earlier process of this replica.
     pub(crate) found: watch::Sender<BTreeMap<ReplicaId, Target>>,
     pub(crate) machine: Arc<StateMachine>,
     pub(crate) gossip: Gossip,
     pub(crate) leader_priority: AtomicU8,
+    /// Notified when a link comes up, goes down, or is refused. Only one task may wait for this.
+    pub(crate) link_changes: Notify,
 }
 
 impl Local {
@@ -64,7 +62,7 @@ impl Local {
 
     /// The timeout for a call on a link without delay.
     pub(super) fn answer_limit(&self) -> Duration {
-        ANSWER_LIMIT.max(self.tuning.election_max)
+        ANSWER_LIMIT.max(self.config.tuning.election_max)
     }
 }
 
@@ -139,7 +137,7 @@ impl Connection {
         target: &Target,
     ) -> Result<(Connection, Probed), Failure> {
         let opening = async {
-            let stream = local.transport.connect_resolved(&target.address, &target.resolved).await?;
+            let stream = local.world.transport.connect_resolved(&target.address, &target.resolved).await?;
             let (stream, socket) = SocketHandle::attach(stream);
             let timeouts = Timeouts {
                 connect: OPEN_LIMIT,
@@ -171,13 +169,14 @@ impl Connection {
     }
 
     async fn probe_with(&self, padding: Vec<u8>, local: &Local, limit: Duration) -> Result<Probed, Failure> {
+        let own = local.config.members.iter().find(|(id, _)| *id == local.config.replica);
         let request = IntroduceRequest {
-            cell: local.cell.clone(),
+            cell: local.config.cell.clone(),
             cell_id: local.cell_id,
-            replica: local.replica,
+            replica: local.config.replica,
             new: false,
             probe: true,
-            peer_address: local.peer_address.clone(),
+            peer_address: own.map(|(_, member)| member.peer_address.clone()).unwrap_or_default(),
             padding: padding.into(),
             history: local.history(),
         };

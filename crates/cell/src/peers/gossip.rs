@@ -25,8 +25,8 @@ const LOSSY_LEADER_MEMORY: Duration = Duration::from_secs(10);
 /// How far the clock of a member may be ahead.
 const CLOCK_DIFFERENCE_MS: u64 = 60_000;
 
+#[derive(Default)]
 pub(crate) struct Gossip {
-    clock: WallClock,
     /// `None` if this replica makes no backups.
     pub(crate) backups: Mutex<Option<BackupProgress>>,
     /// `None` if this replica has no memory limit.
@@ -36,16 +36,6 @@ pub(crate) struct Gossip {
 }
 
 impl Gossip {
-    pub(crate) fn new(clock: WallClock) -> Self {
-        Self {
-            clock,
-            backups: Mutex::default(),
-            memory: Mutex::default(),
-            namesake: Mutex::default(),
-            lossy_leader: Mutex::default(),
-        }
-    }
-
     pub(super) fn hear_of_lossy_leader(&self) {
         *self.lossy_leader.lock() = Some(Instant::now());
     }
@@ -54,9 +44,9 @@ impl Gossip {
         self.lossy_leader.lock().is_some_and(|at| at.elapsed() < LOSSY_LEADER_MEMORY)
     }
 
-    pub(super) fn hear_of_backups(&self, theirs: &PeerBackups) {
+    pub(super) fn hear_of_backups(&self, theirs: &PeerBackups, clock: &WallClock) {
         if let Some(ours) = &mut *self.backups.lock() {
-            ours.merge(theirs, self.clock.now_ms() + CLOCK_DIFFERENCE_MS);
+            ours.merge(theirs, clock.now_ms() + CLOCK_DIFFERENCE_MS);
         }
     }
 

@@ -38,14 +38,14 @@ impl PeerNetwork {
     ) -> Result<IntroduceReply, Status> {
         let limit = self.link_at(address).map_or(UNLINKED_LIMIT, |link| link.answer_limit());
         let call = async { self.client_at(address).await?.introduce(request).await };
-        answer(&self.links.local.transport, address, limit, call).await
+        answer(&self.links.local.world.transport, address, limit, call).await
     }
 
     /// A client for the replica at `address`, on the link to it if there is one.
     pub(crate) async fn client_at(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
         match self.link_at(address) {
             Some(link) => link.channel(Lane::Sessions).await.map(client),
-            None => unlinked(&self.links.local.transport, address, UNLINKED_LIMIT).map(client),
+            None => unlinked(&self.links.local.world.transport, address, UNLINKED_LIMIT).map(client),
         }
     }
 

@@ -96,8 +96,6 @@ pub(crate) struct Link {
     pub(super) caller: Mutex<Option<Target>>,
     /// Asks for a probe now, or for an attempt to connect if the link is down.
     pub(super) hurry: Notify,
-    /// Shared by all links. Notified when one comes up, goes down, or is refused.
-    changes: Arc<Notify>,
 }
 
 /// For the users of the link.
@@ -135,14 +133,14 @@ impl Link {
 
     /// How much longer than configured to wait for the member, because the link is slow or loses packets.
     pub(crate) fn allowance(&self) -> Duration {
-        self.round_trips.lock().allowance(&self.local.tuning)
+        self.round_trips.lock().allowance(&self.local.config.tuning)
     }
 
     /// What this link knows about the member.
     pub(crate) fn measure(&self, now: Instant) -> Peer {
         let (condition, probed) = self.condition.lock().clone();
         let (state, round_trips) = (self.state.borrow(), self.round_trips.lock());
-        let (allowance, stalls) = (round_trips.allowance(&self.local.tuning), round_trips.stalls());
+        let (allowance, stalls) = (round_trips.allowance(&self.local.config.tuning), round_trips.stalls());
         let down = state.up.as_ref().err();
         Peer {
             id: self.member,
@@ -263,7 +261,7 @@ impl Link {
 
 /// For the task that keeps the link connected.
 impl Link {
-    pub(super) fn new(local: Arc<Local>, member: ReplicaId, changes: Arc<Notify>) -> Self {
+    pub(super) fn new(local: Arc<Local>, member: ReplicaId) -> Self {
         let up = Err(Down::begin(String::new(), Instant::now()));
         let channels = Default::default();
         let state = State { address: String::new(), channels, up, drops_large_packets: false, connects: 0 };
@@ -277,7 +275,6 @@ impl Link {
             lookup_problem: Mutex::default(),
             caller: Mutex::default(),
             hurry: Notify::new(),
-            changes,
         }
     }
 
@@ -295,7 +292,7 @@ impl Link {
             state.up = Ok(Instant::now());
             state.connects += 1;
         });
-        self.changes.notify_one();
+        self.local.link_changes.notify_one();
     }
 
     pub(super) fn set_channel(&self, lane: Lane, channel: Option<Channel>) {
@@ -313,7 +310,7 @@ impl Link {
             state.drops_large_packets = false;
             state.up = Err(Down::begin(problem, since));
         });
-        self.changes.notify_one();
+        self.local.link_changes.notify_one();
     }
 
     /// Records why the link stays down. `refused` is as in [`Down::refused`].
@@ -321,7 +318,7 @@ impl Link {
         self.state.send_modify(|state| {
             let Err(down) = &mut state.up else { return };
             if down.refused != refused {
-                self.changes.notify_one();
+                self.local.link_changes.notify_one();
             }
             let stranger = match failure {
                 Some(Failure::Stranger(status)) => Some(status.clone()),
@@ -337,7 +334,7 @@ impl Link {
             self.local.gossip.hear_of_lossy_leader();
         }
         if let Some(backups) = &reply.backups {
-            self.local.gossip.hear_of_backups(backups);
+            self.local.gossip.hear_of_backups(backups, &self.local.world.clock);
         }
         *self.condition.lock() = (Arc::new(reply), Some(Instant::now()));
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::Status;
 
@@ -21,7 +20,6 @@ pub(crate) struct Links {
     pub(crate) local: Arc<Local>,
     links: Mutex<BTreeMap<ReplicaId, Arc<Link>>>,
     voters: Mutex<BTreeSet<ReplicaId>>,
-    changes: Arc<Notify>,
 }
 
 /// The task of a link, and the addresses that it tries.
@@ -29,12 +27,7 @@ type Keepers = BTreeMap<ReplicaId, (Vec<String>, AbortHandle)>;
 
 impl Links {
     pub(crate) fn new(local: Local) -> Self {
-        Self {
-            local: Arc::new(local),
-            links: Mutex::default(),
-            voters: Mutex::default(),
-            changes: Arc::default(),
-        }
+        Self { local: Arc::new(local), links: Mutex::default(), voters: Mutex::default() }
     }
 
     /// # Errors
@@ -54,11 +47,6 @@ impl Links {
         voters.into_iter().filter_map(|id| Some((id, self.to(id).ok()?))).collect()
     }
 
-    /// Waits until a link has come up, gone down or been refused. Only one task may wait for this.
-    pub(crate) async fn changed(&self) {
-        self.changes.notified().await;
-    }
-
     /// Keeps a link to each member until openraft stops. All connections close when the future is dropped.
     pub(crate) async fn run(self: Arc<Self>, raft: CellRaft, addresses: PeerAddresses) {
         let mut metrics = raft.server_metrics();
@@ -68,7 +56,7 @@ impl Links {
             let stored = Arc::clone(&metrics.borrow_and_update().membership_config);
             addresses.set_agreed(stored.membership().nodes());
             *self.voters.lock() = stored.membership().voter_ids().collect();
-            self.keep(addresses.to_dial(self.local.replica), &mut keepers, &mut tasks);
+            self.keep(addresses.to_dial(self.local.config.replica), &mut keepers, &mut tasks);
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { return },
                 Some(ended) = tasks.join_next() => {
@@ -88,8 +76,8 @@ impl Links {
         links.retain(|id, _| wanted.contains_key(id));
         for (id, addresses) in wanted {
             keepers.entry(id).or_insert_with(|| {
-                let new = || Arc::new(Link::new(Arc::clone(&self.local), id, Arc::clone(&self.changes)));
-                let link = links.entry(id).or_insert_with(new);
+                let link =
+                    links.entry(id).or_insert_with(|| Arc::new(Link::new(Arc::clone(&self.local), id)));
                 link.expect_at(&addresses[0]);
                 (addresses.clone(), tasks.spawn(keep_connected(Arc::clone(link), addresses)))
             });

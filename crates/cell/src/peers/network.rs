@@ -99,7 +99,7 @@ impl PeerNetwork {
         writes: bool,
     ) -> Result<(VoteResponse<TypeConfig>, bool), Status> {
         if planted::is(Bug::VoteWaitsForLookup) {
-            self.links.local.transport.connect(&self.links.to(voter)?.address()).await?;
+            self.links.local.world.transport.connect(&self.links.to(voter)?.address()).await?;
         }
         let only_asks = !writes && !planted::is(Bug::MinorityWritesVote);
         let message = PeerMessage { only_asks, ..self.message(voter, rpc) };
@@ -209,7 +209,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let message = self.network.message(self.target, &rpc);
         let limit = match planted::is(Bug::LateAnswerIgnored) {
-            true => self.network.links.local.tuning.heartbeat,
+            true => self.network.links.local.config.tuning.heartbeat,
             false => option.hard_ttl(),
         };
         let answer: HeartbeatAnswer = call(limit, self.heartbeat(message)).await?;

@@ -51,7 +51,7 @@ impl Resolver {
     /// Runs for as long as it is polled. `news` is notified of each outcome.
     pub(super) async fn run(&self, link: &Link, news: &Notify) {
         loop {
-            let mut lookup = pin!(timeout(LOOKUP_LIMIT, link.local.transport.resolve(&self.address)));
+            let mut lookup = pin!(timeout(LOOKUP_LIMIT, link.local.world.transport.resolve(&self.address)));
             let answer = match timeout(SLOW, &mut lookup).await {
                 Ok(answer) => answer,
                 Err(_) => {
