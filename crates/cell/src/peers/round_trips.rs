@@ -34,16 +34,16 @@ const PEAK_FACTOR: u32 = 4;
 /// The samples of one link.
 #[derive(Default)]
 pub(super) struct RoundTrips {
-    /// The oldest period is first.
-    periods: VecDeque<Period>,
+    /// Each period with its beginning. The oldest is first.
+    periods: VecDeque<(Instant, Period)>,
 }
 
+#[derive(Default)]
 struct Period {
-    began: Instant,
     count: u32,
     stalled: u32,
     total: Duration,
-    fastest: Duration,
+    fastest: Option<Duration>,
     slowest: Duration,
 }
 
@@ -55,7 +55,7 @@ impl RoundTrips {
         period.count += 1;
         period.stalled += u32::from(has_stalled);
         period.total += round_trip;
-        period.fastest = period.fastest.min(round_trip);
+        period.fastest = Some(period.fastest.unwrap_or(round_trip).min(round_trip));
         period.slowest = period.slowest.max(round_trip);
     }
 
@@ -67,25 +67,16 @@ impl RoundTrips {
 
     fn current(&mut self) -> &mut Period {
         let now = Instant::now();
-        if self.periods.back().is_none_or(|period| now - period.began >= PERIOD) {
-            self.periods.retain(|period| now - period.began < MEMORY);
-            let zero = Duration::ZERO;
-            let period = Period {
-                began: now,
-                count: 0,
-                stalled: 0,
-                total: zero,
-                fastest: Duration::MAX,
-                slowest: zero,
-            };
-            self.periods.push_back(period);
+        if self.periods.back().is_none_or(|(began, _)| now - *began >= PERIOD) {
+            self.periods.retain(|(began, _)| now - *began < MEMORY);
+            self.periods.push_back((now, Period::default()));
         }
-        self.periods.back_mut().expect("there is a current period")
+        &mut self.periods.back_mut().expect("there is a current period").1
     }
 
     fn within(&self, age: Duration) -> impl Iterator<Item = &Period> {
         let now = Instant::now();
-        self.periods.iter().filter(move |period| now - period.began < age)
+        self.periods.iter().filter(move |(began, _)| now - *began < age).map(|(_, period)| period)
     }
 
     /// The mean of the recent round trips.
@@ -107,7 +98,7 @@ impl RoundTrips {
     }
 
     fn fastest(&self) -> Option<Duration> {
-        self.within(RECENT).map(|period| period.fastest).min()
+        self.within(RECENT).filter_map(|period| period.fastest).min()
     }
 
     pub(super) fn stalls(&self) -> Stalls {

@@ -22,7 +22,7 @@ pub(super) struct Stalls {
 }
 
 pub(super) fn is_stall(round_trip: Duration, fastest: Duration) -> bool {
-    round_trip > fastest.saturating_add(fastest / 2 + STALL)
+    round_trip > fastest + fastest / 2 + STALL
 }
 
 impl Stalls {

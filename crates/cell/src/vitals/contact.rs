@@ -15,10 +15,11 @@ type LeaderId = LeaderIdOf<TypeConfig>;
 /// The number of a stream of heartbeats or entries.
 pub(crate) type StreamId = u64;
 
+#[derive(Default)]
 pub(super) struct Contact {
     newest: Option<Messages>,
     /// openraft's vote and leader as last seen, and when they changed.
-    vote: (Option<(LeaderId, Option<ReplicaId>)>, Instant),
+    vote: Option<((LeaderId, Option<ReplicaId>), Instant)>,
     /// The open streams, with the replica that has sent on each.
     streams: BTreeMap<StreamId, Option<ReplicaId>>,
     last_stream: StreamId,
@@ -34,10 +35,6 @@ struct Messages {
 }
 
 impl Contact {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { newest: None, vote: (None, now), streams: BTreeMap::new(), last_stream: 0 }
-    }
-
     pub(super) fn open_stream(&mut self) -> StreamId {
         self.last_stream += 1;
         self.streams.insert(self.last_stream, None);
@@ -79,10 +76,9 @@ impl Contact {
         now: Instant,
         raft: &RaftServerMetrics<TypeConfig>,
     ) -> (Option<Heard>, Duration) {
-        let vote = Some((raft.vote.leader_id, raft.current_leader));
-        if self.vote.0 != vote {
-            self.vote = (vote, now);
-        }
+        let vote = (raft.vote.leader_id, raft.current_leader);
+        self.vote.take_if(|(seen, _)| *seen != vote);
+        let (_, changed) = *self.vote.get_or_insert((vote, now));
         let is_current = |it: &Messages| {
             raft.current_leader == Some(it.leader.node_id) && it.leader >= raft.vote.leader_id
         };
@@ -93,6 +89,6 @@ impl Contact {
             has_resigned: resigned,
             is_connected: self.streams.values().any(|sender| *sender == Some(leader.node_id)),
         });
-        (heard, now - self.vote.1)
+        (heard, now - changed)
     }
 }

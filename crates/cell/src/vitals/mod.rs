@@ -61,15 +61,14 @@ impl Drop for OpenStream {
 
 impl Vitals {
     pub(crate) fn new(raft: CellRaft, network: PeerNetwork, tuning: Tuning) -> Self {
-        let began = Instant::now();
         Self {
             raft,
             network,
             tuning: Arc::new(tuning),
-            began,
+            began: Instant::now(),
             news: Notify::new(),
             free_bytes: Mutex::default(),
-            contact: Mutex::new(Contact::new(began)),
+            contact: Mutex::default(),
             has_entered: AtomicBool::new(false),
         }
     }
@@ -192,18 +191,13 @@ impl Vitals {
     fn peer(&self, link: &Link, raft: &RaftMetrics<TypeConfig>, now: Instant) -> Peer {
         let peer = link.measure(now);
         let matched = raft.replication.as_ref().and_then(|all| *all.get(&peer.id)?);
+        let answered = raft.heartbeat.as_ref().and_then(|all| *all.get(&peer.id)?);
+        let next_to_apply = peer.condition.next_to_apply;
         Peer {
-            answer_age: raft
-                .heartbeat
-                .as_ref()
-                .and_then(|all| *all.get(&peer.id)?)
-                .map(|sent| sent.elapsed()),
+            answer_age: answered.map(|sent| sent.elapsed()),
             matched: matched.map(|log_id| log_id.index),
             gets_snapshot: matched < raft.purged && link.carries_snapshots(),
-            unapplied_bytes: peer
-                .condition
-                .next_to_apply
-                .map_or(0, |next| self.network.log.bytes_since(next)),
+            unapplied_bytes: next_to_apply.map_or(0, |next| self.network.log.bytes_since(next)),
             ..peer
         }
     }
