@@ -101,20 +101,16 @@ fn end_when_disk_is_full<T: Send>(
 ) -> impl Stream<Item = Result<T, Status>> + Send {
     let mut tick = tokio::time::interval(SHORTAGE_TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    futures_util::stream::unfold(Some((answers, tick, true)), move |state| {
-        let log = log.clone();
-        async move {
-            let (mut answers, mut tick, mut answered) = state?;
-            loop {
-                tokio::select! {
-                    answer = answers.next() => return Some((answer?, Some((answers, tick, true)))),
-                    _ = tick.tick() => {
-                        if let Some(shortage) = shortage(&log).filter(|_| !answered) {
-                            return Some((Err(shortage), None));
-                        }
-                        answered = false;
-                    }
-                }
+    futures_util::stream::unfold(Some((answers, tick, log)), |state| async move {
+        let (mut answers, mut tick, log) = state?;
+        let mut answered = true;
+        loop {
+            tokio::select! {
+                answer = answers.next() => return Some((answer?, Some((answers, tick, log)))),
+                _ = tick.tick() => match shortage(&log) {
+                    Some(shortage) if !answered => return Some((Err(shortage), None)),
+                    _ => answered = false,
+                },
             }
         }
     })

@@ -106,15 +106,8 @@ async fn submit_all(
     mut requests: Streaming<ForwardRequest>,
     answers: mpsc::UnboundedSender<Answer>,
 ) {
-    loop {
-        let message = match requests.message().await {
-            Ok(Some(message)) => message,
-            Ok(None) => return,
-            Err(status) => {
-                tracing::debug!(%status, "a follower's forwarding stream ended");
-                return;
-            }
-        };
+    let log_end = |status: &Status| tracing::debug!(%status, "a follower's forwarding stream ended");
+    while let Ok(Some(message)) = requests.message().await.inspect_err(log_end) {
         if message.cell_id != leader.network.cell_id {
             tracing::warn!(
                 theirs = message.cell_id,

@@ -19,13 +19,13 @@ impl PeerService {
     ) -> Result<IntroduceReply, Status> {
         let PeerNetwork { cell_id, replica, links, .. } = &self.network;
         let gossip = &links.local.gossip;
-        self.check_cell(request.cell_id).and_then(|()| self.check_history(request.history)).map_err(
-            |refusal| {
-                let from =
-                    caller.filter(|_| request.peer_address.is_empty()).map(|caller| caller.ip().to_string());
-                gossip.refuse_namesake(from.as_ref().unwrap_or(&request.peer_address), refusal)
-            },
-        )?;
+        if let Err(refusal) =
+            self.check_cell(request.cell_id).and_then(|()| self.check_history(request.history))
+        {
+            let from =
+                caller.filter(|_| request.peer_address.is_empty()).map(|caller| caller.ip().to_string());
+            return Err(gossip.refuse_namesake(from.as_ref().unwrap_or(&request.peer_address), refusal));
+        }
         if request.replica != *replica {
             self.participation.note_call();
         }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::connection::{Connection, Failure, Target};
 use super::link::Link;
 use super::resolver::Resolver;
+use crate::clock::retries::Backoff;
 
 /// The head start of an attempt before the next address is tried.
 const STAGGER: Duration = Duration::from_millis(250);
@@ -40,7 +41,7 @@ pub(super) struct Dialer<'a> {
 /// The attempts at one target.
 struct Attempts {
     next: Instant,
-    pause: Duration,
+    pauses: Backoff,
     failure: Option<Failure>,
 }
 
@@ -60,7 +61,8 @@ impl Dialer<'_> {
             let start = next.map_or(Instant::now() + LONG_PAUSE, |target| due(target).max(stagger_ends));
             if let Some(target) = next.filter(|_| start <= Instant::now()).cloned() {
                 let now = Instant::now();
-                let first = Attempts { next: now, pause: RETRY_PAUSE.0, failure: None };
+                let pauses = Backoff::between(RETRY_PAUSE.0, RETRY_PAUSE.1);
+                let first = Attempts { next: now, pauses, failure: None };
                 tried.entry(target.clone()).or_insert(first).next = now + LONG_PAUSE;
                 stagger_ends = now + STAGGER;
                 under_way
@@ -137,10 +139,7 @@ impl Attempts {
             // A later attempt is already under way.
             Failure::Silent(_) => {}
             Failure::Stranger(_) => self.next = Instant::now() + LONG_PAUSE,
-            Failure::Refused | Failure::Other(_) => {
-                self.next = Instant::now() + self.pause;
-                self.pause = (self.pause * 2).min(RETRY_PAUSE.1);
-            }
+            Failure::Refused | Failure::Other(_) => self.next = Instant::now() + self.pauses.fail(),
         }
         self.failure = Some(failure);
     }

@@ -110,12 +110,8 @@ impl Link {
             return Ok(channel.clone());
         }
         let settled = async {
-            while state.changed().await.is_ok() {
-                let now = state.borrow_and_update();
-                if now.up.is_err() || now.channels[lane as usize].is_some() {
-                    return;
-                }
-            }
+            state.changed().await?;
+            state.wait_for(|now| now.up.is_err() || now.channels[lane as usize].is_some()).await.map(drop)
         };
         let _ = timeout(CONNECT_WAIT + self.allowance(), settled).await;
         let state = self.state.borrow();
