@@ -100,13 +100,10 @@ pub(crate) fn is_wrong_port(status: &Status) -> bool {
 }
 
 async fn wrong_port(transport: &Arc<dyn Transport>, address: &str, limit: Duration) -> Status {
-    let is_for_clients = match unlinked(transport, address, limit) {
-        Ok(channel) => {
-            let mut client = BramahClient::new(channel);
-            matches!(timeout(limit, client.status(StatusRequest::default())).await, Ok(Ok(_)))
-        }
-        Err(_) => false,
+    let status = async {
+        BramahClient::new(unlinked(transport, address, limit)?).status(StatusRequest::default()).await
     };
+    let is_for_clients = matches!(timeout(limit, status).await, Ok(Ok(_)));
     Status::unimplemented(match is_for_clients {
         true => format!(
             "{address} is a client address: specify the peer address, which comes first in ID=PEERS/CLIENTS"

@@ -6,9 +6,8 @@ use std::time::Duration;
 use crate::consensus::ReplicaId;
 
 /// Why a replica names no leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoLeader {
-    #[default]
     #[error("this replica has not heard from a leader")]
     Unheard,
     #[error("this replica is a candidate and has no majority yet")]
