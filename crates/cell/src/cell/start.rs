@@ -25,7 +25,6 @@ use crate::election::Elections;
 use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
-use crate::peer_service::PeerService;
 use crate::peers::{Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
 use crate::policy::archive_hold_bytes;
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_history};
@@ -194,7 +193,6 @@ async fn build(
         links: Arc::new(Links::new(local)),
         resigned: Arc::default(),
         confirmations: Arc::default(),
-        disk: Arc::clone(&world.disk),
         snapshots,
         addresses: PeerAddresses::new(&config.members, &config.join),
         log: log.clone(),
@@ -273,18 +271,6 @@ async fn build(
         },
         barriers_asked,
         leadership: publish,
-        peer_service: PeerService {
-            raft: replica.raft.clone(),
-            intake: replica.intake.clone(),
-            elections: Arc::clone(&replica.elections),
-            network: replica.network.clone(),
-            participation: Arc::clone(&cell.participation),
-            reconfiguration: Arc::clone(&cell.reconfiguration),
-            digests: Arc::clone(&cell.digests),
-            reports: Arc::clone(&cell.reports),
-            caches: caches(),
-            stop: replica.stop.subscribe(),
-        },
         entrance,
     };
     Ok((Cell { inner: Arc::new(cell) }, tasks))

@@ -26,7 +26,6 @@ pub(super) struct Tasks {
     pub(super) relay: Relay,
     pub(super) barriers_asked: mpsc::UnboundedReceiver<BarrierRequest>,
     pub(super) leadership: watch::Sender<Leadership>,
-    pub(super) peer_service: PeerService,
     /// How this replica comes to take part in its cell, if it does not yet.
     pub(super) entrance: Option<Entrance>,
 }
@@ -36,7 +35,7 @@ impl Tasks {
     pub(super) fn spawn(self, cell: &Inner, listener: Box<dyn Listener>) {
         let replica = || Arc::clone(&cell.replica);
         let stop = || cell.replica.stop.subscribe();
-        let Replica { raft, network, .. } = &*cell.replica;
+        let Replica { raft, network, intake, elections, .. } = &*cell.replica;
         let participation = || Arc::clone(&cell.participation);
         let reconfiguration = || Arc::clone(&cell.reconfiguration);
         let spawn_to_end =
@@ -51,7 +50,19 @@ impl Tasks {
         spawn_to_end("proposals", self.proposer.run().boxed());
         spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
         spawn("caches", self.relay.run().boxed());
-        spawn_to_end("the peer port", serve(self.peer_service, listener).boxed());
+        let peer_service = PeerService {
+            raft: raft.clone(),
+            intake: intake.clone(),
+            elections: Arc::clone(elections),
+            network: network.clone(),
+            participation: participation(),
+            reconfiguration: reconfiguration(),
+            digests: Arc::clone(&cell.digests),
+            reports: Arc::clone(&cell.reports),
+            caches: Arc::clone(&cell.caches),
+            stop: stop(),
+        };
+        spawn_to_end("the peer port", serve(peer_service, listener).boxed());
 
         spawn("session leases", expire_sessions(replica(), Arc::clone(&cell.leases)).boxed());
         spawn("the capacity", set_capacity(replica()).boxed());

@@ -42,7 +42,7 @@ use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
 use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
-use crate::peers::{Body, PeerNetwork, Reports};
+use crate::peers::{Body, Local, PeerNetwork, Reports};
 use crate::raft::{CellRaft, Preload, Preloaded};
 use crate::requests::Intake;
 use crate::storage::disk::{self, is_no_space};
@@ -396,13 +396,9 @@ impl PeerService {
     ) -> Result<(SnapshotFile, Option<Preloaded>), Status> {
         let (meta, snapshots) = (Body::from_body(&first.meta)?, self.network.snapshots.clone());
         let mut receiving = self.store(move || snapshots.receive(meta, first.length, first.checksum)).await?;
-        let (local, disk) = (&self.network.links.local, Arc::clone(&self.network.disk));
-        let preload = Preload::begin(
-            &mut receiving,
-            Arc::clone(&local.machine),
-            disk,
-            local.config.tuning.newest_version,
-        );
+        let Local { machine, world, config, .. } = &*self.network.links.local;
+        let (machine, disk) = (Arc::clone(machine), Arc::clone(&world.disk));
+        let preload = Preload::begin(&mut receiving, machine, disk, config.tuning.newest_version);
         let mut next = Some(first);
         while let Some(SnapshotChunk { offset, data, .. }) = next {
             let expected = receiving.offset();
@@ -422,7 +418,7 @@ impl PeerService {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
-        disk::run(&self.network.disk, work).await.map_err(|error| {
+        disk::run(&self.network.links.local.world.disk, work).await.map_err(|error| {
             if is_no_space(&error) {
                 self.network.snapshots.note_no_room();
             }

@@ -38,7 +38,6 @@ use super::link::Lane;
 use super::links::Links;
 use super::messages::{Body, HeartbeatAnswer};
 use crate::consensus::{Member, ReplicaId, TypeConfig};
-use crate::storage::disk::Disk;
 use crate::storage::log::Log;
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 
@@ -54,8 +53,6 @@ pub(crate) struct PeerNetwork {
     /// Whether this replica has resigned as the leader. Its messages then say so.
     pub(crate) resigned: Arc<AtomicBool>,
     pub(crate) confirmations: Arc<Confirmations>,
-    /// Holds the snapshots that are sent.
-    pub(crate) disk: Arc<dyn Disk>,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) addresses: PeerAddresses,
     /// Holds this replica's own votes, and says how far its entries have come.

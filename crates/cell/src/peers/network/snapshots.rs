@@ -56,7 +56,9 @@ impl Peer {
         self.checked = Some((file.checksum(), Instant::now()));
         let (member, snapshots) = (self.target, self.network.snapshots.clone());
         let path = file.path().display().to_string();
-        let looked = disk::run(&self.network.disk, move || Ok(snapshots.look_for_damage(&file))).await;
+        let looked =
+            disk::run(&self.network.links.local.world.disk, move || Ok(snapshots.look_for_damage(&file)))
+                .await;
         match looked {
             Ok(Some(damage)) => {
                 tracing::error!(member, damage, "cannot send a snapshot; check this replica's disk");
@@ -83,7 +85,7 @@ impl Peer {
         let link = self.network.links.to(to)?;
         tracing::info!(member = to, bytes = length, offset, "sending a snapshot");
         let first = SnapshotChunk { cell_id, vote, meta, offset, length, checksum, data: Bytes::new(), to };
-        let chunks = chunks(Arc::clone(&self.network.disk), file, first)
+        let chunks = chunks(Arc::clone(&self.network.links.local.world.disk), file, first)
             .inspect(move |chunk| link.record_snapshot_offset(chunk.checksum, chunk.offset));
         let reply = client.snapshot(chunks).await?.into_inner();
         Ok(SnapshotResponse { vote: Body::from_body(&reply.body)? })
