@@ -77,9 +77,10 @@ pub(crate) async fn knows_no_leader(cell: &Cell) {
     until(&what, || cell.leadership().borrow().leader.is_none()).await;
 }
 
+/// A replica that was removed may end before it learns that the last steps of its removal are committed.
 async fn wait_for_voters(trio: &Trio, expected: BTreeSet<ReplicaId>) {
-    until(&format!("voters {expected:?}"), || trio.running().all(|id| voters(trio.cell(id)) == expected))
-        .await;
+    let agrees = |cell: &Cell| voters(cell) == expected || cell.status().trouble.contains("was removed");
+    until(&format!("voters {expected:?}"), || trio.running().all(|id| agrees(trio.cell(id)))).await;
 }
 
 /// The replica says that it was removed, has ended, and does not start again.
