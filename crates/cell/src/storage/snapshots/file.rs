@@ -120,7 +120,8 @@ impl SnapshotBody {
     fn advance(&mut self) -> io::Result<()> {
         self.read = 0;
         let begin = self.reader.position.offset;
-        self.ended = !self.reader.chunk(&mut self.chunk)?;
+        // A caller that reads on after an error must not get the damaged bytes.
+        self.ended = !self.reader.chunk(&mut self.chunk).inspect_err(|_| self.chunk.clear())?;
         let [from, to] = [begin, self.reader.position.offset].map(|offset| offset - offset % EVICTION_BYTES);
         self.reader.file.evict(from, to);
         Ok(())

@@ -45,7 +45,11 @@ fn said(disk: &SimDisk) -> Result<Said, String> {
         None => None,
         Some(file) => {
             let mut bytes = Vec::new();
-            file.body().and_then(|mut body| body.read_to_end(&mut bytes)).map_err(text)?;
+            let mut body = file.body().map_err(text)?;
+            if let Err(error) = body.read_to_end(&mut bytes) {
+                assert!(body.read(&mut [0]).is_err(), "damaged bytes are never handed out");
+                return Err(text(error));
+            }
             Some((file.meta().clone(), bytes))
         }
     };
