@@ -392,9 +392,12 @@ impl Log {
     /// fit stays unwritten, and its callbacks report that.
     pub async fn close(&self) {
         self.shared.close();
-        for gone in self.handle.gone.lock().await.drain(..) {
+        let mut workers = self.handle.gone.lock().await;
+        // Each stays in the list until it is gone, so that a call after a cancelled one waits too.
+        while let Some(gone) = workers.last_mut() {
             // An error means that the sender has been dropped, which is what this waits for.
             let _ = gone.await;
+            workers.pop();
         }
     }
 }
