@@ -92,10 +92,8 @@ impl LocalCell {
             let mut cell = Self::new(executable, keep, tls)?;
             match cell.start_all().await {
                 Ok(()) => return Ok(cell),
-                // Another program took the port after it was chosen and before the replica used it.
-                Err(CellError::Ended { log, .. }) if tries < START_TRIES && log.contains("in use") => {
-                    tries += 1
-                }
+                // Another program may have taken a port after it was chosen and before the replica used it.
+                Err(CellError::Ended { .. }) if tries < START_TRIES => tries += 1,
                 Err(error) => return Err(error),
             }
         }

@@ -21,10 +21,11 @@ const queuedReads = [];
 
 /** A request that failed. Its status is 0 if there was no answer. */
 export class Problem extends Error {
-  /** @param {{ status?: number, detail: string, may_have_been_done?: boolean }} fields */
-  constructor({ status = 0, detail, may_have_been_done = false }) {
+  /** @param {{ status?: number, detail: string, reason?: string, may_have_been_done?: boolean }} fields */
+  constructor({ status = 0, detail, reason = "", may_have_been_done = false }) {
     super(detail);
     this.status = status;
+    this.reason = reason;
     this.mayHaveBeenDone = may_have_been_done;
     this.isTemporary = status === 0 || status === 429 || status >= 500;
   }
@@ -84,11 +85,19 @@ async function get(resource) {
  * @returns {Promise<Answers[Route]>}
  */
 export async function read(route, path = "", query = {}) {
-  return parse(await get(target(route, path, query)).catch((error) => {
+  return parse(await get(target(route, path, query)).catch(async (error) => {
     // Of a directory that is spread over several cells, a replica can show only its own part.
-    if (!Problem.from(error).message.includes("cell: the children of")) throw error;
+    if (Problem.from(error).reason !== "wrong_cell" || !(await isSpread(path))) throw error;
     return get(target(route, `/ls/_part${path}`, query));
   }));
+}
+
+/** Whether the cell's map has a mount below this directory, or one of several cells at it. @param {string} path */
+async function isSpread(path) {
+  const map = new TextDecoder().decode(await readFile("/ls/_map"));
+  const below = path.endsWith("/") ? path : `${path}/`;
+  return [...map.matchAll(/^mount (active|closed) \S+ (\S+) (.*)$/gm)].some(([, state, cells = "", top = ""]) =>
+    top === path ? state === "active" && cells.includes(",") : top.startsWith(below));
 }
 
 /** @param {string} path */
