@@ -85,11 +85,27 @@ func (c *claim) create(ctx context.Context) (err error) {
 		return err
 	}
 	if c.handle.Created {
-		c.wrote(1, c.contents)
-	} else if err = c.takeOver(ctx); err != nil {
+		err = c.learnGeneration(ctx)
+	} else {
+		err = c.takeOver(ctx)
+	}
+	if err != nil {
 		c.release()
 	}
 	return err
+}
+
+// learnGeneration reads a file that the client has just created. Its generation depends on the cell's past.
+func (c *claim) learnGeneration(ctx context.Context) error {
+	file, err := c.read(ctx)
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(file.Contents, c.contents) {
+		file.Generation-- // A successor has written it already, which the next check reports.
+	}
+	c.wrote(file.Generation, c.contents)
+	return nil
 }
 
 // takeOver takes any ephemeral file at first, so that a restarted process need not wait for its old session to expire.

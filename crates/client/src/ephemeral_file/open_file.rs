@@ -16,8 +16,6 @@ use crate::session::watch_events::{Change, EventKind, WatchEvent};
 const PAUSE: Duration = Duration::from_millis(50);
 /// How often the owner tries again to take over a file, because the predecessor has deleted or written it meanwhile.
 const MOST_CONFLICTS: usize = 8;
-/// The content generation of a new file.
-const FIRST_GENERATION: u64 = 1;
 /// The most contents that are remembered of writes that may have been done.
 pub(super) const MAX_UNCONFIRMED: usize = 16;
 
@@ -61,13 +59,13 @@ impl OpenFile {
         contents: &Bytes,
         may_take_over: impl Fn(&File) -> bool,
     ) -> Result<Self, Error> {
-        let generation = match handle.created() {
-            true => FIRST_GENERATION,
-            false => take_over(&handle, contents, may_take_over).await?,
+        let (generation, unconfirmed) = match handle.created() {
+            // The generation of a new file depends on the cell's past. The first check learns it.
+            true => (0, vec![contents.clone()]),
+            false => (take_over(&handle, contents, may_take_over).await?, Vec::new()),
         };
         let contents = contents.clone();
-        let mut file =
-            Self { handle, contents, generation, unconfirmed: Vec::new(), changes: None, must_check: true };
+        let mut file = Self { handle, contents, generation, unconfirmed, changes: None, must_check: true };
         file.watch(client).await?;
         Ok(file)
     }

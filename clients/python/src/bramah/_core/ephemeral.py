@@ -144,10 +144,11 @@ class Keeper(Resource):
             if self._unconfirmed is None:
                 self._unconfirmed = contents
             raise
-        if handle.created:
-            self._confirm(handle, contents, 1)
-            return handle
         file = await self._read(handle, None if take_over else inf)
+        if handle.created:
+            # The generation of a new file depends on the cell's past. Other contents are a successor's.
+            self._confirm(handle, contents, file.stat.content_generation if file.contents == contents else 0)
+            return handle
         if not file.stat.ephemeral:
             raise AlreadyExists(f"{self.path} is a permanent file: delete it first, or use another name")
         # A registration with equal contents describes this same instance.
