@@ -13,6 +13,10 @@ pub enum Bug {
     ForgottenVote,
     /// A voter writes its vote for a candidate that no majority supports, and keeps it through a restart.
     MinorityWritesVote,
+    /// A KeepAlive fails if the leader needs more than a moment to renew the lease.
+    SlowRenewalFails,
+    /// All leases restart whenever the leader has doubted its majority.
+    DoubtRestartsLeases,
     /// Every replica reads its own state without asking the leader.
     StaleRead,
     /// A leader answers reads without checking that it still leads.
@@ -124,10 +128,12 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 57] = [
+pub const ALL: [(Bug, &str); 59] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
+    (Bug::SlowRenewalFails, "slow-renewal-fails"),
+    (Bug::DoubtRestartsLeases, "doubt-restarts-leases"),
     (Bug::StaleRead, "stale-read"),
     (Bug::DeposedLeaderRead, "deposed-leader-read"),
     (Bug::DedupLostInSnapshot, "dedup-lost-in-snapshot"),

@@ -23,7 +23,7 @@ pub(crate) async fn expire_sessions(replica: Arc<Replica>, leases: Arc<Leases>) 
 }
 
 async fn watch_leases(replica: &Replica, leases: &Leases, term: u64) {
-    leases.begin_anew();
+    leases.begin();
     let mut long_entries = replica.machine.long_entries();
     // The first leases depend on everything that earlier leaders committed.
     while replica.read_barrier(Instant::now() + PROPOSAL_LIMIT).await.is_err() {

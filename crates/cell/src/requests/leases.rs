@@ -56,9 +56,8 @@ struct Table {
     /// When this replica began to lead, or last did not lead.
     began: Instant,
     ends: HashMap<SessionId, Lease>,
-    /// The sessions that existed when this replica began to lead, or to lead again, have got their full
-    /// leases.
-    restarted: bool,
+    /// When the leases were last checked; `None` until the existing sessions have got their first ones.
+    checked: Option<Instant>,
     /// The sessions up to this one are in `ends`, or have ended.
     newest: SessionId,
     /// The newest of them that is not an announcement.
@@ -89,7 +88,7 @@ impl Table {
             term,
             began: Instant::now(),
             ends: HashMap::new(),
-            restarted: false,
+            checked: None,
             newest: SessionId(0),
             newest_client: None,
             lateness: Lateness::default(),
@@ -128,7 +127,6 @@ impl Table {
 
     /// Gives every session the longest lease that it may still have.
     fn restart(&mut self, tenure: Tenure, state: &State, now: Instant) {
-        self.restarted = true;
         self.announcements =
             state.sessions().filter_map(|(id, session)| Announcement::read(id, session, tenure)).collect();
         self.newest_client = None;
@@ -144,6 +142,20 @@ impl Table {
             self.extend(id, now, first_lease(length));
             self.unheard.insert(id);
             self.newest = id;
+        }
+    }
+
+    /// Adds the time for which this replica did not lead to each lease, up to its full length. Restarting them all would
+    /// let frequent short doubts keep a dead client's locks for ever.
+    fn make_up_for(&mut self, lost: Duration, now: Instant) {
+        let lost = if planted::is(Bug::DoubtRestartsLeases) { LONGEST_LEASE } else { lost };
+        for (id, lease) in &mut self.ends {
+            let Lease::Running { began, end } = lease else { continue };
+            if *end <= now {
+                self.unheard.insert(*id);
+            }
+            let later = (now.max(*end) + lost).min(now + (*end - *began)).saturating_duration_since(*end);
+            (*began, *end) = (*began + later, *end + later);
         }
     }
 
@@ -353,27 +365,26 @@ impl Leases {
         extended
     }
 
-    /// Notes that this replica begins to lead. A leader that lost its majority heard no client meanwhile. If it leads
-    /// again, even in the same term, all leases begin anew, as at a new leader.
-    pub(crate) fn begin_anew(&self) {
-        let mut table = self.table.lock();
-        (table.restarted, table.began) = (false, Instant::now());
+    /// Notes that this replica begins to lead, perhaps again in the same term. It has heard no client meanwhile.
+    pub(crate) fn begin(&self) {
+        self.table.lock().began = Instant::now();
     }
 
-    /// The sessions whose lease is over. After [`Leases::begin_anew`], all leases begin anew instead, with
-    /// the greatest length that they may have had. `state` must then contain everything that previous leaders
-    /// committed. For the time `stood_still` this replica could hear no client, so the leases are longer by
-    /// that.
+    /// The sessions whose lease is over. The first call in a term begins all leases instead, with the greatest length that
+    /// they may have had. `state` must then contain everything that previous leaders committed. For the time `stood_still`
+    /// this replica could hear no client, so the leases are longer by that.
     pub(crate) fn overdue(&self, tenure: Tenure, state: &State, stood_still: Duration) -> Vec<SessionId> {
         let term = tenure.leader.term;
         let mut table = self.table.lock();
         table.enter(term);
         let now = Instant::now();
         table.add_pause(stood_still, now);
-        match table.restarted {
-            true => table.admit_new(tenure, state, now),
-            false => table.restart(tenure, state, now),
+        match table.checked.replace(now) {
+            None => table.restart(tenure, state, now),
+            Some(checked) if checked < table.began => table.make_up_for(now - checked, now),
+            Some(_) => {}
         }
+        table.admit_new(tenure, state, now);
         if let Some(announcement) = table.announced(state).filter(|_| table.lateness.late(now) >= LATE) {
             table.extend(announcement.id, now, CHECK_INTERVAL);
         }

@@ -222,10 +222,29 @@ async fn a_leader_that_stood_still_gives_the_time_back() {
 async fn a_leader_that_leads_again_begins_leases_anew() {
     let (leases, state, session) = leader();
     pass(CHECK_INTERVAL * 60).await;
-    leases.begin_anew();
+    leases.begin();
     assert!(leases.overdue(tenure(1), &state, Duration::ZERO).is_empty(), "nobody could be heard");
     let lived = lives_on(&leases, &state, session, 1).await;
     assert!((millis(OWN_MS)..millis(OWN_MS) + MOMENT).contains(&lived), "{lived:?}");
+}
+
+/// Guarantee S-10: a leader that doubts its majority for 0.3 s in every 5 s adds only the time that it lost.
+#[tokio::test(start_paused = true)]
+async fn short_doubts_do_not_keep_a_dead_session() {
+    let (leases, state, session) = leader();
+    let (died, doubt) = (Instant::now(), Duration::from_millis(300));
+    for check in 1..100 {
+        pass(CHECK_INTERVAL).await;
+        if check % 10 == 0 {
+            pass(doubt).await;
+            leases.begin();
+        }
+        if leases.overdue(tenure(1), &state, Duration::ZERO).contains(&session) {
+            break;
+        }
+    }
+    let lived = died.elapsed();
+    assert!((millis(OWN_MS) + doubt * 2..Duration::from_secs(15)).contains(&lived), "{lived:?}");
 }
 
 /// Guarantee S-5: leases restart in full at a new leader, also for those who were heard there before it
