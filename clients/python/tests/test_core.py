@@ -169,7 +169,7 @@ def test_failing_keep_alives_become_overdue() -> None:
     for sent in (4, 8):
         lease.sent(sent)
         lease.failed()
-    assert lease.overdue_at == 12
+    assert (lease.keep_alive_at, lease.look_elsewhere_at, lease.overdue_at) == (8.25, 6.5, 12)
 
 
 def test_a_paused_client_probes_before_it_gives_up_on_a_replica() -> None:
@@ -186,16 +186,16 @@ def test_a_replica_without_a_leader_is_left_for_a_learned_member() -> None:
     addresses = Addresses(["a:1"])
     addresses.connected(addresses.next(), 0)
     addresses.learn_members([pb.Member(client_address="b:1"), pb.Member()])
-    assert addresses.attempt_at == inf
+    assert (addresses.attempt_at(inf), addresses.attempt_at(9)) == (inf, 9)
     addresses.learn_leader(pb.Leader(), 5)
-    assert (addresses.attempt_at, addresses.next(), addresses.next()) == (6, "b:1", "b:1")
+    assert (addresses.attempt_at(inf), addresses.next(), addresses.next()) == (6, "b:1", "b:1")
 
 
 def test_one_refusal_is_not_final_and_a_failed_round_backs_off() -> None:
     addresses, states = Addresses(["a:1", "b:1"]), []
     for _ in range(2):
         addresses.failed(addresses.next(), bramah.Unauthenticated("no"), 0, refused=True)
-        states.append((addresses.all_refuse, addresses.attempt_at > 0))
+        states.append((addresses.all_refuse, addresses.attempt_at(inf) > 0))
     assert states == [(False, False), (True, True)]
 
 

@@ -225,6 +225,33 @@ def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
         assert client.set("/file", "new").revision == watch.next(timeout=PATIENCE).revision
 
 
+def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
+    with Cell() as cell, cell.connect() as client:
+        watch = client.watch("/file")
+        cell.run("snapshot", "save", "backup")
+        cell.kill(1)
+        shutil.rmtree(cell.folder / "data")
+        member = f"1={cell._peers[0]}/{cell.addresses[0]}"
+        cell.run("snapshot", "restore", "backup", "--data=data/1", f"--member={member}", "--yes")
+        cell.restart(1)
+        assert isinstance(watch.next(timeout=PATIENCE), bramah.Gap)
+        with client.ephemeral("/here", "one") as here:
+            here.set("two")
+            assert here.state is EphemeralState.PRESENT
+            assert client.get("/here").stat.content_generation > 2
+
+
+def test_a_client_never_moves_to_another_cell() -> None:
+    with Cell() as cell, bramah.connect(cell.addresses, timeout=PATIENCE) as client:
+        cell.kill(1)
+        shutil.rmtree(cell.folder / "data")
+        own, cell.name = cell.name, "staging"
+        cell.restart(1)
+        eventually(lambda: f"the cell staging, and not to {own}" in client._inner._session.describe())
+        with pytest.raises(bramah.TransientError):
+            client.set("/file", "x", timeout=0.2)
+
+
 def test_watches_outlive_a_session_that_cannot_be_resumed(client: Client, path: str) -> None:
     lock, watch, inner = client.lock(f"{path}-lock"), client.watch(path), client._inner
     inner._session._nonce = bytes(16)

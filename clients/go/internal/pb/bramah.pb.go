@@ -1067,6 +1067,7 @@ type OpenSession struct {
 	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	LeaseMs       uint32                 `protobuf:"varint,3,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	Client        string                 `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
+	Cell          string                 `protobuf:"bytes,5,opt,name=cell,proto3" json:"cell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1125,6 +1126,13 @@ func (x *OpenSession) GetLeaseMs() uint32 {
 func (x *OpenSession) GetClient() string {
 	if x != nil {
 		return x.Client
+	}
+	return ""
+}
+
+func (x *OpenSession) GetCell() string {
+	if x != nil {
+		return x.Cell
 	}
 	return ""
 }
@@ -1344,6 +1352,8 @@ type Opened struct {
 	Cell          string                 `protobuf:"bytes,3,opt,name=cell,proto3" json:"cell,omitempty"`
 	Replica       uint64                 `protobuf:"varint,4,opt,name=replica,proto3" json:"replica,omitempty"`
 	Members       []*Member              `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`
+	History       uint64                 `protobuf:"varint,6,opt,name=history,proto3" json:"history,omitempty"`
+	Revision      *uint64                `protobuf:"varint,7,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1411,6 +1421,20 @@ func (x *Opened) GetMembers() []*Member {
 		return x.Members
 	}
 	return nil
+}
+
+func (x *Opened) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
+}
+
+func (x *Opened) GetRevision() uint64 {
+	if x != nil && x.Revision != nil {
+		return *x.Revision
+	}
+	return 0
 }
 
 type Leader struct {
@@ -7405,12 +7429,13 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aHOLDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06CLOSED\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"p\n" +
+	"\x04LOST\x10\x05\"\x84\x01\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
 	"\blease_ms\x18\x03 \x01(\rR\aleaseMs\x12\x16\n" +
-	"\x06client\x18\x04 \x01(\tR\x06client\"\x9c\x01\n" +
+	"\x06client\x18\x04 \x01(\tR\x06client\x12\x12\n" +
+	"\x04cell\x18\x05 \x01(\tR\x04cell\"\x9c\x01\n" +
 	"\vSessionCall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\rR\n" +
@@ -7432,13 +7457,16 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\vall_handles\x18\v \x01(\bR\n" +
 	"allHandles\x12+\n" +
 	"\x05cache\x18\f \x03(\v2\x15.bramah.v1.CacheReplyR\x05cache\x12*\n" +
-	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\"\x98\x01\n" +
+	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\"\xe0\x01\n" +
 	"\x06Opened\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\rR\aleaseMs\x12\x12\n" +
 	"\x04cell\x18\x03 \x01(\tR\x04cell\x12\x18\n" +
 	"\areplica\x18\x04 \x01(\x04R\areplica\x12+\n" +
-	"\amembers\x18\x05 \x03(\v2\x11.bramah.v1.MemberR\amembers\"P\n" +
+	"\amembers\x18\x05 \x03(\v2\x11.bramah.v1.MemberR\amembers\x12\x18\n" +
+	"\ahistory\x18\x06 \x01(\x04R\ahistory\x12\x1f\n" +
+	"\brevision\x18\a \x01(\x04H\x00R\brevision\x88\x01\x01B\v\n" +
+	"\t_revision\"P\n" +
 	"\x06Leader\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
@@ -8218,6 +8246,7 @@ func file_bramah_v1_bramah_proto_init() {
 		return
 	}
 	file_bramah_v1_bramah_proto_msgTypes[3].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[10].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[16].OneofWrappers = []any{
 		(*Operation_SetContents)(nil),
 		(*Operation_CreateDirectory)(nil),

@@ -48,7 +48,7 @@ type Keeper struct {
 
 	mu      sync.Mutex
 	closed  bool
-	cell    string
+	cell    string // Once it is known, the client stays with this cell.
 	session *session
 	stream  *stream // It is nil while the client is disconnected.
 	router  router
@@ -56,6 +56,8 @@ type Keeper struct {
 	budget  retryBudget
 	watches watchSet
 	history history
+
+	cellHistory uint64 // It is 0 while unknown.
 }
 
 // session is the state that ends with a session.

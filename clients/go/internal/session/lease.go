@@ -22,6 +22,7 @@ type keepAlives struct {
 	lastSent     time.Time
 	early        time.Time // If set, the next one is due at this time at the latest.
 	wantingSince time.Time // When the first one after the latest lease was sent.
+	failing      bool      // One of those has failed.
 }
 
 type keepAlive struct {
@@ -54,13 +55,13 @@ func (q *keepAlives) granted(lease time.Duration) time.Time {
 		q.unanswered[i].shortest = min(q.unanswered[i].shortest, lease)
 	}
 	oldest := q.unanswered[0]
-	q.unanswered, q.lease, q.wantingSince = q.unanswered[1:], oldest.shortest, time.Time{}
+	q.unanswered, q.lease, q.wantingSince, q.failing = q.unanswered[1:], oldest.shortest, time.Time{}, false
 	return oldest.sent.Add(oldest.shortest - oldest.shortest/50)
 }
 
 func (q *keepAlives) failed() {
 	q.unanswered = q.unanswered[:max(0, len(q.unanswered)-1)]
-	q.early = q.lastSent.Add(keepAliveRetry)
+	q.early, q.failing = q.lastSent.Add(keepAliveRetry), !q.wantingSince.IsZero()
 }
 
 func (k *Keeper) extendLease(until time.Time) {

@@ -107,8 +107,8 @@ func (k *Keeper) route(clock *clock) {
 		if clock.reached(r.nextDial) {
 			k.dial(r.next())
 		}
-	case !s.leaderlessSince.IsZero():
-		if len(r.addresses) > 1 && clock.reached(s.leaderlessSince.Add(leaderlessLimit)) && clock.reached(r.nextDial) {
+	case !s.leaderlessSince.IsZero() || s.keepAlives.failing:
+		if len(r.addresses) > 1 && s.isUnserved(clock) && clock.reached(r.nextDial) {
 			address := r.next()
 			if address == s.address {
 				address = r.next()
@@ -128,6 +128,12 @@ func (k *Keeper) route(clock *clock) {
 			k.dial(leader.Address)
 		}
 	}
+}
+
+// isUnserved reports whether the replica has known no leader, or got no lease from it, for too long.
+func (s *stream) isUnserved(clock *clock) bool {
+	return !s.leaderlessSince.IsZero() && clock.reached(s.leaderlessSince.Add(leaderlessLimit)) ||
+		s.keepAlives.failing && clock.reached(s.keepAlives.wantingSince.Add(maxSilence))
 }
 
 // askForSuccessor moves away from a silent leader as soon as another replica knows a newer one.

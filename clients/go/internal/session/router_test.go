@@ -105,3 +105,38 @@ func TestOnlyARefusalByAllReplicasEndsTheSession(t *testing.T) {
 		Equal(t, s.Status().ID, 2)
 	})
 }
+
+func TestAReplicaThatGetsNoLeasesIsLeftBeforeTheLeaseEnds(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		old := s.pipe
+		s.fallSilent()
+		pass(4 * time.Second)
+		for range 5 {
+			Equal(t, s.sent().KeepAlive, true)
+			s.reply("keep_alive_failed: true")
+			pass(500 * time.Millisecond)
+		}
+		OK(t, old.alive.Err())
+		start := time.Now()
+		s.accept(1, "")
+		Equal(t, time.Since(start), 0)
+		Equal(t, s.Status().Replica, "b")
+	})
+}
+
+func TestAReplicaOfAnotherCellIsAFailedAddress(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		answerAs := func(cell string) *pb.OpenSession {
+			open := s.nextStream()
+			s.reply(`opened {session: 1 lease_ms: 12000 replica: 1 cell: %q}`, cell)
+			return open
+		}
+		s.cut()
+		answerAs("prod")
+		s.cut()
+		Equal(t, answerAs("staging").Cell, "prod")
+		Is(t, s.alive.Err(), context.Canceled)
+		Equal(t, answerAs("prod").Session, 1)
+		OK(t, s.alive.Err())
+	})
+}

@@ -59,7 +59,9 @@ func (k *Keeper) dial(address string) {
 	session := k.session
 	open := &pb.OpenSession{
 		Session: session.id, Nonce: session.nonce, LeaseMs: uint32(k.config.Lease.Milliseconds()), Client: k.config.Name,
+		Cell: k.cell,
 	}
+	seen := k.watches.newestRevision // The current stream may still bring newer ones.
 	// A slow name server or link gets more time in later rounds.
 	patience := connectTimeout << min(k.router.failedRounds(), 3)
 	k.tasks.Go(func() {
@@ -77,7 +79,7 @@ func (k *Keeper) dial(address string) {
 			cancel()
 			k.onDialFailure(address, err)
 		default:
-			k.adopt(s, first)
+			k.adopt(s, first, seen)
 		}
 	})
 }
@@ -105,17 +107,19 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 		return nil, reported(first.Ended)
 	case first.Opened.GetSession() == 0 || max(first.LeaseMs, first.Opened.LeaseMs) == 0:
 		return nil, errors.New("the first reply has no session or no lease")
+	case open.Cell != "" && first.Opened.Cell != open.Cell: // Older replicas do not check this.
+		return nil, fmt.Errorf("this replica belongs to the cell %s, and not to %s", first.Opened.Cell, open.Cell)
 	}
 	s.conn, s.replica = conn, first.Opened.Replica
 	s.openedAt, s.roundTrip = time.Now(), time.Since(s.keepAlives.lastSent)
 	return first, nil
 }
 
-func (k *Keeper) adopt(s *stream, first *pb.SessionReply) {
+// adopt makes s the current stream. Before it was dialed, the cell had reported the revision seen.
+func (k *Keeper) adopt(s *stream, first *pb.SessionReply, seen uint64) {
 	k.closeStream()
-	if session, seen := k.session, k.watches.newestRevision; session.id == 0 && seen > 0 {
-		k.tasks.Go(func() { k.checkHistory(session, seen) })
-	}
+	k.watches.resumeAll()
+	k.checkHistory(first.Opened, seen)
 	k.stream, k.session.id, k.cell = s, first.Opened.Session, first.Opened.Cell
 	k.log(slog.LevelDebug, "connected", "address", s.address)
 	clear(k.router.errors)
@@ -123,7 +127,6 @@ func (k *Keeper) adopt(s *stream, first *pb.SessionReply) {
 	k.tasks.Go(func() { k.receive(s) })
 	k.plantBug()
 	k.session.window.resendAll()
-	k.watches.resumeAll()
 	k.onMembers(first.Opened.Members)
 	k.onReply(first)
 }

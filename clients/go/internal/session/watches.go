@@ -209,9 +209,24 @@ func (s *watchSet) resumeAll() {
 	}
 }
 
-// checkHistory runs in each new session, and takes the mutex itself. A cell that was founded anew counts from 1, and
-// would leave the resumed watches silent. Only a linearizable read tells it from a replica that is behind.
-func (k *Keeper) checkHistory(current *session, seen uint64) {
+// checkHistory gives all watches a gap if the cell no longer has the changes that it reported.
+func (k *Keeper) checkHistory(opened *pb.Opened, seen uint64) {
+	previous := k.cellHistory
+	k.cellHistory = opened.History
+	switch session := k.session; {
+	case opened.Revision == nil:
+		if session.id == 0 && seen > 0 {
+			k.tasks.Go(func() { k.readRevision(session, seen) })
+		}
+	case *opened.Revision < seen || previous != 0 && opened.History != previous:
+		k.log(slog.LevelWarn, "the cell was founded again, restored or rolled back", "revision", *opened.Revision)
+		k.watches.rewind(*opened.Revision)
+	}
+}
+
+// readRevision is for older replicas, which do not report theirs. It takes the mutex itself. Only a linearizable read
+// tells a cell that was founded again from a replica that is behind.
+func (k *Keeper) readRevision(current *session, seen uint64) {
 	outcome, err := k.insist(current, &pb.ReadDirectory{Path: "/", Limit: 1})
 	k.mu.Lock()
 	defer k.unlockAndStep()

@@ -116,3 +116,20 @@ func TestAWatchStartsAgainOnlyIfTheCellWasWiped(t *testing.T) {
 		Equal(t, taken(w), []string{"3", "4a"})
 	})
 }
+
+func TestANewHistoryOrALowerRevisionIsAGap(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		w := s.watch()
+		for _, step := range []struct {
+			history, revision int
+			resumes           uint64
+			gaps              []string
+		}{{7, 10, 10, nil}, {7, 20, 10, nil}, {7, 3, 3, []string{"3"}}, {8, 50, 50, []string{"50"}}} {
+			s.cut()
+			s.nextStream()
+			s.reply("opened {session: 1 lease_ms: 12000 history: %d revision: %d}", step.history, step.revision)
+			s.expectResumeAfter(step.resumes)
+			Equal(t, taken(w), step.gaps)
+		}
+	})
+}

@@ -62,7 +62,7 @@ impl Inbox {
     pub(crate) fn gap(&self, resume: u64) {
         self.change(|inner| match inner.lagged {
             None if inner.waiting.len() < self.limit => inner.waiting.push_back(WatchEvent::Gap { resume }),
-            before => inner.lagged = before.max(Some(resume)),
+            _ => inner.lagged = Some(resume),
         });
     }
 

@@ -7,7 +7,9 @@ use tokio::time::Instant;
 
 /// The client shortens each lease by this fraction, because its clock may run slower than the cell's.
 const DRIFT_DIVISOR: u32 = 50;
-/// A replica has at least this long to answer a keep-alive, however short the lease is.
+/// A keep-alive that has failed is repeated this long after it was sent, so that quick failures cause no busy loop.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// A replica has this long to answer a keep-alive before the client tries others, however short the lease is.
 const MIN_PATIENCE: Duration = Duration::from_millis(2500);
 
 /// A lease, counted from the moment when the client *asked* for its extension. The cell counts from when it received
@@ -69,9 +71,16 @@ impl Lease {
         self.failing_since = self.failing_since.or(failed.map(|failed| failed.sent));
     }
 
-    /// When the next keep-alive is due: a third of a lease after the last one.
+    /// When the next keep-alive is due: a third of a lease after the last one, or at once if all have failed.
     pub(crate) fn next_keep_alive(&self) -> Option<Instant> {
-        (self.until.is_some()).then(|| self.last_keep_alive.map(|last| last + self.length / 3)).flatten()
+        self.until?;
+        let must_retry = self.failing_since.is_some() && self.unanswered.is_empty();
+        Some(self.last_keep_alive? + if must_retry { RETRY_AFTER } else { self.length / 3 })
+    }
+
+    /// When to look for another replica, because this one lets keep-alives fail.
+    pub(crate) fn look_elsewhere_at(&self) -> Option<Instant> {
+        Some(self.failing_since? + MIN_PATIENCE)
     }
 
     /// When the oldest keep-alive will have been without a lease for two thirds of the lease. A later answer would hardly

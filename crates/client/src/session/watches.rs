@@ -94,6 +94,8 @@ pub(crate) struct Watches {
     to_end: VecDeque<u64>,
     /// All events up to this revision have arrived on the current connection.
     complete: u64,
+    /// The highest revision that the cell has reported on any connection.
+    newest_revision: u64,
     /// How often the cell has confirmed such a revision.
     confirmations: u64,
     /// The watches that could not start, and when to try them again.
@@ -137,6 +139,20 @@ impl Watches {
         self.to_retry = None;
     }
 
+    pub(crate) fn newest_revision(&self) -> u64 {
+        self.newest_revision
+    }
+
+    /// To be called after [`Watches::connection_lost`] if the cell no longer has the changes that it reported. Each watch
+    /// that has a position gets a gap, and continues from `revision`.
+    pub(crate) fn rewind(&mut self, revision: u64) {
+        self.newest_revision = revision;
+        for watch in self.table.values_mut().filter(|watch| watch.interest.after.is_some()) {
+            watch.complete = revision;
+            watch.gap(revision);
+        }
+    }
+
     /// Notes for each watch up to which revision the cell has sent all events.
     fn note_complete(&mut self) {
         for watch in self.table.values_mut() {
@@ -174,6 +190,8 @@ impl Watches {
         revision: u64,
         now: Instant,
     ) {
+        let newest = events.last().map_or(revision, |event| event.revision.max(revision));
+        self.newest_revision = self.newest_revision.max(newest);
         // First the watches that start or have a gap: events of the same message may belong to them.
         states.into_iter().for_each(|state| self.take_state(state, now));
         for mut event in events {
@@ -211,6 +229,10 @@ impl Watches {
             return;
         }
         watch.begun.get_or_insert(self.confirmations);
+        // Otherwise the state only repeats the request.
+        if state.gap || watch.interest.after.is_none() {
+            self.newest_revision = self.newest_revision.max(state.revision);
+        }
         if state.gap {
             watch.gap(state.revision);
         } else if watch.interest.after.is_none() {

@@ -61,6 +61,8 @@ pub(crate) struct Behaviour {
     /// Does not extend the lease when a keep-alive asks for it.
     pub(crate) extends_nothing: bool,
     pub(crate) leader: Option<v1::Leader>,
+    /// The name of its cell. Like an older replica, it does not check the name that the client expects.
+    pub(crate) cell: &'static str,
 }
 
 /// A message from a client, as a replica received it.
@@ -88,6 +90,7 @@ pub(crate) struct State {
     /// The answers to calls without a session, by key.
     answered: HashMap<Vec<u8>, v1::Outcome>,
     last_session: u64,
+    pub(crate) history: u64,
     pub(crate) opened: Vec<(u64, v1::OpenSession)>,
     pub(crate) counters: HashMap<String, i64>,
     pub(crate) world: World,
@@ -157,6 +160,7 @@ impl Cell {
             stopped: false,
             extends_nothing: false,
             leader: None,
+            cell: "fake",
         };
         self.state().behaviours.insert(replica, usual);
         let listener = self.network.listen(&address(replica)).await.unwrap();
@@ -532,7 +536,10 @@ impl Stream {
         });
         let lease_ms = LEASE.as_millis().try_into().unwrap();
         let (session, replica) = (self.session, self.replica);
-        v1::Opened { session, lease_ms, cell: "fake".into(), replica, members: members.collect() }
+        let state = self.cell.state();
+        let cell = state.behaviours[&replica].cell.to_owned();
+        let (history, revision) = (state.history, Some(state.world.revision));
+        v1::Opened { session, lease_ms, cell, replica, members: members.collect(), history, revision }
     }
 
     fn serve(&mut self, request: v1::SessionRequest) -> bool {

@@ -203,3 +203,38 @@ async fn keep_alives_that_fail_now_and_then_cause_no_jeopardy() {
     }
     assert_eq!(cell.state().opened.len(), 1);
 }
+
+/// Guarantee S-11: a failed keep-alive is repeated at once, and then the session moves while its lease still runs.
+#[tokio::test(start_paused = true)]
+async fn a_failed_keep_alive_is_repeated_and_then_tried_elsewhere() {
+    let cell = Cell::start(2).await;
+    let client = cell.client().route(bramah_client::Route::Any).connect().await.unwrap();
+    let _lock = client.lock("/l").await.unwrap();
+    for (fails_for, replica) in [(LEASE / 3 + Duration::from_millis(100), 1), (LEASE, 2)] {
+        cell.behave(1, |replica| replica.extends_nothing = true);
+        let healed = Instant::now() + fails_for;
+        while Instant::now() < healed {
+            sleep(Duration::from_millis(50)).await;
+            assert!(client.session().unwrap().lease_left > LEASE / 3, "{:?}", client.session());
+        }
+        cell.behave(1, |replica| replica.extends_nothing = false);
+        sleep(Duration::from_millis(500)).await;
+        let info = client.session().unwrap();
+        assert!(info.replica == replica && info.lease_left > LEASE * 2 / 3 - LEASE / 50, "{info:?}");
+    }
+}
+
+/// Guarantee S-9: a replica of another cell has got the address of a dead one.
+#[tokio::test(start_paused = true)]
+async fn a_client_never_moves_to_another_cell() {
+    let (cell, client, _) = connected().await;
+    cell.behave(2, |replica| replica.cell = "staging");
+    cell.kill(1);
+    cell.expire_sessions();
+    let error = client.lock("/l").await.expect_err("no replica of its own cell is there");
+    assert!(error.to_string().contains("the cell staging, and not to fake"), "{error}");
+    assert_eq!(cell.state().opened.last().unwrap().1.cell, "fake");
+    cell.start_replica(1).await;
+    let _lock = client.lock("/l").await.unwrap();
+    assert_eq!(client.session().unwrap().replica, 1);
+}

@@ -38,6 +38,11 @@ pub(crate) async fn open(
         .open
         .as_ref()
         .ok_or_else(|| translate::invalid("the first message of a session stream must be `open`"))?;
+    if !open.cell.is_empty() && open.cell != cell.name() {
+        // The address is wrong, and not the client, which should try its other ones.
+        let why = format!("this replica belongs to the cell {}, and not to {:.64}", cell.name(), open.cell);
+        return Err(translate::failure(Code::Unavailable, why));
+    }
     let secret = open.nonce[..].try_into().map_err(|_| translate::invalid(wants_nonce(open)))?;
     let credentials = Credentials { principal, secret };
     let id = match open.session {
@@ -45,12 +50,16 @@ pub(crate) async fn open(
         id => SessionId(id),
     };
     let (lease_ms, granted_ms) = resume(cell, id, &credentials, deadline).await?;
+    // The renewal has passed a barrier.
+    let (history, revision) = cell.read(|state| (state.history().id, Some(state.revision())));
     let opened = v1::Opened {
         session: id.0,
         lease_ms,
         cell: cell.name().to_owned(),
         replica: cell.replica(),
         members: members(cell),
+        history,
+        revision,
     };
     let head = v1::SessionReply {
         opened: Some(opened),

@@ -15,9 +15,9 @@ use crate::front::keep_alive_batcher::MAX_BATCH;
 use crate::identity::authenticator::same_secret;
 use crate::metrics::{RequestKind, RequestOutcome};
 
-/// How long a batch waits for the leader. Its KeepAlives are answered in any case, because a client takes a second of
-/// silence for a dead replica.
-const LIMIT: Duration = Duration::from_millis(700);
+/// How long a batch waits for the leader. At a follower a renewal takes up to four round trips: for an earlier read index,
+/// to the leader, for the heartbeat that is under way, and for its own.
+const LIMIT: Duration = Duration::from_secs(2);
 
 /// Maximum size of a request: an encoded KeepAlive has at most 42 bytes.
 pub(super) const MAX_REQUEST_BYTES: usize = MAX_BATCH * 42;

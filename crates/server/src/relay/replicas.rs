@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use super::standing::{self, Reports, Standing};
 use crate::front::keep_alive_batcher::KeepAliveBatcher;
 
-/// How long a batch waits for its leases. A replica gives up a little earlier.
+/// How long a batch waits for its leases. A client takes 0.9 s of silence for a dead proxy.
 const RENEW_LIMIT: Duration = Duration::from_millis(800);
 
 /// A replica that has failed gets nothing new for this long, unless all have.

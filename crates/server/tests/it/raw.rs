@@ -333,7 +333,7 @@ impl Stream {
         self.requests.send(request).expect("the stream goes on");
     }
 
-    /// The lease that answers the next KeepAlive. One that failed, as it does after a stall of 0.7 s, is sent again.
+    /// The lease that answers the next KeepAlive. One that failed, as it does after a stall of 2 s, is sent again.
     pub(crate) async fn lease_ms(&mut self) -> u32 {
         eventually("a lease is granted", async || {
             let reply = self.reply().await;

@@ -260,3 +260,24 @@ async fn an_answer_that_is_not_taken_pins_no_old_state() {
     let answers = stream.answers(101).await;
     assert_eq!(counter(&answers.last().expect("the counter").1), 2);
 }
+
+/// Guarantees S-9, E-3: a stream begins with the cell's name, history and revision, and another cell opens none.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_says_which_cell_it_is_in() {
+    let alone = alone().await;
+    let (mut stream, _) = alone.new_session().await;
+    stream.done(1, increment("/hits", 1)).await;
+    let open = |cell: &str| v1::OpenSession { nonce: nonce(), cell: cell.to_owned(), ..Default::default() };
+    let opened = alone.stream(open("")).await.1.opened.expect("it opens");
+    assert!(opened.history != 0 && opened.revision > Some(0), "{opened:?}");
+    assert!(alone.stream(open(&opened.cell)).await.1.opened.is_some());
+
+    let first = v1::SessionRequest { open: Some(open("other")), ..Default::default() };
+    let mut replies =
+        alone.client().await.session(futures_util::stream::iter([first])).await.unwrap().into_inner();
+    let refusal = replies.message().await.unwrap().unwrap().ended.expect("it is refused");
+    assert!(
+        refusal.code() == Code::Unavailable && refusal.message.contains("and not to other"),
+        "{refusal:?}"
+    );
+}

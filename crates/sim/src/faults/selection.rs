@@ -40,6 +40,8 @@ impl Plan {
                 (self.replicas, self.far_apart) = (5, false);
                 &["false alarms"]
             }
+            Bug::SlowRenewalFails => &["slow renewals"],
+            Bug::DoubtRestartsLeases => &["short outages"],
             Bug::ChecksumIgnored => &["flipped bit", "power cut", "rolling restart"],
             Bug::LockDelayIgnored | Bug::EphemeralStays => &["applications die"],
             Bug::KeylessRepeated => &["reset connections"],
@@ -109,6 +111,8 @@ impl Plan {
             29 | 40 => chosen.push(RANDOM_PRIORITIES.to_owned()),
             21 | 25 | 33 | 37 | 41 => chosen = names_of(&of_several_cells()),
             15 | 39 => chosen.push("false alarms".to_owned()),
+            9 => chosen.push("short outages".to_owned()),
+            27 => chosen.push("slow renewals".to_owned()),
             45 => chosen.push("preferred leader".to_owned()),
             _ => {}
         }

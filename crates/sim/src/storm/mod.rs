@@ -25,6 +25,7 @@ mod caching_hosts;
 mod silent_cache;
 mod failover;
 mod heavy_clients;
+mod leases;
 mod lock_delay;
 mod overtaken;
 mod slow_syncs;

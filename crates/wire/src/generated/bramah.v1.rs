@@ -286,6 +286,9 @@ pub struct OpenSession {
     /// A name for people to read, at most 256 bytes.
     #[prost(string, tag = "4")]
     pub client: ::prost::alloc::string::String,
+    /// The name of the cell that the client belongs to; empty: any. A replica of another cell answers `UNAVAILABLE`.
+    #[prost(string, tag = "5")]
+    pub cell: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionCall {
@@ -353,6 +356,12 @@ pub struct Opened {
     pub replica: u64,
     #[prost(message, repeated, tag = "5")]
     pub members: ::prost::alloc::vec::Vec<Member>,
+    /// A random number that changes when the cell is founded, restored or recovered; 0: unknown.
+    #[prost(uint64, tag = "6")]
+    pub history: u64,
+    /// At least every revision that this history had reported when `open` was sent. Older replicas leave it out.
+    #[prost(uint64, optional, tag = "7")]
+    pub revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leader {

@@ -29,11 +29,11 @@ class Addresses:
     def failed_rounds(self) -> int:
         return self._failures // len(self._order)
 
-    @property
-    def attempt_at(self) -> float:
+    def attempt_at(self, unserved_at: float) -> float:
+        """From `unserved_at` on, the current replica reaches no leader, whatever it reports."""
         if self.current is None:
             return self._not_before
-        return max(self._not_before, self._leaderless_since + _LEADERLESS_PATIENCE)
+        return max(self._not_before, min(unserved_at, self._leaderless_since + _LEADERLESS_PATIENCE))
 
     @property
     def all_refuse(self) -> bool:

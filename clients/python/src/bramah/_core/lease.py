@@ -4,6 +4,7 @@ from collections import deque
 from math import inf
 
 _DRIFT = 1 / 50
+_RETRY_AFTER = 0.25
 _MIN_SILENCE, _MAX_SILENCE = 0.9, 2.5
 
 
@@ -28,7 +29,12 @@ class Lease:
 
     @property
     def keep_alive_at(self) -> float:
-        return self.last_sent + self._length / 3
+        must_retry = self._failing_since < inf and not self._unanswered
+        return self.last_sent + (_RETRY_AFTER if must_retry else self._length / 3)
+
+    @property
+    def look_elsewhere_at(self) -> float:
+        return self._failing_since + _MAX_SILENCE
 
     @property
     def overdue_at(self) -> float:

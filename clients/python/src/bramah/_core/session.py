@@ -47,10 +47,11 @@ class Session:
     def __init__(self, options: Options) -> None:
         self.options = options
         self.id = 0
-        self.cell = ""
+        self.cell = ""  # Once it is known, the client stays with this cell.
         self.lease = Lease()
         self.handles: dict[int, HandleListener] = {}
         self.listeners: set[Inbox[SessionEvent]] = set()
+        self._history = 0
         self._nonce = secrets.token_bytes(16)
         self._calls = Calls()
         self._watches = Watches()
@@ -243,7 +244,9 @@ class Session:
 
     def _attempt_at(self) -> float:
         busy = self._attempt and not self._attempt.done()
-        return inf if busy or (self._closed and not self.id) else self._addresses.attempt_at
+        if busy or (self._closed and not self.id):
+            return inf
+        return self._addresses.attempt_at(self.lease.look_elsewhere_at)
 
     async def _connect(self, address: str) -> None:
         # The first rounds skip a dead host quickly. Later ones allow for a slow link.
@@ -251,9 +254,9 @@ class Session:
         stream = None
         try:
             stream = await dial(address, self.options, patience)
-            asked = clock.now()
+            asked, seen = clock.now(), self._watches.newest_revision
             await self._open_on(stream, patience + 2)
-            self._install(stream, address, asked)
+            self._install(stream, address, asked, seen)
         except SessionExpired as error:
             self._addresses.failed(address, error, clock.now(), refused=False)
             self._expire(str(error))
@@ -271,6 +274,7 @@ class Session:
             nonce=self._nonce,
             lease_ms=round(self.options.lease * 1000),
             client=self.options.name,
+            cell=self.cell,
         )
         stream.send(pb.SessionRequest(open=request))
         await changes.until(lambda: stream.replies or stream.error, timeout)
@@ -279,18 +283,19 @@ class Session:
         first = stream.replies[0]
         if first.HasField("ended"):
             raise from_failure(first.ended)
+        if self.cell not in ("", first.opened.cell):  # Older replicas do not check this.
+            raise Unavailable(f"this replica belongs to the cell {first.opened.cell}, and not to {self.cell}")
         if not first.opened.session or not first.opened.lease_ms or self.id not in (0, first.opened.session):
             raise Unavailable("the replica did not open the session that the client asked for")
 
-    def _install(self, stream: Stream, address: str, asked: float) -> None:
+    def _install(self, stream: Stream, address: str, asked: float, seen: int) -> None:
         now, first = clock.now(), stream.replies[0]
         log.debug("session %d is connected to %s", first.opened.session, address)
         self._report_lease(now)
         self._drop_stream()
         self._stream, self._silence, self._end_sent = stream, Silence(now - asked), False
         stream.on_change = self._wake
-        if not self.id:
-            self._check_history()
+        self._check_history(first.opened, seen)
         self.id, self.cell = first.opened.session, first.opened.cell
         self._addresses.connected(address, now)
         self._addresses.learn_members(first.opened.members)
@@ -298,9 +303,18 @@ class Session:
         first.lease_ms = max(first.lease_ms, first.opened.lease_ms)
         self._receive(now)
 
-    def _check_history(self) -> None:
-        """A cell that was founded anew counts from 1, and would leave the resumed watches silent."""
-        seen = self._watches.newest_revision
+    def _check_history(self, opened: pb.Opened, seen: int) -> None:
+        """Gives all watches a gap if the cell no longer has the changes that it reported, up to `seen`."""
+        previous, self._history = self._history, opened.history
+        if not opened.HasField("revision"):
+            if seen and not self.id and not self._closed:
+                self._read_revision(seen)
+        elif opened.revision < seen or previous not in (0, opened.history):
+            log.warning("the cell was founded again, restored or rolled back: watches have a gap")
+            self._watches.rewind(opened.revision)
+
+    def _read_revision(self, seen: int) -> None:
+        """Older replicas do not report their revision."""
 
         def compare(result: Result) -> None:
             # A replica may be behind, but this read is linearizable.
@@ -308,9 +322,8 @@ class Session:
                 log.warning("the cell has lost its data: its revision went from %d to %d", seen, revision)
                 self._watches.rewind(revision)
 
-        if seen and not self._closed:
-            read = pb.Operation(read_directory=pb.ReadDirectory(path="/", limit=1))
-            self.submit(Call(read, compare, bound=True))
+        read = pb.Operation(read_directory=pb.ReadDirectory(path="/", limit=1))
+        self.submit(Call(read, compare, bound=True))
 
     def _attempt_failed(self, address: str, error: Error) -> None:
         log.debug("cannot connect to %s: %s", address, error)

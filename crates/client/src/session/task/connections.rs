@@ -8,7 +8,7 @@ use bramah_wire::v1::failure::Code;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::leader::LeaderUpdate;
+use super::leader::{KnownLeader, LeaderUpdate};
 use super::placement::Destination;
 use super::state::{Attempt, Purpose, Session};
 use crate::session::calls::is_transient;
@@ -97,7 +97,7 @@ impl Session {
                 self.start_attempt(address, Purpose::MoveToLeader);
             } else if let Some((address, _)) = self.next_search().filter(|(_, at)| now >= *at) {
                 let address = address.to_owned();
-                tracing::debug!(from = %link.address, to = %address, "no leader is known here: trying another replica");
+                tracing::debug!(from = %link.address, to = %address, "no leader is reached from here: trying another replica");
                 self.addresses.advance_search();
                 self.start_attempt(address, Purpose::FindMajority);
             } else if let Some(address) = self.better_replica(link, now)
@@ -143,10 +143,10 @@ impl Session {
         self.view.lock().lease_until = self.lease.until();
     }
 
-    /// The address at which to look for a replica that knows of a leader, and the earliest time for that. None: the
-    /// present replica knows of one, or there is no other.
+    /// The address at which to look for a replica that reaches a leader, and the earliest time for that. None: the
+    /// present replica reaches one, or there is no other.
     fn next_search(&self) -> Option<(&str, Instant)> {
-        let at = self.leader.next_search()?;
+        let at = self.leader.next_search(self.lease.look_elsewhere_at())?;
         self.addresses.other_replica().map(|address| (address, at))
     }
 
@@ -162,10 +162,11 @@ impl Session {
             nonce: self.identity.nonce(),
             lease_ms: self.settings.lease_ms,
             client: self.settings.name.clone(),
+            cell: self.identity.cell().to_owned(),
         };
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
         let link = Box::pin(link::open(pool, token, address.clone(), request));
-        self.attempt = Some(Attempt { link, address, purpose });
+        self.attempt = Some(Attempt { link, address, purpose, revision: self.watches.newest_revision() });
     }
 
     pub(super) fn cancel_attempt(&mut self) {
@@ -226,15 +227,23 @@ impl Session {
 
     fn install(&mut self, attempt: &Attempt, link: Link, reply: OpenReply, now: Instant) {
         let OpenReply { opened, leader, handles, asked, lease } = reply;
-        let session = self.identity.id();
-        if opened.session == 0 || (session != 0 && opened.session != session) {
-            let text = format!("asked for session {session}, but the replica opened {}", opened.session);
+        if let Err(text) = self.identity.check(&opened) {
             return self.attempt_failed(attempt, text, now);
         }
         // This connection replaces any earlier one, so unanswered calls are sent again here.
         self.calls.connection_lost();
         self.watches.connection_lost();
         self.cache.connection_lost();
+        if let Some(revision) = opened.revision
+            && (self.identity.has_other_history(&opened) || revision < attempt.revision)
+        {
+            tracing::warn!(
+                revision,
+                "the cell was founded again, restored or rolled back: watches have a gap"
+            );
+            self.watches.rewind(revision);
+            self.leader = KnownLeader::new(now);
+        }
         self.identity.opened(&opened);
         self.calls.session_opened(opened.session);
         self.handles.session_opened(opened.session);

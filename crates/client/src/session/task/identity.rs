@@ -1,4 +1,4 @@
-//! The number of the session, and the secret with which it is opened.
+//! The number of the session, the secret with which it is opened, and the cell to which the client belongs.
 
 use bramah_wire::v1;
 use bytes::Bytes;
@@ -9,14 +9,17 @@ use rand::rngs::StdRng;
 pub(super) struct Identity {
     /// 0: no session.
     id: u64,
+    /// Empty until the first session is open. From then on the client stays with this cell (guarantee S-9).
     cell: String,
+    /// 0: unknown.
+    history: u64,
     /// The cell opens only one session for a nonce, however often the request comes.
     nonce: Bytes,
 }
 
 impl Identity {
     pub(super) fn new(random: &mut StdRng) -> Self {
-        Self { id: 0, cell: String::new(), nonce: new_nonce(random) }
+        Self { id: 0, cell: String::new(), history: 0, nonce: new_nonce(random) }
     }
 
     /// The session's number; 0: no session.
@@ -32,8 +35,27 @@ impl Identity {
         self.nonce.clone()
     }
 
+    /// Refuses a session that the client did not ask for. Older replicas do not check the name of the cell.
+    pub(super) fn check(&self, opened: &v1::Opened) -> Result<(), String> {
+        if !self.cell.is_empty() && opened.cell != self.cell {
+            return Err(format!(
+                "this replica belongs to the cell {}, and not to {}",
+                opened.cell, self.cell
+            ));
+        }
+        if opened.session == 0 || (self.id != 0 && opened.session != self.id) {
+            return Err(format!("asked for session {}, but the replica opened {}", self.id, opened.session));
+        }
+        Ok(())
+    }
+
+    /// Whether the cell was founded again, restored or recovered since the last connection.
+    pub(super) fn has_other_history(&self, opened: &v1::Opened) -> bool {
+        self.history != 0 && opened.history != self.history
+    }
+
     pub(super) fn opened(&mut self, opened: &v1::Opened) {
-        self.id = opened.session;
+        (self.id, self.history) = (opened.session, opened.history);
         self.cell.clone_from(&opened.cell);
     }
 

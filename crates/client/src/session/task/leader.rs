@@ -75,9 +75,11 @@ impl KnownLeader {
         self.next_move
     }
 
-    /// When to look for a replica that knows of a leader; `None` if the current one does.
-    pub(super) fn next_search(&self) -> Option<Instant> {
-        Some(self.next_search.max(self.leaderless_since? + LEADERLESS))
+    /// When to look for a replica that reaches a leader; `None` if the current one does. From `unserved` on it does not,
+    /// whatever it reports.
+    pub(super) fn next_search(&self, unserved: Option<Instant>) -> Option<Instant> {
+        let leaderless = self.leaderless_since.map(|since| since + LEADERLESS);
+        Some(self.next_search.max(leaderless.into_iter().chain(unserved).min()?))
     }
 
     pub(super) fn move_failed(&mut self, now: Instant) {
@@ -124,11 +126,11 @@ mod tests {
         let now = Instant::now();
         let mut known = KnownLeader::new(now);
         known.learn(leader(1, 5), now);
-        assert_eq!(known.next_search(), None);
+        assert_eq!(known.next_search(None), None);
         assert_eq!(known.learn(v1::Leader::default(), now), LeaderUpdate::NoLeader);
-        assert_eq!(known.next_search(), Some(now + LEADERLESS));
+        assert_eq!(known.next_search(None), Some(now + LEADERLESS));
         assert_eq!(known.get(), Some(&leader(1, 5)), "the last known leader");
         known.learn(leader(1, 5), now);
-        assert_eq!(known.next_search(), None);
+        assert_eq!(known.next_search(None), None);
     }
 }

@@ -46,6 +46,8 @@ pub(super) struct Attempt {
     pub(super) link: BoxFuture<'static, Result<(Link, OpenReply), OpenError>>,
     pub(super) address: String,
     pub(super) purpose: Purpose,
+    /// The newest revision that the cell had reported when this began. The old connection may bring newer ones.
+    pub(super) revision: u64,
 }
 
 /// What a connection is made for.
@@ -57,9 +59,9 @@ pub(super) enum Purpose {
     MoveToLeader,
     /// The same for a move to the session's own replica, or away from a slow one.
     Spread,
-    /// The current replica knows of no leader or was replaced as leader, and may be cut off: the session moves to a
-    /// replica that knows the leader. Such a replica takes over the session only after a leader has confirmed it, so the session
-    /// never leaves a usable replica for a useless one.
+    /// The current replica knows of no leader, gets no leases from it, or was replaced as leader, and may be cut off: the
+    /// session moves to a replica that reaches the leader. Such a replica takes over the session only after a leader has
+    /// confirmed it, so the session never leaves a usable replica for a useless one.
     FindMajority,
 }
 

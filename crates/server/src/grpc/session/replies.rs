@@ -41,6 +41,8 @@ pub(super) enum Outgoing {
     /// The answer of a long read. When the stream has taken it, another long read may begin.
     LongRead(v1::Answer, OwnedSemaphorePermit),
     Lease(u32),
+    /// A reply, even an empty one.
+    SignOfLife,
     Cache(v1::CacheReply),
     Leader(v1::Leader),
     Members(Vec<v1::Member>),
@@ -214,6 +216,7 @@ struct Packer {
     answers: VecDeque<PendingAnswer>,
     /// One for each reply.
     leases: VecDeque<u32>,
+    owes_reply: bool,
     notifications: VecDeque<Notification>,
     cache: VecDeque<v1::CacheReply>,
 }
@@ -247,6 +250,7 @@ impl Packer {
             Outgoing::Answers(answers) => self.answers.extend(answers.into_iter().map(PendingAnswer::Answer)),
             Outgoing::LongRead(answer, turn) => self.answers.push_back(PendingAnswer::LongRead(answer, turn)),
             Outgoing::Lease(lease_ms) => self.leases.push_back(lease_ms),
+            Outgoing::SignOfLife => self.owes_reply = true,
             Outgoing::Notifications(notifications) => self.notifications.extend(notifications),
             Outgoing::Cache(reply) => self.cache.push_back(reply),
             Outgoing::Leader(leader) => self.leader = Some(leader),
@@ -275,7 +279,7 @@ impl Packer {
         if self.nothing_waits() {
             reply.ended = self.ended.take();
         }
-        (reply != v1::SessionReply::default()).then_some(reply)
+        (std::mem::take(&mut self.owes_reply) || reply != v1::SessionReply::default()).then_some(reply)
     }
 
     fn pack_cache(&mut self, reply: &mut v1::SessionReply, backlog: &Backlog) {

@@ -4,6 +4,7 @@ mod connecting;
 mod dns;
 mod false_alarms;
 mod hung;
+mod leases;
 mod links;
 mod partitions;
 mod priorities;
@@ -15,6 +16,8 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     all.push(Box::new(false_alarms::FalseAlarms));
     all.push(Box::new(priorities::Preferred));
     all.push(Box::new(priorities::Random));
+    all.push(Box::new(leases::SlowRenewals));
+    all.push(Box::new(leases::ShortOutages));
     all
 }
 

@@ -1,0 +1,81 @@
+//! Faults under which a live client must keep its session, and a dead one must lose it (guarantees S-10, S-11).
+
+use rand::RngExt;
+
+use crate::storm::{Fault, Storm};
+
+/// The time between two outages: less than a lease.
+const PERIOD_MS: u64 = 5_000;
+
+pub(super) struct SlowRenewals;
+
+impl Fault for SlowRenewals {
+    fn name(&self) -> &'static str {
+        "slow renewals"
+    }
+
+    fn why(&self) -> &'static str {
+        "a renewal at a follower takes up to three round trips, and its clients must keep their locks all the same"
+    }
+
+    fn strike(&self, storm: &mut Storm) -> Option<String> {
+        if !storm.has_default_timing() || storm.has_slow_syncs() {
+            return None;
+        }
+        let voters = storm.leader_first();
+        let (slow, delay_ms, what) = match storm.random().random_bool(0.5) {
+            true => (&voters[..], 150, "all round trips between replicas take 300 ms"),
+            false => (&voters[1..2], 400, "the round trips of one follower take 800 ms"),
+        };
+        let (slow, all) = (slow.to_vec(), voters.clone());
+        // The clients are connected by then.
+        storm.later(1_000, move |storm| {
+            storm.change_both_ways(&slow, &all, |link| link.delay_ms = (delay_ms, delay_ms))
+        });
+        voters.into_iter().for_each(|replica| storm.expect_live_session(replica, what));
+        storm.fires_with(self.name(), |counts| counts.delayed);
+        Some(what.to_owned())
+    }
+
+    fn strikes_alone(&self) -> bool {
+        true
+    }
+}
+
+pub(super) struct ShortOutages;
+
+impl Fault for ShortOutages {
+    fn name(&self) -> &'static str {
+        "short outages"
+    }
+
+    fn why(&self) -> &'static str {
+        "a leader that doubts its majority again and again must neither keep dead sessions nor lose live ones"
+    }
+
+    fn strike(&self, storm: &mut Storm) -> Option<String> {
+        if !storm.has_default_timing() || storm.has_slow_syncs() {
+            return None;
+        }
+        let (voters, what) =
+            (storm.leader_first(), "the replicas cannot reach each other for 0.4 s in every 5 s");
+        for round in 1..storm.time_left_ms() / PERIOD_MS {
+            for (after_ms, blocks) in [(0, true), (400, false)] {
+                let voters = voters.clone();
+                storm.later(round * PERIOD_MS + after_ms, move |storm| {
+                    storm.change_links(&voters, &voters, |link| link.block(blocks));
+                });
+            }
+            storm.later(round * PERIOD_MS - PERIOD_MS / 2, move |storm| {
+                storm.expect_dead_session_to_end(what)
+            });
+        }
+        voters.into_iter().for_each(|replica| storm.expect_live_session(replica, what));
+        storm.fired(self.name());
+        Some(what.to_owned())
+    }
+
+    fn strikes_alone(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,63 @@
+//! Checks the sessions of live and of dead clients while a lasting fault is active (guarantees S-10, S-11).
+
+use std::sync::{Arc, OnceLock};
+
+use bramah_client::{Route, SessionEvent};
+use bramah_machine::SessionId;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::Storm;
+
+/// How long the client that is to die has for opening its session.
+const LIFE_MS: u64 = 1_000;
+/// When its session must have ended: after its lease of 12 s, and the time for which the leader did not lead.
+const END_MS: u64 = 20_000;
+
+impl Storm {
+    /// Until the fault ends, a client that knows only this replica must never be in jeopardy.
+    pub fn expect_live_session(&mut self, replica: usize, during: &'static str) {
+        let host = self.start_client(Some(replica), move |application| async move {
+            let mut random = StdRng::seed_from_u64(application.seed);
+            let client = application.connect(Route::Fixed(0), &mut random).await;
+            let mut events = client.session_events();
+            // An idle session would end by itself.
+            let _watch = client.watch("/leases").await;
+            while let Some(event) = events.next().await {
+                if matches!(event, SessionEvent::Jeopardy { .. } | SessionEvent::Expired { .. }) {
+                    let at = replica + 1;
+                    return application
+                        .watch
+                        .report(format!("a client at replica {at} got {event:?} while {during}"));
+                }
+            }
+        });
+        self.later(self.time_left_ms(), move |storm| storm.engine.kill(host));
+    }
+
+    /// A client opens a session and dies. The session must end in time, unless there is an election.
+    pub fn expect_dead_session_to_end(&mut self, during: &'static str) {
+        if self.time_left_ms() < LIFE_MS + END_MS {
+            return;
+        }
+        let (session, reigns) = (Arc::new(OnceLock::new()), self.watch.reigns());
+        let opened = Arc::clone(&session);
+        let host = self.start_client(None, move |application| async move {
+            let client = application.connect(Route::Any, &mut StdRng::seed_from_u64(application.seed)).await;
+            opened.get_or_init(|| client.session().map(|info| SessionId(info.session)));
+            std::future::pending().await
+        });
+        self.later(LIFE_MS, move |storm| storm.engine.kill(host));
+        self.later(LIFE_MS + END_MS, move |storm| {
+            let leader = storm.newest_leader().and_then(|leader| storm.replicas[leader].cell());
+            if let (Some(Some(id)), Some(leader)) = (session.get(), leader)
+                && storm.watch.reigns() == reigns
+                && leader.view().session(*id).is_some()
+            {
+                storm
+                    .watch
+                    .report(format!("session {id} exists {END_MS} ms after its client died, while {during}"));
+            }
+        });
+    }
+}
