@@ -1,36 +1,38 @@
 //! Checks the sessions of live and of dead clients while a lasting fault is active (guarantees S-10, S-11).
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use bramah_client::{Route, SessionEvent};
+use bramah_client::Route;
 use bramah_machine::SessionId;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::Storm;
 
+/// What is left of a lease of 12 s if the KeepAlive after 4 s succeeds at the first try.
+const LEAST_LEASE: Duration = Duration::from_millis(5_500);
 /// How long the client that is to die has for opening its session.
 const LIFE_MS: u64 = 1_000;
 /// When its session must have ended: after its lease of 12 s, and the time for which the leader did not lead.
 const END_MS: u64 = 20_000;
 
 impl Storm {
-    /// Until the fault ends, a client that knows only this replica must never be in jeopardy.
-    pub fn expect_live_session(&mut self, replica: usize, during: &'static str) {
+    /// Until the fault ends, this replica must renew the lease of its client in time.
+    pub fn expect_renewals(&mut self, replica: usize, during: &'static str) {
         let host = self.start_client(Some(replica), move |application| async move {
             let mut random = StdRng::seed_from_u64(application.seed);
             let client = application.connect(Route::Fixed(0), &mut random).await;
-            let mut events = client.session_events();
             // An idle session would end by itself.
             let _watch = client.watch("/leases").await;
-            while let Some(event) = events.next().await {
-                if matches!(event, SessionEvent::Jeopardy { .. } | SessionEvent::Expired { .. }) {
-                    let at = replica + 1;
-                    return application
-                        .watch
-                        .report(format!("a client at replica {at} got {event:?} while {during}"));
-                }
+            let lease_left = || client.session().map(|info| info.lease_left).unwrap_or_default();
+            while lease_left() >= LEAST_LEASE {
+                tokio::time::sleep(Duration::from_millis(100)).await;
             }
+            let (at, left) = (replica + 1, lease_left());
+            application
+                .watch
+                .report(format!("a client at replica {at} has {left:?} of its lease left while {during}"));
         });
         self.later(self.time_left_ms(), move |storm| storm.engine.kill(host));
     }

@@ -2,6 +2,7 @@
 
 use rand::RngExt;
 
+use crate::engine::Pace;
 use crate::storm::{Fault, Storm};
 
 /// The time between two outages: less than a lease.
@@ -32,7 +33,7 @@ impl Fault for SlowRenewals {
         storm.later(1_000, move |storm| {
             storm.change_both_ways(&slow, &all, |link| link.delay_ms = (delay_ms, delay_ms))
         });
-        voters.into_iter().for_each(|replica| storm.expect_live_session(replica, what));
+        voters.into_iter().for_each(|replica| storm.expect_renewals(replica, what));
         storm.fires_with(self.name(), |counts| counts.delayed);
         Some(what.to_owned())
     }
@@ -57,20 +58,18 @@ impl Fault for ShortOutages {
         if !storm.has_default_timing() || storm.has_slow_syncs() {
             return None;
         }
-        let (voters, what) =
-            (storm.leader_first(), "the replicas cannot reach each other for 0.4 s in every 5 s");
+        let what = "a minority is cut off, and another follower pauses for 0.6 s in every 5 s";
+        let mut majority = storm.leader_first();
+        let minority = majority.split_off(majority.len() / 2 + 1);
+        storm.change_both_ways(&majority, &minority, |link| link.block(true));
+        let (leader, follower) = (majority[0], majority[1]);
         for round in 1..storm.time_left_ms() / PERIOD_MS {
-            for (after_ms, blocks) in [(0, true), (400, false)] {
-                let voters = voters.clone();
-                storm.later(round * PERIOD_MS + after_ms, move |storm| {
-                    storm.change_links(&voters, &voters, |link| link.block(blocks));
-                });
-            }
             storm.later(round * PERIOD_MS - PERIOD_MS / 2, move |storm| {
                 storm.expect_dead_session_to_end(what)
             });
+            storm.later(round * PERIOD_MS, move |storm| storm.pace_for(follower, Pace::Stopped, 600));
         }
-        voters.into_iter().for_each(|replica| storm.expect_live_session(replica, what));
+        storm.expect_renewals(leader, what);
         storm.fired(self.name());
         Some(what.to_owned())
     }
