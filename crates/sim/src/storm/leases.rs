@@ -37,14 +37,14 @@ impl Storm {
         self.later(self.time_left_ms(), move |storm| storm.engine.kill(host));
     }
 
-    /// A client opens a session and dies. The session must end in time, unless there is an election.
-    pub fn expect_dead_session_to_end(&mut self, during: &'static str) {
+    /// A client opens a session at this replica and dies. The session must end in time, unless there is an election.
+    pub fn expect_dead_session_to_end(&mut self, replica: usize, during: &'static str) {
         if self.time_left_ms() < LIFE_MS + END_MS {
             return;
         }
-        let (session, reigns) = (Arc::new(OnceLock::new()), self.watch.reigns());
+        let (session, reign) = (Arc::new(OnceLock::new()), self.reign());
         let opened = Arc::clone(&session);
-        let host = self.start_client(None, move |application| async move {
+        let host = self.start_client(Some(replica), move |application| async move {
             let client = application.connect(Route::Any, &mut StdRng::seed_from_u64(application.seed)).await;
             opened.get_or_init(|| client.session().map(|info| SessionId(info.session)));
             std::future::pending().await
@@ -53,7 +53,7 @@ impl Storm {
         self.later(LIFE_MS + END_MS, move |storm| {
             let leader = storm.newest_leader().and_then(|leader| storm.replicas[leader].cell());
             if let (Some(Some(id)), Some(leader)) = (session.get(), leader)
-                && storm.watch.reigns() == reigns
+                && storm.reign() == reign
                 && leader.view().session(*id).is_some()
             {
                 storm

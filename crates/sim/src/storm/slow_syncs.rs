@@ -93,7 +93,7 @@ impl Storm {
     }
 
     /// The leader and its term.
-    fn reign(&self) -> Option<(u64, u64)> {
+    pub(super) fn reign(&self) -> Option<(u64, u64)> {
         let leader = &self.replicas[self.leader()?];
         Some((leader.number, leader.cell()?.status().leadership.term))
     }

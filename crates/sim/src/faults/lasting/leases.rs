@@ -8,6 +8,9 @@ use crate::storm::{Fault, Storm};
 /// The time between two outages: less than a lease.
 const PERIOD_MS: u64 = 5_000;
 
+/// The cell has this long to adapt to slower links, which may take an election.
+const SETTLE_MS: u64 = 8_000;
+
 pub(super) struct SlowRenewals;
 
 impl Fault for SlowRenewals {
@@ -28,12 +31,10 @@ impl Fault for SlowRenewals {
             true => (&voters[..], 150, "all round trips between replicas take 300 ms"),
             false => (&voters[1..2], 400, "the round trips of one follower take 800 ms"),
         };
-        let (slow, all) = (slow.to_vec(), voters.clone());
-        // The clients are connected by then.
-        storm.later(1_000, move |storm| {
-            storm.change_both_ways(&slow, &all, |link| link.delay_ms = (delay_ms, delay_ms))
+        storm.change_both_ways(slow, &voters, |link| link.delay_ms = (delay_ms, delay_ms));
+        storm.later(SETTLE_MS, move |storm| {
+            voters.into_iter().for_each(|replica| storm.expect_renewals(replica, what));
         });
-        voters.into_iter().for_each(|replica| storm.expect_renewals(replica, what));
         storm.fires_with(self.name(), |counts| counts.delayed);
         Some(what.to_owned())
     }
@@ -58,16 +59,16 @@ impl Fault for ShortOutages {
         if !storm.has_default_timing() || storm.has_slow_syncs() {
             return None;
         }
-        let what = "a minority is cut off, and another follower pauses for 0.6 s in every 5 s";
+        let what = "a minority is cut off, and another follower pauses and refuses the leader for 0.4 s in every 5 s";
         let mut majority = storm.leader_first();
         let minority = majority.split_off(majority.len() / 2 + 1);
         storm.change_both_ways(&majority, &minority, |link| link.block(true));
         let (leader, follower) = (majority[0], majority[1]);
         for round in 1..storm.time_left_ms() / PERIOD_MS {
             storm.later(round * PERIOD_MS - PERIOD_MS / 2, move |storm| {
-                storm.expect_dead_session_to_end(what)
+                storm.expect_dead_session_to_end(leader, what)
             });
-            storm.later(round * PERIOD_MS, move |storm| storm.pace_for(follower, Pace::Stopped, 600));
+            storm.later(round * PERIOD_MS, move |storm| refuse_for_a_moment(storm, leader, follower));
         }
         storm.expect_renewals(leader, what);
         storm.fired(self.name());
@@ -77,4 +78,12 @@ impl Fault for ShortOutages {
     fn strikes_alone(&self) -> bool {
         true
     }
+}
+
+/// A pause alone would make the leader more patient with this follower, and a refusal alone would cause an election.
+fn refuse_for_a_moment(storm: &mut Storm, leader: usize, follower: usize) {
+    storm.pace_for(follower, Pace::Stopped, 420);
+    storm.change_links(&[leader], &[follower], |link| link.refuses = true);
+    storm.network().reset_from(storm.host_of(leader), storm.host_of(follower));
+    storm.later(400, move |storm| storm.change_links(&[leader], &[follower], |link| link.refuses = false));
 }
