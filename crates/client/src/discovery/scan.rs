@@ -33,8 +33,9 @@ pub(super) enum Scope {
 /// A file in the directory of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// The node's instance, and the revision that last changed it. If both are the same, so is the file.
-    pub(super) version: (u64, u64),
+    /// The node's instance, the revision that last changed it, and its checksum. A cell that was founded again may repeat
+    /// the first two.
+    pub(super) version: (u64, u64, u64),
     pub(super) contents: Result<Arc<Registered>, Invalid>,
 }
 
@@ -98,7 +99,7 @@ pub(super) async fn scan(client: &Client, scope: &Scope, known: &Table) -> Resul
         for entry in entries.into_iter().filter(|entry| entry.stat.kind == Kind::File && is_name(&entry.name))
         {
             let key: Key = (service.clone(), entry.name.into());
-            let version = (entry.stat.instance, entry.stat.modified_revision);
+            let version = (entry.stat.instance, entry.stat.modified_revision, entry.stat.checksum);
             match known.get(&key).filter(|known| known.version == version) {
                 Some(known) => drop(table.insert(key, known.clone())),
                 None => unread.push(key),
@@ -131,11 +132,11 @@ async fn read_one(client: &Client, (service, id): &Key) -> Result<Option<Entry>,
         // A file that this client may not read must not hide the others.
         Err(error @ Error::PermissionDenied { .. }) => {
             let invalid = Invalid { what: "the file".into(), problem: error.to_string() };
-            return Ok(Some(Entry { version: (0, 0), contents: Err(invalid) }));
+            return Ok(Some(Entry { version: (0, 0, 0), contents: Err(invalid) }));
         }
         Err(error) => return Err(error),
     };
-    let version = (file.stat.instance, file.stat.modified_revision);
+    let version = (file.stat.instance, file.stat.modified_revision, file.stat.checksum);
     let contents = Instance::decode(&file.contents).map(|instance| {
         Arc::new(Registered {
             service: service.clone(),

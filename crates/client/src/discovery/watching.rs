@@ -73,11 +73,11 @@ impl ServiceWatch {
         Ok(Self {
             client,
             scope,
+            newest_event: from.unwrap_or(watch.begun_at()),
             watch: Some(watch),
             table: Table::new(),
             snapshot: Snapshot::default(),
             changed: BTreeMap::new(),
-            newest_event: from.unwrap_or(0),
             must_scan: from.is_none(),
             has_scanned: false,
             reads: Arc::default(),
@@ -142,8 +142,9 @@ impl ServiceWatch {
     /// Takes the events that have come. Waits for one if there is nothing else to do.
     async fn take_events(&mut self) -> Result<(), Error> {
         if self.watch.is_none() {
-            self.watch = Some(Self::watch(&self.client, &self.scope, None).await?);
-            self.must_scan = true;
+            let watch = Self::watch(&self.client, &self.scope, None).await?;
+            self.take(&WatchEvent::Gap { resume: watch.begun_at() });
+            self.watch = Some(watch);
         }
         let result = self.take_events_of_watch().await;
         if result.is_err() {
@@ -171,8 +172,9 @@ impl ServiceWatch {
     fn take(&mut self, event: &WatchEvent) {
         match event {
             WatchEvent::Gap { resume } => {
-                self.newest_event = self.newest_event.max(*resume);
-                self.must_scan = true;
+                // The scan covers the earlier events, whose revisions may be those of another history.
+                (self.newest_event, self.must_scan) = (*resume, true);
+                self.changed.clear();
             }
             WatchEvent::Happened(event) => {
                 self.newest_event = self.newest_event.max(event.revision);
@@ -195,8 +197,7 @@ impl ServiceWatch {
         self.reads.instances.fetch_add(scanned.reads, Relaxed);
         self.table = scanned.table;
         // The list contains all changes whose events came before it was read.
-        let newest_event = self.newest_event.max(self.watch.as_ref().map_or(0, Watch::begun_at));
-        self.snapshot = Snapshot::of(scanned.revision.max(newest_event), &self.table);
+        self.snapshot = Snapshot::of(scanned.revision.max(self.newest_event), &self.table);
         (self.must_scan, self.has_scanned) = (false, true);
         Ok(Arc::new(self.snapshot.clone()))
     }

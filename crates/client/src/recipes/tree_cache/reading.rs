@@ -99,7 +99,9 @@ impl Listed<'_> {
     fn take(&mut self, path: Arc<str>, stat: Stat, known: &Tree) -> Result<(), Error> {
         self.count(path.len() as u64 + if stat.kind == Kind::File { stat.length } else { 0 })?;
         let known = known.get(&path).filter(|known| {
-            let version = |stat: &Stat| (stat.kind, stat.instance, stat.content_generation);
+            // A cell that was founded again uses the same numbers for other contents.
+            let version =
+                |it: &Stat| (it.kind, it.instance, it.content_generation, it.created_revision, it.checksum);
             !stat.is_hidden() && version(&known.stat) == version(&stat)
         });
         match (known, stat.kind) {

@@ -204,10 +204,12 @@ impl Session {
             return;
         }
         self.addresses.note_refusal(&attempt.address, failure.message.clone());
-        if self.addresses.all_refuse() {
-            return self.refused_for_good(&failure, now);
+        match self.addresses.all_refuse() {
+            // The refusal may concern only this session, whose number a cell that was founded again has reused.
+            true if self.identity.id() != 0 => self.session_over(&failure.message, now),
+            true => self.refused_for_good(&failure, now),
+            false => self.opening.note_refusal(failure),
         }
-        self.opening.note_refusal(failure);
     }
 
     fn attempt_failed(&mut self, attempt: &Attempt, text: String, now: Instant) {

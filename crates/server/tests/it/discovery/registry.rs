@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bramah_client::discovery::{Change, Health, Instance, RegistrationState, Update};
 use bramah_client::{Client, Error, Route};
+use bramah_server::{Server, ServerConfig};
 use tokio::task::JoinSet;
 
 use super::cuttable::Cuttable;
 use super::{addresses, here, ids, one, put, until};
-use crate::raw::LIMIT;
+use crate::raw::{LIMIT, config_in};
 use crate::recipes::{cell, in_long_time, in_time};
 
 /// Guarantee R-1: what is registered is found, at any replica, with all that it says of itself; people may write it by hand.
@@ -452,4 +453,36 @@ async fn thousands_change_and_nobody_reads_the_list_again() {
         assert_eq!(changes_of(&mut watch).await.len(), usize::from(COUNT), "one update tells all");
     };
     tokio::time::timeout(long, changing).await.expect("in time");
+}
+
+/// Guarantees R-1, E-3: the new cell gives the same numbers to another session and to other contents.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watchers_follow_a_cell_that_was_founded_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = config_in(folder.path());
+    let address = config.members[0].1.client_address.clone();
+    let lost = ServerConfig { clients_listen: address.clone(), ..config.clone() };
+    let again = ServerConfig { data: folder.path().join("again"), ..config };
+    in_long_time(async {
+        let server = Server::start(again.clone()).await.unwrap();
+        let builder = Client::builder().lease(Duration::from_secs(60)).route(Route::Fixed(0));
+        let other = builder.addresses(server.client_address().to_string()).connect().await.unwrap();
+        put(&other, "a", &here(2)).await;
+        server.stop().await;
+        drop(other);
+
+        let server = Server::start(lost).await.unwrap();
+        let client = Client::connect(&address).await.unwrap();
+        put(&client, "a", &here(1)).await;
+        let mut watch = client.registry().watch("web").await.unwrap();
+        let mut next_port = async || {
+            let Update::Full(list) = watch.next().await.unwrap() else { panic!("a full list comes") };
+            one(&list, "a").instance.port
+        };
+        assert_eq!(next_port().await, 1);
+        server.stop().await;
+        let _server = Server::start(ServerConfig { clients_listen: address, ..again }).await.unwrap();
+        assert_eq!(next_port().await, 2);
+    })
+    .await;
 }
