@@ -109,6 +109,11 @@ impl Supervisor<'_> {
         if matches!(now.stance, Stance::Resign(_)) && !matches!(before.stance, Stance::Resign(_)) {
             tracing::warn!(why = why(), "this leader is stepping down");
         }
+        if let Ok(leader) = now.stance.leader(view.id)
+            && now.elections != before.elections
+        {
+            tracing::info!(leader, term = view.term, "the cell has a new leader");
+        }
         // A replica that waits to be let in says so itself.
         if now.stance.leader(view.id).is_ok() || view.role == Role::Learner {
             self.warn_of_leader_at = None;

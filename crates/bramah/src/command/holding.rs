@@ -22,7 +22,7 @@ const MAX_NAME_BYTES: usize = 120;
 fn why(reason: &LostReason) -> String {
     match reason {
         LostReason::SessionExpired => {
-            "the session expired, because the cell could not be reached for too long"
+            "the session expired: its lease ran out, an operator ended it, or the cell no longer accepts it"
         }
         LostReason::NodeDeleted => "its node was deleted",
         LostReason::HandleClosed => "an ACL no longer allows it",

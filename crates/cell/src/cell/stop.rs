@@ -49,6 +49,7 @@ impl Cell {
         }
         let view = replica.elections.vitals.view();
         if let Some(successor) = policy::successor(&view, |id| view.peer(id).is_some_and(Peer::is_up)) {
+            tracing::info!(successor, "this leader was asked to stop or to move: handing over leadership");
             replica.elections.hand_over_to(successor).await;
         }
     }

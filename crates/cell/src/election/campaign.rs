@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::voting::Elections;
 use crate::config::Tuning;
 use crate::consensus::{ReplicaId, TypeConfig};
-use crate::policy::{self, View};
+use crate::policy::{self, Loss, NoLeader, View};
 
 /// The pause before a voter is asked again that is writing its vote, or may be about to notice that the leader is gone.
 pub(super) const PAUSE: Duration = Duration::from_millis(2);
@@ -61,7 +61,10 @@ impl Elections {
                     continue;
                 }
                 if self.position().await?.0 == own_vote {
-                    let why = self.verdict.lock().stance.leader(view.id).err().map(|cause| cause.to_string());
+                    // A silent leader is still named, in case it comes back.
+                    let named = self.verdict.lock().stance.leader(view.id);
+                    let why =
+                        named.map_or_else(|cause| cause, |id| NoLeader::Lost(id, Loss::Silent)).to_string();
                     tracing::info!(term = rpc.vote.leader_id.term, why, "starting an election");
                     self.vitals.raft.trigger().elect(false).await?;
                 }

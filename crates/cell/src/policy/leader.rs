@@ -69,8 +69,13 @@ impl Round<'_> {
                 // The resignation must last until it has passed the bad links.
                 self.damper.set(Concern::Starved, STARVATION_LIMIT * 2);
             }
-            // openraft takes no answers while it waits for the disk.
-            return resign(if view.disk.wait > COMMIT_LIMIT { Doubt::HungDisk } else { Doubt::BadLinks });
+            return resign(match () {
+                // openraft takes no answers while it waits for the disk.
+                () if view.disk.wait > COMMIT_LIMIT => Doubt::HungDisk,
+                // What silent voters have said of their links may no longer be true.
+                () if !has_majority => Doubt::NoMajority,
+                () => Doubt::BadLinks,
+            });
         }
         if !has_majority {
             // The entries only begin to be late when the majority is back.

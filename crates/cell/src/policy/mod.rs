@@ -22,7 +22,7 @@ use std::time::Duration;
 use self::background::Background;
 pub(crate) use self::background::{archive_hold_bytes, is_cell_busy};
 use self::cause::Doubt;
-pub(crate) use self::cause::{Ailment, Motive, NoLeader};
+pub(crate) use self::cause::{Ailment, Loss, Motive, NoLeader};
 pub use self::cause::{Outage, OutageCause};
 use self::damper::Damper;
 pub(crate) use self::fitness::{answers, successor};

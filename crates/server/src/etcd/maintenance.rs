@@ -1,6 +1,5 @@
 //! The service Maintenance, the health of a member, and imports.
 
-use bramah_cell::Outage;
 use bramah_etcd::pb::AlarmType;
 use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::{Code, Status, VERSION, hash_kv, pb};
@@ -35,7 +34,7 @@ impl Etcd {
             None => {
                 let error = tokio::select! {
                     biased;
-                    stall = self.front.until_outage(Outage::is_stall) => Some(failures::of_outage(stall)),
+                    outage = self.front.until_outage(|_| true) => Some(failures::of_outage(outage)),
                     passed = self.barrier() => passed.err(),
                 };
                 error.map(|status| format!("RANGE ERROR:{status}"))
