@@ -286,7 +286,7 @@ fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -
             Some(0) => format!("{} (arbiter)", status.role),
             Some(priority) => format!("{} (priority {priority})", status.role),
         },
-        status.leader.as_ref().map_or(0, |leader| leader.term).to_string(),
+        status.leader.as_ref().map_or("-".to_owned(), |leader| leader.term.to_string()),
         status.last_log_index.to_string(),
         status.applied_index.to_string(),
         replica.lag.to_string(),

@@ -189,6 +189,7 @@ pub(crate) fn describe(status: &Status) -> String {
         _ if text.contains(TLS_ONLY) => TLS_ONLY.to_owned(),
         // The text of the status itself is a dump of the structures of tonic.
         _ if is_refusal(status, &text) => std::error::Error::source(status).map_or(text, with_causes),
+        Code::Unauthenticated | Code::PermissionDenied => status.message().to_owned(),
         Code::Unimplemented => {
             format!("the server at this address is not a Bramah replica, or this is its peer port ({text})")
         }
@@ -220,6 +221,11 @@ fn garbled(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_is_described_by_its_message_alone() {
+        assert_eq!(describe(&Status::unauthenticated("the token was revoked")), "the token was revoked");
+    }
 
     #[test]
     fn a_replica_that_was_killed_is_not_called_another_program() {
