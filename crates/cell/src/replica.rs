@@ -21,7 +21,7 @@ use crate::election::Elections;
 use crate::error::ProposeError;
 use crate::peers::PeerNetwork;
 use crate::policy::Outage;
-use crate::raft::{CellRaft, Leadership, StateMachine};
+use crate::raft::{CellRaft, Leadership, ServerStates, StateMachine};
 use crate::requests::{Barrier, BarrierRequest, Done, Intake, Requests, Submission};
 use crate::storage::data_folder::{DataFolder, FolderError};
 use crate::storage::disk;
@@ -35,6 +35,7 @@ pub(crate) struct Replica {
     pub(crate) config: CellConfig,
     pub(crate) world: World,
     pub(crate) raft: CellRaft,
+    pub(crate) server_states: ServerStates,
     pub(crate) machine: Arc<StateMachine>,
     pub(crate) log: Log,
     pub(crate) intake: Intake,

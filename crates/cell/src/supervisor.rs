@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
@@ -58,7 +57,7 @@ impl Supervisor<'_> {
     async fn run(mut self) {
         let replica = self.replica;
         let vitals = &replica.elections.vitals;
-        let mut metrics = replica.raft.server_metrics();
+        let mut metrics = replica.server_states.clone();
         let mut measuring = measure_free_space(replica).boxed();
         loop {
             let raft = metrics.borrow_and_update().clone();

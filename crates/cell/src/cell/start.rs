@@ -27,7 +27,7 @@ use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
 use crate::peers::{Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
 use crate::policy::archive_hold_bytes;
-use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, has_history};
+use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, follow_server_state, has_history};
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
 use crate::requests::{
@@ -208,6 +208,7 @@ async fn build(
     let replica = Arc::new(Replica {
         time: Arc::new(Mutex::new(CellTime::new(world.clock.clone()))),
         elections: Arc::new(Elections::new(Arc::new(vitals))),
+        server_states: follow_server_state(raft.server_metrics()),
         config,
         world,
         raft,

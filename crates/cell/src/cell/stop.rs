@@ -3,8 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
-
 use super::Cell;
 use crate::policy::{self, Peer};
 
@@ -34,8 +32,7 @@ impl Cell {
     /// cell has removed this replica, or the state of this replica was wrong.
     /// [`Status::trouble`](crate::Status::trouble) says which.
     pub async fn failed(&self) {
-        // The channel closes when openraft stops. Its other metrics would wake this task several times for each entry.
-        let mut metrics = self.inner.replica.raft.server_metrics();
+        let mut metrics = self.inner.replica.server_states.clone();
         while metrics.changed().await.is_ok() {}
     }
 

@@ -35,7 +35,7 @@ impl Tasks {
     pub(super) fn spawn(self, cell: &Inner, listener: Box<dyn Listener>) {
         let replica = || Arc::clone(&cell.replica);
         let stop = || cell.replica.stop.subscribe();
-        let Replica { raft, network, intake, elections, .. } = &*cell.replica;
+        let Replica { raft, server_states, network, intake, elections, .. } = &*cell.replica;
         let participation = || Arc::clone(&cell.participation);
         let reconfiguration = || Arc::clone(&cell.reconfiguration);
         let spawn_to_end =
@@ -43,7 +43,8 @@ impl Tasks {
         let spawn = |name, task: BoxFuture<'static, ()>| spawn_to_end(name, until_stop(stop(), task).boxed());
 
         spawn("stored addresses", store_addresses(replica(), network.links.local.found.subscribe()).boxed());
-        spawn("peer links", Arc::clone(&network.links).run(raft.clone(), network.addresses.clone()).boxed());
+        let links = Arc::clone(&network.links).run(server_states.clone(), network.addresses.clone());
+        spawn("peer links", links.boxed());
         // This one ends with openraft.
         spawn_to_end("the policy", run_policy(replica(), self.leadership).boxed());
         // The proposer and the service for peers still have something to do when the replica stops.

@@ -48,7 +48,6 @@ use bramah_wire::v1::introduce_reply::Standing as WireStanding;
 use bramah_wire::v1::readmit_request::Phase;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest, ReadmitReply, ReadmitRequest};
 use futures_util::future::join_all;
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -305,9 +304,9 @@ async fn join(replica: &Replica, participation: &Participation) -> Result<(), Re
 /// Waits until this replica follows this leader or a later one. Once this is on the disk, the replica follows
 /// no older leader, even if the marker in its folder is gone.
 async fn follows(replica: &Replica, term: u64, leader: ReplicaId) {
-    let mut metrics = replica.raft.server_metrics();
+    let mut metrics = replica.server_states.clone();
     loop {
-        let vote = metrics.borrow_watched().vote;
+        let vote = metrics.borrow_and_update().vote;
         if vote.is_committed() && (vote.leader_id().term, vote.leader_id().node_id) >= (term, leader) {
             return;
         }

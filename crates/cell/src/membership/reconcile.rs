@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::change::ChangeError;
@@ -40,7 +39,7 @@ pub(crate) async fn reconcile(
 }
 
 async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
-    let mut metrics = replica.raft.server_metrics();
+    let mut metrics = replica.server_states.clone();
     let mut lonely_since = None;
     loop {
         replica.publish_members();

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::Status;
@@ -13,7 +12,7 @@ use super::connection::Local;
 use super::keeper::keep_connected;
 use super::link::Link;
 use crate::consensus::ReplicaId;
-use crate::raft::CellRaft;
+use crate::raft::ServerStates;
 
 /// One link for each other member.
 pub(crate) struct Links {
@@ -48,8 +47,7 @@ impl Links {
     }
 
     /// Keeps a link to each member until openraft stops. All connections close when the future is dropped.
-    pub(crate) async fn run(self: Arc<Self>, raft: CellRaft, addresses: PeerAddresses) {
-        let mut metrics = raft.server_metrics();
+    pub(crate) async fn run(self: Arc<Self>, mut metrics: ServerStates, addresses: PeerAddresses) {
         let mut tasks = JoinSet::new();
         let mut keepers = Keepers::new();
         loop {

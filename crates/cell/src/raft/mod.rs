@@ -10,6 +10,7 @@ mod preload;
 mod adapter;
 mod leadership;
 mod first_entry;
+mod server_state;
 
 pub(crate) use adapter::{CellRaft, RESTART_TO_INSTALL, StateMachineAdapter};
 pub(crate) use first_entry::{begin_log, has_history};
@@ -17,5 +18,6 @@ pub use leadership::Leadership;
 pub(crate) use leadership::{is_majority, role};
 pub use long_entries::LongEntries;
 pub(crate) use preload::{Preload, Preloaded};
+pub(crate) use server_state::{ServerStates, follow_server_state};
 pub(crate) use snapshot_builder::run_paced;
 pub(crate) use state_machine::{AppliedState, StateMachine};
