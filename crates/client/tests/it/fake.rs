@@ -322,7 +322,7 @@ impl State {
             let gap = watch.after_revision.is_some_and(|after| after < world.kept_after);
             let begins = watch.after_revision.unwrap_or(world.revision);
             let begins = if gap { world.kept_after } else { begins };
-            let state = v1::WatchState { number: watch.number, revision: begins, gap, failure: None };
+            let state = v1::WatchState { number: watch.number, revision: begins, gap, ..Default::default() };
             let missed = world.events[..stream.events].iter();
             let missed = missed.filter(|event| event.revision > begins && wants(&watch, event));
             let events =

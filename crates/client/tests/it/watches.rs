@@ -216,7 +216,7 @@ async fn a_slow_reader_lags_alone() {
 async fn a_cell_that_lagged_is_passed_on() {
     let (cell, client) = connected().await;
     let mut watch = client.watch("/a").await.unwrap();
-    let lagged = v1::WatchState { number: 1, revision: 40, gap: true, failure: None };
+    let lagged = v1::WatchState { number: 1, revision: 40, gap: true, ..Default::default() };
     let event = |revision| v1::Event {
         revision,
         path: "/a".into(),

@@ -200,6 +200,10 @@ pub struct WatchState {
     /// The watch did not start, or has ended.
     #[prost(message, optional, tag = "4")]
     pub failure: ::core::option::Option<Failure>,
+    /// With `gap`: `after_revision` is beyond the cell's revision, as after a wipe or a rollback. The client must forget the
+    /// revisions that it has seen for this watch.
+    #[prost(bool, tag = "5")]
+    pub went_back: bool,
 }
 /// The relation of a handle to the lock of its node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -289,6 +293,9 @@ pub struct OpenSession {
     /// The name of the cell that the client belongs to; empty: any. A replica of another cell answers `UNAVAILABLE`.
     #[prost(string, tag = "5")]
     pub cell: ::prost::alloc::string::String,
+    /// Ends the session instead of resuming it: the client has stopped trusting its locks and its cache. Lock-delays apply.
+    #[prost(bool, tag = "6")]
+    pub give_up: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionCall {
@@ -1332,6 +1339,9 @@ pub mod failure {
         TokenRevoked = 2,
         /// With `UNAVAILABLE`: the mirror was changed in the meantime.
         MirrorOvertaken = 3,
+        /// With `SESSION_EXPIRED`: an operator has ended the session. Its locks pass on once the client confirms this with
+        /// `OpenSession.give_up`, or its lease has run out.
+        SessionRevoked = 4,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1344,6 +1354,7 @@ pub mod failure {
                 Self::WrongCell => "WRONG_CELL",
                 Self::TokenRevoked => "TOKEN_REVOKED",
                 Self::MirrorOvertaken => "MIRROR_OVERTAKEN",
+                Self::SessionRevoked => "SESSION_REVOKED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1353,6 +1364,7 @@ pub mod failure {
                 "WRONG_CELL" => Some(Self::WrongCell),
                 "TOKEN_REVOKED" => Some(Self::TokenRevoked),
                 "MIRROR_OVERTAKEN" => Some(Self::MirrorOvertaken),
+                "SESSION_REVOKED" => Some(Self::SessionRevoked),
                 _ => None,
             }
         }

@@ -163,6 +163,7 @@ impl Session {
             lease_ms: self.settings.lease_ms,
             client: self.settings.name.clone(),
             cell: self.identity.cell().to_owned(),
+            give_up: false,
         };
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
         let link = Box::pin(link::open(pool, token, address.clone(), request));

@@ -117,7 +117,7 @@ impl Notifier {
         let begun = self.follower.watch(interest);
         let begun = begun.map_err(|error| translate::failure(Code::TooMany, error.to_string()))?;
         let bramah_cell::Begun { revision, gap } = begun;
-        Ok(v1::WatchState { number: watch.number, revision, gap, failure: None })
+        Ok(v1::WatchState { number: watch.number, revision, gap, ..v1::WatchState::default() })
     }
 
     /// The next notifications, once the stream has sent most of the previous ones. Cancel-safe.
@@ -167,5 +167,5 @@ fn failed(number: u64, failure: v1::Failure) -> v1::WatchState {
 }
 
 fn gap((number, revision): (u64, u64)) -> v1::WatchState {
-    v1::WatchState { number, revision, gap: true, failure: None }
+    v1::WatchState { number, revision, gap: true, ..v1::WatchState::default() }
 }
