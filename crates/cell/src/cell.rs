@@ -243,6 +243,10 @@ impl Cell {
         &self.inner.replica.config.cell
     }
 
+    pub(crate) fn as_replica(&self) -> &Replica {
+        &self.inner.replica
+    }
+
     /// This replica's number.
     pub fn replica(&self) -> ReplicaId {
         self.inner.replica.id()

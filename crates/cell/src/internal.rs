@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
-use bramah_machine::State;
+use bramah_machine::internal::{RevokeSession, is_revoked};
+use bramah_machine::{Outcome, SessionId, State};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::cell::Cell;
 pub use crate::clock::retries::{Backoff, Reminder};
+use crate::error::ProposeError;
 pub use crate::leader::while_leading;
 pub use crate::policy::{Hindrance, Serving};
+use crate::requests::Requests;
 
 /// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
 pub const VERSION_LIMIT: Duration = Duration::from_secs(3);
@@ -46,4 +50,22 @@ pub async fn until_state(cell: &Cell, condition: impl Fn(&State) -> bool) {
     while !cell.read(&condition) {
         entries.next().await;
     }
+}
+
+/// Forbids all further renewals of a session's lease. The cell must have the version for that.
+///
+/// # Errors
+/// As [`Cell::propose`].
+pub async fn revoke(cell: &Cell, session: SessionId, deadline: Instant) -> Result<Outcome, ProposeError> {
+    let requests = Requests::of_tagged(&RevokeSession { session });
+    let requests = requests.map_err(|error| ProposeError::Unreadable { why: error.to_string() })?;
+    cell.as_replica().propose_encoded(requests, deadline).await
+}
+
+/// Waits until this replica knows that the session is revoked.
+pub async fn until_revoked(cell: &Cell, session: SessionId) {
+    let machine = &cell.as_replica().machine;
+    // The sender is a part of the cell, so this cannot fail.
+    let _ =
+        machine.revocations.subscribe().wait_for(|()| machine.read(|state| is_revoked(state, session))).await;
 }

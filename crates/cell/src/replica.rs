@@ -160,6 +160,15 @@ impl Replica {
             let bytes = if let BatchError::RequestTooLarge { bytes } = error { bytes } else { limit };
             return Err(ProposeError::TooLarge { bytes, limit });
         }
+        self.propose_encoded(requests, deadline).await
+    }
+
+    /// The same for one encoded request.
+    pub(crate) async fn propose_encoded(
+        &self,
+        requests: Requests,
+        deadline: Instant,
+    ) -> Result<Outcome, ProposeError> {
         let list = self.outcomes_of(|done| requests.submission(deadline, done)).await?;
         list.into_iter().next().ok_or_else(|| ProposeError::stopping(true))
     }
@@ -177,10 +186,15 @@ impl Replica {
     pub(crate) fn propose_detached(&self, request: &Request, deadline: Instant) -> Result<(), BatchError> {
         let mut requests = Requests::default();
         requests.push(request)?;
+        self.submit_detached(requests, deadline);
+        Ok(())
+    }
+
+    /// The same for encoded requests.
+    pub(crate) fn submit_detached(&self, requests: Requests, deadline: Instant) {
         let submission = of_leader(requests.submission(deadline, Box::new(|_| {})));
         let only_if_leading = !planted::is(Bug::ExpiryByDeposedLeader);
         self.intake.submit(Submission { only_if_leading, ..submission });
-        Ok(())
     }
 
     async fn outcomes_of(

@@ -129,7 +129,9 @@ impl State {
             | Op::WriteMap(_)
             | Op::MalformedMirror
             | Op::SetCapacity(_)
-            | Op::NameHistory { .. } => false,
+            | Op::NameHistory { .. }
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_) => false,
         };
         batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
@@ -287,6 +289,8 @@ impl State {
             // These check the version after the permissions, if they need a newer one.
             Op::Plain(_) | Op::WriteMap(_) => Ok(()),
             Op::Mirror(_) | Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
+            // They are as old as tagged commands.
+            Op::RevokeSession(_) | Op::RecordLapses(_) => Ok(()),
         }
     }
 
@@ -303,6 +307,8 @@ impl State {
                 Reply::DONE
             }
             Op::NameHistory { raise, id } => Reply::Plain(raise.apply_with_history(id, self)?),
+            Op::RevokeSession(revoke) => revoke.apply(self)?,
+            Op::RecordLapses(record) => record.apply(self),
         })
     }
 

@@ -74,6 +74,11 @@ impl LogEntry {
     }
 }
 
+/// Whether an entry revokes a session.
+pub fn revokes(entry: &LogEntry) -> bool {
+    entry.tagged.iter().any(|(_, op)| matches!(op, Op::RevokeSession(_)))
+}
+
 impl From<Batch> for LogEntry {
     fn from(batch: Batch) -> LogEntry {
         LogEntry { batch, conditions: Vec::new(), tagged: Vec::new() }
@@ -354,6 +359,20 @@ pub fn decode_requests(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
         .enumerate()
         .map(|(index, framed)| Ok(Decoded::untagged(framed, index)?.request))
         .collect()
+}
+
+/// The same for the leader of caches. It leaves out the tagged commands that change no node.
+pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, BatchError> {
+    let mut touching = Vec::with_capacity(count);
+    for (index, framed) in run(count, requests)?.into_iter().enumerate() {
+        let Decoded { request, tagged, .. } = Decoded::new(framed, index)?;
+        match tagged.as_deref() {
+            None => touching.push(request),
+            Some(Op::RevokeSession(_) | Op::RecordLapses(_)) => {}
+            Some(_) => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
+        }
+    }
+    Ok(touching)
 }
 
 /// Encodes outcomes to send them to another replica.

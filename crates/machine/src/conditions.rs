@@ -114,7 +114,9 @@ impl State {
             }
             Op::Mirror(_) | Op::MalformedMirror => self.check_token(conditions),
             // The leader sends these for no client.
-            Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
+            Op::SetCapacity(_) | Op::NameHistory { .. } | Op::RevokeSession(_) | Op::RecordLapses(_) => {
+                Ok(())
+            }
         }
     }
 

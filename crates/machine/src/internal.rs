@@ -4,10 +4,11 @@
 //! crate root also exports it.
 
 pub use crate::batch::{
-    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, encode_outcomes,
-    encode_tagged, max_batch_bytes,
+    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_touching,
+    encode_outcomes, encode_tagged, max_batch_bytes, revokes,
 };
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
+pub use crate::command::{LAPSE_VERSION, Lapse, RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
 pub use crate::conditions::{Conditions, SessionStep};
 pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
 pub use crate::failure::Failure;

@@ -43,6 +43,7 @@ impl State {
         self.locks_belong_to_nodes()?;
         self.quotas_are_counted()?;
         self.declarations_belong_to_sessions()?;
+        self.lapses_belong_to_sessions()?;
         self.keys_expire_in_order("idempotency key", &self.keys)?;
         self.keys_expire_in_order("session nonce", &self.nonces)
     }
@@ -67,6 +68,12 @@ impl State {
     fn declarations_belong_to_sessions(&self) -> Check {
         self.declarations.by_session.keys().try_for_each(|id| {
             ensure(self.session(*id).is_some(), || format!("session {id} may cache, but does not exist"))
+        })
+    }
+
+    fn lapses_belong_to_sessions(&self) -> Check {
+        self.sessions.revoked.iter().chain(self.sessions.lapses.keys()).try_for_each(|id| {
+            ensure(self.session(*id).is_some(), || format!("session {id} is ending, but does not exist"))
         })
     }
 

@@ -1,5 +1,6 @@
 //! What a request asks for, however it is encoded.
 
+use crate::command::{RecordLapses, RevokeSession};
 use crate::map_change::WriteMap;
 use crate::mirror::MirrorCommand;
 use crate::{Command, RaiseVersion};
@@ -23,4 +24,6 @@ pub(crate) enum Op<C = Command> {
         raise: RaiseVersion,
         id: u64,
     },
+    RevokeSession(RevokeSession),
+    RecordLapses(RecordLapses),
 }

@@ -83,7 +83,11 @@ impl State {
             Op::Plain(command) => self.check_paths(command, session),
             // These decide who owns a path, and keep mounts and mirrors apart by themselves.
             Op::WriteMap(_) | Op::Mirror(_) => Ok(()),
-            Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
+            Op::MalformedMirror
+            | Op::SetCapacity(_)
+            | Op::NameHistory { .. }
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_) => Ok(()),
         }
     }
 

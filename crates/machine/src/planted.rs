@@ -17,6 +17,12 @@ pub enum Bug {
     SlowRenewalFails,
     /// All leases restart whenever the leader has doubted its majority.
     DoubtRestartsLeases,
+    /// A new leader ignores what its predecessors have recorded about silent sessions.
+    ElectionRestartsLeases,
+    /// A session stays recorded as silent when its lease is renewed.
+    RecordedEndStays,
+    /// A session that an operator ends loses its locks before its client knows that.
+    RevocationEndsAtOnce,
     /// Every replica reads its own state without asking the leader.
     StaleRead,
     /// A leader answers reads without checking that it still leads.
@@ -128,12 +134,15 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 59] = [
+pub const ALL: [(Bug, &str); 62] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
     (Bug::SlowRenewalFails, "slow-renewal-fails"),
     (Bug::DoubtRestartsLeases, "doubt-restarts-leases"),
+    (Bug::ElectionRestartsLeases, "election-restarts-leases"),
+    (Bug::RecordedEndStays, "recorded-end-stays"),
+    (Bug::RevocationEndsAtOnce, "revocation-ends-at-once"),
     (Bug::StaleRead, "stale-read"),
     (Bug::DeposedLeaderRead, "deposed-leader-read"),
     (Bug::DedupLostInSnapshot, "dedup-lost-in-snapshot"),

@@ -113,7 +113,9 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::Mirror(_)
         | Op::MalformedMirror
         | Op::SetCapacity(_)
-        | Op::NameHistory { .. } => return Ok(None),
+        | Op::NameHistory { .. }
+        | Op::RevokeSession(_)
+        | Op::RecordLapses(_) => return Ok(None),
     };
     Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)
 }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Principal;
+use crate::command::Lapse;
 use crate::kept::bytes_of;
 use crate::planted::{self, Bug};
 use crate::shares::{DynamicLimit, SharedLimit, Shares};
@@ -107,7 +108,7 @@ impl Identity {
     }
 }
 
-/// The replicated part of a session. Only the leader knows when its lease ends.
+/// The replicated part of a session. The leader measures its lease.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Session {
     /// The lease in milliseconds.
@@ -173,6 +174,9 @@ pub(crate) struct Sessions {
     pub(crate) openers: Shares,
     /// How many sessions were ever opened, which is also the id of the newest one.
     pub(crate) opened: u64,
+    /// The sessions that an operator has revoked.
+    pub(crate) revoked: OrdSet<SessionId>,
+    pub(crate) lapses: OrdMap<SessionId, Lapse>,
 }
 
 impl Sessions {
@@ -207,6 +211,8 @@ impl Sessions {
     pub(crate) fn end(&mut self, id: SessionId) -> Result<(), Refusal> {
         let session = self.sessions.remove(&id).ok_or(Refusal::SessionExpired { session: id })?;
         self.openers.take(&session.principal, 1);
+        self.revoked.remove(&id);
+        self.lapses.remove(&id);
         self.forget_answers(id, 0, u64::MAX);
         Ok(())
     }

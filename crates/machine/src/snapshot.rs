@@ -19,6 +19,7 @@
 //! records           the keyspace, from version 3 of the rules on: see `keyspace.rs`
 //! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
 //! record            the history, and the capacity if there is one; from version 5 on
+//! records           revoked sessions and lapses of leases, from version 6 on: see `lapses.rs`
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -29,6 +30,7 @@ mod records;
 mod outdated;
 mod keyspace;
 mod declarations;
+mod lapses;
 mod summary;
 
 use std::io::{self, Read, Write};
@@ -42,6 +44,7 @@ use self::outdated::Outdated;
 use self::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter, check, check_order};
 use crate::acl::Principal;
 use crate::acl_files::AclFiles;
+use crate::command::LAPSE_VERSION;
 use crate::declarations::Declarations;
 use crate::handle::{Handle, Handles};
 use crate::keys::{KeptAnswer, Keys};
@@ -240,6 +243,9 @@ impl State {
                 None => records.record(&self.history)?,
             }
         }
+        if self.version >= LAPSE_VERSION {
+            lapses::write(&self.sessions, &mut records)?;
+        }
         records.finish()
     }
 
@@ -354,6 +360,9 @@ impl State {
             HISTORY_VERSION.. => read_history(&mut records, &mut tree.quotas)?,
             _ => History::default(),
         };
+        if rules.version >= LAPSE_VERSION {
+            lapses::read(&mut records, &mut sessions)?;
+        }
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
         let mut state = State {

@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Identity;
+use crate::command::{RecordLapses, RevokeSession};
 use crate::op::Op;
 
 /// From this cell version on, a request may have a tagged command.
@@ -30,6 +31,8 @@ type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
 const COMMANDS: &[(u32, Decoder)] = &[
+    (RevokeSession::TAG, |bytes| arguments(bytes).map(Op::RevokeSession)),
+    (RecordLapses::TAG, |bytes| arguments(bytes).map(Op::RecordLapses)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
 ];
@@ -39,7 +42,6 @@ fn decoder(tag: u32) -> Result<Decoder, String> {
     row.map(|(_, decoder)| *decoder).ok_or_else(|| format!("this binary has no command with the tag {tag}"))
 }
 
-#[cfg_attr(not(test), expect(dead_code, reason = "no command has a tag yet"))]
 fn arguments<T: Tagged>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
         (arguments, []) => Ok(arguments),

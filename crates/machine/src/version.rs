@@ -8,7 +8,7 @@
 /// The oldest version of the rules that this binary supports, with which every cell begins.
 pub const OLDEST_VERSION: u32 = 1;
 /// The newest version of the rules that this binary supports.
-pub const NEWEST_VERSION: u32 = 5;
+pub const NEWEST_VERSION: u32 = 6;
 /// From this version on, sessions can cache.
 pub(crate) const CACHING_VERSION: u32 = 4;
 /// From this version on, a cell knows its [`History`](crate::History), and log entries record the wall-clock

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_machine::internal::revokes;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Batch, Change, Command, Event, LogEntry, RaiseVersion, Request};
 use futures_util::{Stream, StreamExt};
@@ -122,6 +123,7 @@ impl StateMachineAdapter {
         }
         let term = log_id.committed_leader_id().term;
         let began = self.machine.applications().begin();
+        let mut has_revoked = false;
         let (outcomes, events) = match entry.payload {
             EntryPayload::Blank => self.machine.apply(log_id, |_| Default::default()),
             EntryPayload::Normal(batch) => {
@@ -131,6 +133,7 @@ impl StateMachineAdapter {
                 })?;
                 check_version(raised_to(&batch.batch), self.newest_version)?;
                 planted::program_knows(self.newest_version);
+                has_revoked = revokes(&batch);
                 match self.skips(log_id.index) {
                     true => self.machine.apply(log_id, |applied| {
                         (applied.state.clone().apply_decoded(batch.batch, term, &mut Vec::new()), Vec::new())
@@ -151,6 +154,9 @@ impl StateMachineAdapter {
         // After the state shows the change (guarantee E-2).
         if events.iter().any(changes_acls) {
             self.machine.note_acl_change();
+        }
+        if has_revoked {
+            self.machine.revocations.send_replace(());
         }
         let dropped = planted::is(Bug::EventDropped) && log_id.index.is_multiple_of(61);
         let followed = !dropped && self.machine.hub().push(events);

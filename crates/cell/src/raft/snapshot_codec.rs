@@ -71,6 +71,7 @@ pub(super) fn decode(
         removed: Arc::new(removed),
         away: Arc::new(away),
         previous_leader: None,
+        previous_term: Default::default(),
         is_shrunk: false,
     })
 }

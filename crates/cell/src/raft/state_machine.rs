@@ -46,6 +46,8 @@ pub(crate) struct AppliedState {
     pub(crate) away: Arc<ReadmittedMembers>,
     /// The leader whose entries precede those of the leader of `last`. Snapshots do not contain it.
     pub(super) previous_leader: Option<CommittedLeaderIdOf<TypeConfig>>,
+    /// How long before the first entry of the leader of `last` this replica applied that of its predecessor, or started.
+    pub(crate) previous_term: Duration,
     /// Whether the state has less history than it had after `last`, to make room for the snapshot that replaces it.
     pub(super) is_shrunk: bool,
 }
@@ -93,6 +95,10 @@ pub(crate) struct StateMachine {
     events_ready: watch::Sender<u64>,
     /// How often ACLs changed.
     acl_changes: watch::Sender<u64>,
+    /// Changes when a session may have been revoked.
+    pub(crate) revocations: watch::Sender<()>,
+    /// When the first entry of the newest leader was applied.
+    term_began: LastTime,
     snapshot_bytes: AtomicU64,
     pub(crate) pressure: Arc<Pressure>,
     /// The memory that the old and the new state may take together while a snapshot is installed.
@@ -223,6 +229,8 @@ impl StateMachine {
             hub,
             events_ready: watch::Sender::new(index),
             acl_changes: watch::Sender::new(0),
+            revocations: watch::Sender::new(()),
+            term_began: LastTime::default(),
             snapshot_bytes: AtomicU64::new(snapshot_bytes),
             pressure: Arc::default(),
             install_limit: AtomicU64::new(u64::MAX),
@@ -256,6 +264,8 @@ impl StateMachine {
             && before.leader_id != log_id.leader_id
         {
             applied.previous_leader = Some(before.leader_id);
+            applied.previous_term = self.term_began.ago();
+            self.term_began.now();
         }
         self.capture.applied(log_id.index, &applied.state);
         result
@@ -334,6 +344,7 @@ impl StateMachine {
             self.publish_effects(Effects::default(), &installed.state);
         }
         self.note_acl_change();
+        self.revocations.send_replace(());
         self.publish_index(index);
         self.release_events(index);
         self.set_snapshot_bytes(snapshot_bytes);

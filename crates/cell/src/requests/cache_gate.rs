@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::caching::{Footprint, PendingWrites};
-use bramah_machine::{SessionId, State, decode_requests};
+use bramah_machine::internal::decode_touching;
+use bramah_machine::{SessionId, State};
 use futures_util::future::{BoxFuture, OptionFuture};
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::sync::{oneshot, watch};
@@ -168,7 +169,7 @@ impl CacheGate {
             }
             return Some(submission);
         }
-        let requests = match decode_requests(submission.count as usize, &submission.requests) {
+        let requests = match decode_touching(submission.count as usize, &submission.requests) {
             Ok(requests) => requests,
             Err(error) => {
                 submission.fail(ProposeError::Unreadable { why: error.to_string() });

@@ -1,20 +1,23 @@
-//! The leases of sessions. The leader measures them by its monotonic clock, and they are not replicated. A
-//! new leader gives every session its full lease again (Chubby §2.8, guarantees S-2, S-5).
+//! The leases of sessions. The leader measures them by its monotonic clock, and renewals are not replicated. A
+//! new leader gives sessions their full leases again (Chubby §2.8, guarantees S-2, S-5), within the limit in `lapses.rs`.
 
 mod announcement;
+mod lapses;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bramah_machine::internal::Lapse;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{SessionId, State};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::announcement::Announcement;
 pub use self::announcement::is_announcement;
-pub(crate) use self::announcement::{ANNOUNCER, Tenure};
-use self::announcement::{Announcement, LONGEST_LEASE};
+pub(crate) use self::announcement::{ANNOUNCER, LONGEST_LEASE, Tenure};
 
 /// How often the leader checks whether leases ran out, or the capacity has to change.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,6 +51,7 @@ pub(crate) struct Leases {
     table: Mutex<Table>,
     /// How often leases were extended, however many each time.
     pub(crate) renewals: AtomicU64,
+    has_heard: Notify,
 }
 
 /// The leases of one term.
@@ -74,6 +78,9 @@ struct Table {
     announcements: Vec<Announcement>,
     /// Until when a proposed announcement may still be opened.
     announcing: Option<Instant>,
+    /// The lapses that the state should have, and the sessions whose lapse was just removed from them.
+    lapses: HashMap<SessionId, Lapse>,
+    heard: Vec<SessionId>,
 }
 
 impl Default for Table {
@@ -98,6 +105,8 @@ impl Table {
             crowd_unheard: None,
             announcements: Vec::new(),
             announcing: None,
+            lapses: HashMap::new(),
+            heard: Vec::new(),
         }
     }
 
@@ -139,6 +148,8 @@ impl Table {
                     (millis(session.lease_ms) + extra.unwrap_or_default()).min(LONGEST_LEASE)
                 }
             };
+            let length =
+                if self.ends.contains_key(&id) { length } else { self.inherit(id, length, tenure, state) };
             self.extend(id, now, first_lease(length));
             self.unheard.insert(id);
             self.newest = id;
@@ -212,7 +223,11 @@ impl Table {
         self.ends.retain(|id, lease| {
             let is_over = match lease {
                 Lease::Running { end, .. } if *end > now => false,
-                Lease::Running { began, .. } => !is_congested || *began + LONGEST_LEASE <= now,
+                Lease::Running { began, .. } => {
+                    !is_congested
+                        || *began + LONGEST_LEASE <= now
+                        || matches!(self.lapses.get(id), Some(Lapse::Ends(_)))
+                }
                 // The proposal was lost, so propose it again.
                 Lease::Ending { proposed } => *proposed + PROPOSAL_LIMIT <= now,
             };
@@ -286,7 +301,7 @@ impl Lease {
 
 impl Table {
     fn is_ending(&self, id: SessionId) -> bool {
-        matches!(self.ends.get(&id), Some(Lease::Ending { .. }))
+        self.is_closed(id) || matches!(self.ends.get(&id), Some(Lease::Ending { .. }))
     }
 
     fn add_pause(&mut self, so_long: Duration, now: Instant) {
@@ -294,6 +309,7 @@ impl Table {
             return;
         }
         self.lateness.measure(so_long, now);
+        self.postpone_lapses(so_long);
         for lease in self.ends.values_mut() {
             if let Lease::Running { began, end } = lease {
                 (*began, *end) = (*began + so_long, *end + so_long);
@@ -342,7 +358,8 @@ impl Leases {
         let mut most_extra = Duration::ZERO;
         let mut arrivals = Vec::new();
         for &id in sessions {
-            let Some(own) = state.session(id).map(|session| millis(session.lease_ms)) else {
+            let renewable = state.session(id).filter(|_| table.may_renew(id, state));
+            let Some(own) = renewable.map(|session| millis(session.lease_ms)) else {
                 extended.lapsed.push(id);
                 continue;
             };
@@ -350,6 +367,10 @@ impl Leases {
             let length = (own + extra).min(LONGEST_LEASE);
             if let Some(late) = table.extend(id, now, length) {
                 table.unheard.remove(&id);
+                if table.lapses.remove(&id).is_some() {
+                    table.heard.push(id);
+                    self.has_heard.notify_one();
+                }
                 arrivals.extend((late >= LATE).then_some(late));
                 extended.grant(length.as_millis() as u32);
                 most_extra = most_extra.max(length.saturating_sub(own));
@@ -360,6 +381,7 @@ impl Leases {
         if let Some(announcement) = announced.filter(|_| !most_extra.is_zero()) {
             // After this time, the full lease that a new leader gives covers what is left of these.
             table.extend(announcement.id, now, most_extra);
+            table.lapses.remove(&announcement.id);
         }
         table.note_late_arrivals(arrivals, now);
         extended
@@ -387,6 +409,7 @@ impl Leases {
         table.admit_new(tenure, state, now);
         if let Some(announcement) = table.announced(state).filter(|_| table.lateness.late(now) >= LATE) {
             table.extend(announcement.id, now, CHECK_INTERVAL);
+            table.lapses.remove(&announcement.id);
         }
         let mut overdue = table.over(state, now);
         overdue.truncate(if planted::is(Bug::SessionNeverEnds) { 0 } else { EXPIRIES_A_TICK });

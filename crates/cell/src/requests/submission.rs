@@ -1,6 +1,7 @@
 //! Encoded requests that are handed to the cell together, and answered together by a callback.
 
-use bramah_machine::{BatchError, Outcome, Request, append_to_run};
+use bramah_machine::internal::{Tagged, encode_tagged};
+use bramah_machine::{BatchError, Conditions, Identity, Outcome, Request, append_to_run};
 use bramah_wire::trace_context::TraceContext;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -109,6 +110,16 @@ impl Requests {
         self.count += 1;
         self.retriable &= request.recognises_copies();
         Ok(())
+    }
+
+    /// A tagged command of the cell itself. It must be harmless to execute it twice.
+    pub(crate) fn of_tagged(command: &impl Tagged) -> Result<Self, BatchError> {
+        let mut requests = Self { count: 1, ..Self::default() };
+        append_to_run(
+            &mut requests.encoded,
+            &encode_tagged(&Identity::Anonymous, command, &Conditions::NONE)?,
+        )?;
+        Ok(requests)
     }
 
     /// Records the spans of one of the requests, until it is applied, as children of this span.

@@ -99,7 +99,11 @@ impl<'a> Collector<'a> {
             Op::Plain(command) => self.command(command),
             Op::WriteMap(_) => self.attempt(&Path::root(), true, Some(Right::ChangeAcl)),
             Op::Mirror(command) => command.touched().iter().for_each(|path| self.attempt(path, true, None)),
-            Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => {}
+            Op::MalformedMirror
+            | Op::SetCapacity(_)
+            | Op::NameHistory { .. }
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_) => {}
         }
     }
 

@@ -15,14 +15,18 @@ use crate::{CellMap, Command, Handle, Identity, Invalid, Path, Refusal, SessionI
 pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
     match op {
         Op::Plain(command) => check_sender_of_plain(sender, command),
-        Op::SetCapacity(_) | Op::NameHistory { .. } if *sender != Identity::Anonymous => {
+        Op::SetCapacity(_) | Op::NameHistory { .. } | Op::RevokeSession(_) | Op::RecordLapses(_)
+            if *sender != Identity::Anonymous =>
+        {
             Err(Refusal::Invalid(Invalid::LeadersAlone))
         }
         Op::WriteMap(_)
         | Op::Mirror(_)
         | Op::MalformedMirror
         | Op::SetCapacity(_)
-        | Op::NameHistory { .. } => Ok(()),
+        | Op::NameHistory { .. }
+        | Op::RevokeSession(_)
+        | Op::RecordLapses(_) => Ok(()),
     }
 }
 
@@ -107,7 +111,9 @@ impl Permissions<'_> {
             // It has no effect.
             Op::MalformedMirror => Ok(()),
             // See `check_sender`.
-            Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
+            Op::SetCapacity(_) | Op::NameHistory { .. } | Op::RevokeSession(_) | Op::RecordLapses(_) => {
+                Ok(())
+            }
         }
     }
 
@@ -120,7 +126,9 @@ impl Permissions<'_> {
             | Op::Mirror(_)
             | Op::MalformedMirror
             | Op::SetCapacity(_)
-            | Op::NameHistory { .. } => self.permit_op(op),
+            | Op::NameHistory { .. }
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_) => self.permit_op(op),
         }
     }
 

@@ -23,7 +23,7 @@ function end({ id, client, handles }) {
   const held = handles.filter(({ holding }) => holding).length;
   openDialog(html`<${Form} title="End session ${id}?" verb="End session" danger action=${action}>
     <p><b>${client || "Its client"}</b> loses ${held ? count(held, "lock") : "its locks"} and its ephemeral nodes.</p>
-    <p class="soft">The client may keep working until it notices. Lock-delays apply, as if its lease had expired.</p>
+    <p class="soft">The session ends when its client has noticed, or its lease has run out. Lock-delays apply.</p>
   <//>`);
 }
 

@@ -1,13 +1,16 @@
 //! How a client gets its session: a new one, or an existing one if it knows the secret.
 
+use std::time::Duration;
+
 use bramah_cell::Cell;
+use bramah_machine::internal::is_revoked;
 use bramah_machine::{
-    Answer, Command, EndSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Outcome, Principal,
-    Refusal, Request, SECRET_BYTES, Session, SessionId,
+    Answer, Command, EndSession, ExpireSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Outcome,
+    Principal, Refusal, Request, SECRET_BYTES, Session, SessionId,
 };
 use bramah_wire::limits::{MAX_LEASE, MIN_LEASE};
 use bramah_wire::v1;
-use bramah_wire::v1::failure::Code;
+use bramah_wire::v1::failure::{Code, Reason};
 use tokio::time::Instant;
 
 use super::members::{leader, members};
@@ -16,6 +19,9 @@ use crate::identity::authenticator::same_secret;
 
 /// The lease of a session if the client does not request one (Chubby §2.8).
 const DEFAULT_LEASE_MS: u32 = 12_000;
+
+/// How long the end of a session may take. It waits for the caches of its ephemeral nodes, even if the client does not.
+pub(crate) const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// The limits for clients must be within those of the replicated state.
 const _: () =
@@ -45,6 +51,11 @@ pub(crate) async fn open(
     }
     let secret = open.nonce[..].try_into().map_err(|_| translate::invalid(wants_nonce(open)))?;
     let credentials = Credentials { principal, secret };
+    if open.give_up {
+        return Err(give_up(cell, SessionId(open.session), &credentials)
+            .await
+            .unwrap_or_else(|failure| failure));
+    }
     let id = match open.session {
         0 => start(cell, open, &credentials, deadline).await?,
         id => SessionId(id),
@@ -68,6 +79,19 @@ pub(crate) async fn open(
         ..v1::SessionReply::default()
     };
     Ok((id, head))
+}
+
+/// Ends a session whose client no longer trusts its locks, and returns the last message of the stream. The lock-delays
+/// apply, because work under those locks may still be winding down.
+async fn give_up(
+    cell: &Cell,
+    id: SessionId,
+    credentials: &Credentials<'_>,
+) -> Result<v1::Failure, v1::Failure> {
+    let deadline = Instant::now() + END_LIMIT;
+    verify(cell, id, credentials, deadline).await?;
+    expire(cell, id, deadline).await?;
+    Ok(expired(cell, id))
 }
 
 fn wants_nonce(open: &v1::OpenSession) -> &'static str {
@@ -115,7 +139,7 @@ pub(crate) async fn resume(
         cell.renew_leases(vec![id], deadline).await.map_err(|error| translate::propose_failure(&error))?;
     match cell.read(|state| state.session(id).is_some()) && !renewal.lapsed.contains(&id) {
         true => Ok((lease_ms, renewal.granted_ms.max(lease_ms))),
-        false => Err(expired(id)),
+        false => Err(expired(cell, id)),
     }
 }
 
@@ -133,7 +157,7 @@ pub(crate) async fn verify(
     }
     // This replica may not have seen the session yet.
     cell.read_barrier(deadline).await.map_err(|error| translate::propose_failure(&error))?;
-    look().ok_or_else(|| expired(id))?
+    look().ok_or_else(|| expired(cell, id))?
 }
 
 /// Ends a session at the request of its client.
@@ -142,12 +166,18 @@ pub(crate) async fn end(cell: &Cell, session: SessionId, deadline: Instant) -> R
     ended.map(drop).map_err(|refusal| translate::refused(&refusal))
 }
 
+/// Ends a session now, as if its lease had run out.
+pub(super) async fn expire(cell: &Cell, session: SessionId, deadline: Instant) -> Result<(), v1::Failure> {
+    // No new leader may overrule this.
+    let command = Command::ExpireSession(ExpireSession { session, term: u64::MAX });
+    match propose_ending(cell, command, deadline).await? {
+        Ok(_) | Err(Refusal::SessionExpired { .. }) => Ok(()),
+        Err(refusal) => Err(translate::refused(&refusal)),
+    }
+}
+
 /// Proposes the end of a session, until a log entry has room for all that this does.
-pub(super) async fn propose_ending(
-    cell: &Cell,
-    command: Command,
-    deadline: Instant,
-) -> Result<Outcome, v1::Failure> {
+async fn propose_ending(cell: &Cell, command: Command, deadline: Instant) -> Result<Outcome, v1::Failure> {
     let request = Request { identity: Identity::Anonymous, command };
     loop {
         match cell.propose(&request, deadline).await.map_err(|error| translate::propose_failure(&error))? {
@@ -177,6 +207,15 @@ impl Credentials<'_> {
     }
 }
 
-pub(crate) fn expired(session: SessionId) -> v1::Failure {
-    translate::refused(&Refusal::SessionExpired { session })
+/// Why the lease of a session is not renewed.
+pub(crate) fn expired(cell: &Cell, session: SessionId) -> v1::Failure {
+    match cell.read(|state| is_revoked(state, session)) {
+        true => revoked(session),
+        false => translate::refused(&Refusal::SessionExpired { session }),
+    }
+}
+
+pub(crate) fn revoked(session: SessionId) -> v1::Failure {
+    let why = format!("an operator has ended session {session}; open a new session");
+    v1::Failure { reason: Reason::SessionRevoked.into(), ..translate::failure(Code::SessionExpired, why) }
 }

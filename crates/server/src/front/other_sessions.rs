@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use bramah_machine::{Command, ExpireSession, Place, Principal, Refusal, SessionId, State};
+use bramah_cell::internal::{revoke, until_state};
+use bramah_machine::internal::LAPSE_VERSION;
+use bramah_machine::planted::{self, Bug};
+use bramah_machine::{Place, Principal, Refusal, SessionId, State};
+use bramah_wire::limits::MAX_LEASE;
 use bramah_wire::sessions::{OpenHandle, SessionDetails};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::calls::Front;
-use super::opening::propose_ending;
+use super::opening::expire;
 use super::translate;
 use crate::audit::{Change, Sender};
 use crate::identity::authenticator::Identity;
@@ -38,8 +42,8 @@ impl Front {
         Ok(details)
     }
 
-    /// Ends a session as if its lease had run out, because its client may still believe that it holds its locks. Returns
-    /// what the session had.
+    /// Revokes a session, and waits until its client has given it up or its lease has run out, which may be after the
+    /// deadline (guarantee S-12). Returns what the session had.
     pub(crate) async fn end_session(
         &self,
         identity: &Identity,
@@ -50,6 +54,30 @@ impl Front {
         let details = self.show_session(identity, id, deadline).await?;
         let permitted = self.cell.read(|state| permit_ending(state, &identity.principal, id));
         permitted.map_err(|refusal| translate::refused(&refusal))?;
+        match self.cell.read(State::version) >= LAPSE_VERSION && !planted::is(Bug::RevocationEndsAtOnce) {
+            // It is refused only if the session has ended.
+            true => {
+                drop(revoke(&self.cell, id, deadline).await.map_err(|it| translate::propose_failure(&it))?)
+            }
+            false => self.end_at_once(id, deadline).await?,
+        }
+        let change = Change { operation: "expire_session", ..Change::default() };
+        self.observer.done(&Arc::new(Sender { session: Some(id.0), ..sender }), change);
+        let ended = until_state(&self.cell, |state| state.session(id).is_none());
+        tokio::select! {
+            biased;
+            () = ended => return Ok(details),
+            () = sleep_until(deadline + MAX_LEASE) => {}
+            () = self.stopped() => {}
+        }
+        let why = format!(
+            "session {id} is revoked, and ends when its lease has run out; repeat the command to wait for that"
+        );
+        Err(v1::Failure { may_have_been_done: true, ..translate::failure(Code::DeadlineExceeded, why) })
+    }
+
+    /// All that a cell can do until its last replica is upgraded.
+    async fn end_at_once(&self, id: SessionId, deadline: Instant) -> Result<(), v1::Failure> {
         // Writes would no longer wait for its cache, from which its client would go on reading.
         if self.cell.view().cached_subtrees().any(|(caching, _)| caching == id) {
             let why = format!(
@@ -58,15 +86,7 @@ impl Front {
             );
             return Err(translate::failure(Code::PermissionDenied, why));
         }
-        // No new leader may overrule this.
-        let command = Command::ExpireSession(ExpireSession { session: id, term: u64::MAX });
-        match propose_ending(&self.cell, command, deadline).await? {
-            Ok(_) | Err(Refusal::SessionExpired { .. }) => {}
-            Err(refusal) => return Err(translate::refused(&refusal)),
-        }
-        let change = Change { operation: "expire_session", ..Change::default() };
-        self.observer.done(&Arc::new(Sender { session: Some(id.0), ..sender }), change);
-        Ok(details)
+        expire(&self.cell, id, deadline).await
     }
 }
 

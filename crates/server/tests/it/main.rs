@@ -21,6 +21,7 @@ mod outages;
 mod principals;
 mod raw;
 mod recipes;
+mod revocation;
 mod s3;
 mod session;
 mod single_calls;

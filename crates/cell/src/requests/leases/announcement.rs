@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bramah_machine::{MAX_LEASE_MS, Session, SessionId};
 use openraft::type_config::alias::CommittedLeaderIdOf;
+use tokio::time::Instant;
 
 use crate::consensus::TypeConfig;
 
@@ -18,7 +19,7 @@ use crate::consensus::TypeConfig;
 /// the next leader more patient.
 pub(crate) const ANNOUNCER: &str = "leader's long leases";
 
-pub(super) const LONGEST_LEASE: Duration = Duration::from_millis(MAX_LEASE_MS as u64);
+pub(crate) const LONGEST_LEASE: Duration = Duration::from_millis(MAX_LEASE_MS as u64);
 
 type LeaderId = CommittedLeaderIdOf<TypeConfig>;
 
@@ -27,6 +28,11 @@ type LeaderId = CommittedLeaderIdOf<TypeConfig>;
 pub(crate) struct Tenure {
     pub(crate) leader: LeaderId,
     pub(crate) predecessor: Option<LeaderId>,
+    /// Whether the term of the predecessor began less than the longest lease before this one.
+    pub(crate) follows_recent_election: bool,
+    /// The cell's time, and a moment just before it was read.
+    pub(crate) time_ms: u64,
+    pub(crate) asked_at: Instant,
 }
 
 /// Whether this session is a leader's announcement that leases may have been extended, and not a client

@@ -1,6 +1,10 @@
 //! Tests of leases, on paused time.
 
-use bramah_machine::{Answer, Command, Identity, MAX_LEASE_MS, Moment, OpenSession, Principal, Request};
+use bramah_machine::internal::{RevokeSession, Tagged, encode_tagged, lapse_of};
+use bramah_machine::{
+    Answer, BatchBuilder, Command, Conditions, Identity, MAX_LEASE_MS, Moment, NEWEST_VERSION, OpenSession,
+    Principal, RaiseVersion, Request,
+};
 use openraft::vote::leader_id_adv::LeaderId;
 
 use super::*;
@@ -10,7 +14,13 @@ const OWN_MS: u32 = 12_000;
 /// Replica 1 leads in every term.
 fn tenure(term: u64) -> Tenure {
     let of = |term| LeaderId { term, node_id: 1 };
-    Tenure { leader: of(term), predecessor: Some(of(term - 1)) }
+    Tenure {
+        leader: of(term),
+        predecessor: Some(of(term - 1)),
+        follows_recent_election: false,
+        time_ms: 1,
+        asked_at: Instant::now(),
+    }
 }
 
 fn open(state: &mut State, principal: Principal, lease_ms: u32) -> SessionId {
@@ -292,4 +302,135 @@ async fn a_limit_counts_only_if_the_previous_leader_has_set_it() {
     let announcement = announce(&mut state, ANNOUNCER.to_owned());
     let newer = open(&mut state, Principal::anonymous(), 2_000);
     assert_eq!(inherited(&state, 2, [session, newer, announcement]).await, [60; 3]);
+}
+
+/// Leaders that follow each other, and whose records are all committed.
+struct Succession {
+    state: State,
+    session: SessionId,
+    term: u64,
+    leases: Leases,
+    began: Instant,
+}
+
+impl Succession {
+    fn new() -> Self {
+        let (leases, mut state, session) = leader();
+        let command = Command::RaiseVersion(RaiseVersion { to: NEWEST_VERSION });
+        let raise = Request { identity: Identity::Anonymous, command };
+        state.apply(raise, Moment { time_ms: 1, term: 1 }, &mut Vec::new()).unwrap();
+        Self { state, session, term: 1, leases, began: Instant::now() }
+    }
+
+    fn time_ms(&self) -> u64 {
+        1 + self.began.elapsed().as_millis() as u64
+    }
+
+    fn commit(&mut self, command: &impl Tagged) {
+        let mut batch = BatchBuilder::new();
+        batch
+            .push_encoded(&encode_tagged(&Identity::Anonymous, command, &Conditions::NONE).unwrap())
+            .unwrap();
+        self.state.apply_batch(&batch.finish(self.time_ms()), self.term, &mut Vec::new()).unwrap();
+    }
+
+    fn elect(&mut self) {
+        (self.term, self.leases) = (self.term + 1, Leases::default());
+    }
+
+    /// Leads for this long, unless the session's lease is over before. Returns whether it is.
+    async fn lead(&mut self, length: Duration) -> bool {
+        let until = Instant::now() + length;
+        while Instant::now() < until {
+            let tenure = Tenure {
+                follows_recent_election: self.term > 2,
+                time_ms: self.time_ms(),
+                ..tenure(self.term)
+            };
+            if !self.leases.overdue(tenure, &self.state, Duration::ZERO).is_empty() {
+                return true;
+            }
+            self.leases.next_lapses(tenure, &self.state).inspect(|lapses| self.commit(lapses));
+            pass(CHECK_INTERVAL).await;
+        }
+        false
+    }
+
+    fn renews(&self) -> bool {
+        self.leases.extend(self.term, &[self.session], Instant::now(), &self.state).lapsed.is_empty()
+    }
+}
+
+/// Guarantee S-10.
+#[tokio::test(start_paused = true)]
+async fn frequent_elections_keep_a_dead_session_for_three_leases_at_most() {
+    for seconds in 1..=12 {
+        let mut cell = Succession::new();
+        while !cell.lead(Duration::from_secs(seconds)).await {
+            assert!(cell.began.elapsed() < 3 * millis(OWN_MS), "an election every {seconds} s");
+            cell.elect();
+        }
+        assert!(cell.began.elapsed() >= millis(OWN_MS), "an election every {seconds} s");
+    }
+}
+
+/// Guarantee S-11.
+#[tokio::test(start_paused = true)]
+async fn frequent_elections_end_no_session_that_is_renewed() {
+    let mut cell = Succession::new();
+    for _ in 0..20 {
+        for _ in 0..4 {
+            cell.elect();
+            assert!(!cell.lead(Duration::from_secs(2)).await);
+        }
+        assert!(lapse_of(&cell.state, cell.session).is_some() && cell.renews());
+        let heard = cell.leases.next_heard().await;
+        cell.commit(&heard);
+    }
+}
+
+/// Guarantee S-2: a leader may die between a renewal and the removal of the record.
+#[tokio::test(start_paused = true)]
+async fn a_record_that_is_out_of_date_shortens_no_lease() {
+    let mut cell = Succession::new();
+    assert!(!cell.lead(Duration::from_secs(11)).await && cell.renews());
+    let renewed = Instant::now();
+    cell.elect();
+    while !cell.lead(Duration::from_secs(2)).await {
+        cell.elect();
+    }
+    assert!(renewed.elapsed() >= millis(OWN_MS), "{:?}", renewed.elapsed());
+}
+
+/// Guarantee S-2: the leader that recorded the end is the last one that may have known of a renewal.
+#[tokio::test(start_paused = true)]
+async fn no_leader_renews_a_lease_whose_end_is_recorded() {
+    let mut cell = Succession::new();
+    assert!(!cell.lead(Duration::from_secs(11)).await);
+    cell.elect();
+    assert!(!cell.lead(Duration::from_secs(2)).await && !cell.renews());
+    cell.elect();
+    assert!(!cell.renews(), "not even before its first check");
+}
+
+#[tokio::test(start_paused = true)]
+async fn punctual_clients_cause_no_log_entry_even_after_an_election() {
+    let mut cell = Succession::new();
+    for round in 0..10 {
+        if round == 5 {
+            cell.elect();
+        }
+        assert!(!cell.lead(millis(OWN_MS) / 3).await && cell.renews());
+        assert_eq!(cell.state.time_ms(), 1);
+    }
+}
+
+/// Guarantee S-12.
+#[tokio::test(start_paused = true)]
+async fn a_revoked_session_keeps_the_rest_of_its_lease_and_gets_no_more() {
+    let mut cell = Succession::new();
+    assert!(!cell.lead(Duration::from_secs(2)).await);
+    cell.commit(&RevokeSession { session: cell.session });
+    assert!(!cell.renews() && cell.lead(Duration::from_secs(11)).await);
+    assert_eq!(cell.began.elapsed().as_secs(), 12);
 }

@@ -38,7 +38,7 @@ pub(super) async fn answer_all(cell: Cell, completions: CompletionQueue, batch: 
         match lease_ms {
             Some(Some(lease_ms)) => out.send(Outgoing::Lease(lease_ms)),
             // The end of a session is the last message on its stream, so it must not overtake the outcomes of calls.
-            Some(None) => completions.after_all(out, Outgoing::Ended(expired(session))),
+            Some(None) => completions.after_all(out, Outgoing::Ended(expired(&cell, session))),
             None if is_unreliable => {
                 out.send(Outgoing::Ended(failure(Code::Unavailable, THROTTLED.to_owned())))
             }

@@ -12,14 +12,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bramah_cell::internal::until_revoked;
 use bramah_cell::spans::OpenSpan;
 use bramah_cell::{CacheLink, Members, ProposeError};
 use bramah_machine::{Request, SessionId};
 use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -39,16 +40,13 @@ use crate::front::connection::{Connection, SessionBegan};
 use crate::front::keep_alive_batcher::KeepAliveBatcher;
 use crate::front::members::members;
 use crate::front::observer::Observed;
-use crate::front::opening;
+use crate::front::opening::{self, END_LIMIT};
 use crate::front::translate::{self, Caller, Read, Work};
 use crate::identity::authenticator::Identity;
 use crate::metrics::{Arrival, RequestKind};
 
 /// How long a client may take to send the first message.
 const OPEN_LIMIT: Duration = Duration::from_millis(2_500);
-
-/// How long the end of a session may take. It waits for the caches of its ephemeral nodes, even if the client does not.
-const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// Maximum number of calls in flight on a stream. This is twice the client's own limit, because calls of its
 /// previous stream may still be under way after a reconnect.
@@ -335,12 +333,14 @@ impl Session {
 }
 
 impl Client {
-    /// Tells the client of new leaders and members, until it is gone, its proof ends or the replica stops. This is a task
+    /// Tells the client of new leaders and members and of a revocation, until it is gone, its proof ends or the replica stops. This is a task
     /// of its own, because all streams wait in the same lists for these, and each KeepAlive would otherwise rearrange them.
     async fn follow_cell(self: Arc<Self>, mut leader: NamedLeader, mut listed: watch::Receiver<Members>) {
         let mut ended = std::pin::pin!(self.front.authenticator.until_ended(&self.identity));
+        let mut revoked = std::pin::pin!(until_revoked(&self.front.cell, self.session).fuse());
         loop {
             tokio::select! {
+                () = &mut revoked => self.end_stream(opening::revoked(self.session)),
                 leader = leader.next() => self.out.send(Outgoing::Leader(leader)),
                 Ok(()) = listed.changed() => self.out.send(Outgoing::Members(members(&self.front.cell))),
                 // The session goes on if the client comes back with a new proof.
@@ -368,9 +368,12 @@ impl Client {
         if opening::end(&self.front.cell, self.session, Instant::now() + END_LIMIT).await.is_ok() {
             self.front.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
         }
-        // This comes after the outcomes of the calls, because it is the last message on the stream.
-        let ended = translate::failure(Code::SessionExpired, "the client ended the session".to_owned());
-        self.context.completions.after_all(self.out.clone(), Outgoing::Ended(ended));
+        self.end_stream(translate::failure(Code::SessionExpired, "the client ended the session".to_owned()));
+    }
+
+    /// The last message on the stream comes after the outcomes of the calls.
+    fn end_stream(&self, why: v1::Failure) {
+        self.context.completions.after_all(self.out.clone(), Outgoing::Ended(why));
     }
 
     /// Why a message is refused as a whole. Separate refusals for its parts would take memory until the

@@ -68,9 +68,13 @@ async fn an_operator_sees_what_a_session_holds_and_ends_it() {
     let shown = api.ask(&format!("GET {session}")).await.ok();
     assert_eq!(json!([shown["handles"][0]["path"], shown["handles"][1]["ephemeral"]]), json!(["/l", true]));
     assert!(shown["address"].as_str().unwrap().starts_with("127.0.0.1:"));
-    api.ask(&format!("DELETE {session}")).await.ok();
+    let ending = tokio::spawn(api.ask(&format!("DELETE {session}")));
+    let refusal = async || Some(stuck.ask("POST /v1/session/keep-alive").await).filter(|it| it.status != 200);
+    crate::raw::eventually("it is revoked", refusal).await.fails(410, "session_expired");
+    api.ask("GET /v1/files/d/mine").await.ok();
+    stuck.ask("DELETE /v1/session").await.ok();
+    ending.await.unwrap().ok();
     api.ask("GET /v1/files/d/mine").await.fails(404, "not_found");
-    stuck.ask("POST /v1/session/keep-alive").await.fails(410, "session_expired");
 }
 
 #[tokio::test]
