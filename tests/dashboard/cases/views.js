@@ -54,7 +54,7 @@ test("a lock shows its holder and its queue, and leads to their sessions", async
 });
 
 test("a lock and a session are found by filter, and the session is ended", async (t) => {
-  await cell.lock("/jobs/stuck", "stuck-worker");
+  const worker = await cell.lock("/jobs/stuck", "stuck-worker");
   const page = await open(t, "#/locks");
   await page.getByLabel("Filter").fill("JOBS stuck-w");
   await sees(page, "tbody", /^\/jobs\/stuck stuck-worker nobody \d+ s$/);
@@ -65,7 +65,7 @@ test("a lock and a session are found by filter, and the session is ended", async
   await page.getByRole("link", { name: "stuck-worker" }).click();
   await button(page, "End session…").click();
   await sees(page, "dialog", "stuck-worker loses 1 lock");
-  await answer(page, "End session");
+  await Promise.all([answer(page, "End session"), eventually(worker.expectEnded).then(worker.close)]);
   await sees(page, "h1", "is not open");
 });
 

@@ -123,6 +123,10 @@ export class Cell {
     const { session } = await this.call("POST", `sessions?client=${encodeURIComponent(client)}&lease_ms=60000`);
     const headers = { "Bramah-Session": session };
     await this.call("POST", `locks${path}?keep_place=true`, { headers, status: waits ? 409 : undefined });
-    return { release: () => this.call("DELETE", `locks${path}`, { headers }) };
+    return {
+      release: () => this.call("DELETE", `locks${path}`, { headers }),
+      close: () => this.call("DELETE", "session", { headers }),
+      expectEnded: () => this.call("POST", "session/keep-alive", { headers, status: 410 }),
+    };
   }
 }

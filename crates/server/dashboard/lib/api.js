@@ -108,10 +108,11 @@ export const readFile = (path) => get(target("files", path, {}));
 
 /**
  * @param {"PUT" | "POST" | "DELETE"} method @param {string} route @param {string} [path]
- * @param {RequestInit & { query?: Query }} [options]
+ * @param {RequestInit & { query?: Query, waitsMs?: number }} [options] `waitsMs`: how much longer than others it may take
  */
-export async function write(method, route, path = "", { query = {}, ...options } = {}) {
-  await send(home + target(route, path, query), AbortSignal.timeout(WRITE_DEADLINE_MS), { ...options, method });
+export async function write(method, route, path = "", { query = {}, waitsMs = 0, ...options } = {}) {
+  const signal = AbortSignal.timeout(WRITE_DEADLINE_MS + waitsMs);
+  await send(home + target(route, path, query), signal, { ...options, method });
 }
 
 /** The header that lets a write succeed only while the file is as in `stat`. @param {Stat} stat */

@@ -18,8 +18,9 @@ function unlessEnded(error) {
 }
 
 /** @param {SessionDetails} session */
-function end({ id, client, handles }) {
-  const action = async () => void (await write("DELETE", "sessions/", String(id)).catch(unlessEnded));
+function end({ id, client, handles, lease_ms }) {
+  const options = { waitsMs: lease_ms };
+  const action = async () => void (await write("DELETE", "sessions/", String(id), options).catch(unlessEnded));
   const held = handles.filter(({ holding }) => holding).length;
   openDialog(html`<${Form} title="End session ${id}?" verb="End session" danger action=${action}>
     <p><b>${client || "Its client"}</b> loses ${held ? count(held, "lock") : "its locks"} and its ephemeral nodes.</p>
