@@ -352,6 +352,11 @@ impl Error {
         ) || matches!(self, Self::InTransaction { error, .. } if error.is_retryable())
     }
 
+    /// Whether the cell could not be reached, or could not serve the call for now.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Self::Overloaded { .. } | Self::Unavailable { .. } | Self::DeadlineExceeded { .. })
+    }
+
     /// The error for a failure that the cell reported. `uncertain`: another copy of the call may have been done.
     pub(crate) fn from_failure(mut failure: v1::Failure, uncertain: bool) -> Self {
         if let Some(part) = failure.part.take() {

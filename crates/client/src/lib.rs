@@ -51,7 +51,8 @@
 //! (*jeopardy*), and whether the session then recovers or expires. Calls wait while the session is in
 //! jeopardy.
 //!
-//! Waiting for a lock or an event has no timeout. A lock wait ends with the session. Set a timeout with
+//! Waiting for a lock or an event has no timeout, even if the cell is unreachable when it begins. Once the
+//! client is in the lock's queue, the wait ends with the session. Set a timeout with
 //! [`LockRequest::within`] or [`Handle::acquire_within`], or use your own: dropping the future leaves nothing
 //! behind in the cell.
 //!
@@ -129,7 +130,7 @@ pub use session::events::{Leader, SessionEvent, SessionState};
 pub use session::lock_state::LostReason;
 pub use session::settings::Route;
 pub use session::trace::in_trace;
-pub use session::watch_events::{Change, Event, EventKind, WatchEvent};
+pub use session::watch_events::{Change, Event, EventKind, GapReason, WatchEvent};
 
 /// The trace context of a call, for [`in_trace`].
 pub use bramah_wire::trace_context::{InvalidTraceContext, TraceContext};

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_CLIENT_NAME_BYTES, MAX_LEASE, MIN_LEASE};
 use bramah_wire::pool::Pool;
-use bramah_wire::transport::{Tcp, Transport};
+use bramah_wire::transport::{Tcp, Transport, channel};
+use tokio::time::timeout;
 
 use super::client::Client;
-use crate::error::Error;
+use super::client::cells::unavailable;
+use crate::error::{Error, with_causes};
 use crate::session::cache::clock::{self, Clock};
-use crate::session::link::TIMEOUTS;
+use crate::session::link::{self, TIMEOUTS};
 use crate::session::runtime::Runtime;
 use crate::session::security::{Security, split_scheme};
 use crate::session::settings::{Route, Settings, check_address, check_deadline, invalid};
@@ -78,6 +80,8 @@ impl<T: AsRef<str>, const N: usize> IntoAddresses for [T; N] {
 #[must_use]
 pub struct ClientBuilder {
     addresses: Vec<String>,
+    cell: String,
+    confirms_on_close: bool,
     name: String,
     lease: Duration,
     grace: Duration,
@@ -95,6 +99,8 @@ impl Default for ClientBuilder {
     fn default() -> Self {
         Self {
             addresses: Vec::new(),
+            cell: String::new(),
+            confirms_on_close: false,
             name: String::new(),
             lease: Duration::ZERO,
             grace: GRACE,
@@ -129,6 +135,21 @@ impl ClientBuilder {
     /// Sets the replica addresses. One is enough, because the client learns the others from that replica.
     pub fn addresses(mut self, addresses: impl IntoAddresses) -> Self {
         self.addresses = addresses.into_addresses();
+        self
+    }
+
+    /// Sets the name that the cell must have. A replica of another cell then counts as an address that does not
+    /// answer. By default, or with an empty name, the client stays with the cell of its first session.
+    pub fn expect_cell(mut self, name: impl Into<String>) -> Self {
+        self.cell = name.into();
+        self
+    }
+
+    /// Keeps the locks of a session that an operator has ended until the client closes, or the lease has run out.
+    /// They are reported as lost at once, so the application has that time to stop its work. By default, the
+    /// client lets them pass on as soon as it has reported them as lost.
+    pub fn confirm_revocation_on_close(mut self) -> Self {
+        self.confirms_on_close = true;
         self
     }
 
@@ -239,6 +260,8 @@ impl ClientBuilder {
         let transport = self.security.secure(self.transport).await?;
         Ok(Settings {
             addresses: self.addresses,
+            cell: self.cell,
+            confirms_on_close: self.confirms_on_close,
             route: self.route,
             name: self.name,
             lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),
@@ -261,7 +284,18 @@ impl ClientBuilder {
         check_address(plain)?;
         Runtime::here()?;
         let security = Security { is_on: self.security.is_on || is_secure, ..self.security.clone() };
-        Ok((plain, security.secure(self.transport.clone()).await?))
+        let transport = security.secure(self.transport.clone()).await?;
+        if !self.cell.is_empty() {
+            let checked = timeout(self.deadline, self.check_cell(transport.clone(), plain)).await;
+            let checked = checked.unwrap_or_else(|_| Err("no answer in time".into()));
+            checked.map_err(|why| unavailable(format!("{plain}: {why}")))?;
+        }
+        Ok((plain, transport))
+    }
+
+    async fn check_cell(&self, transport: Arc<dyn Transport>, address: &str) -> Result<(), String> {
+        let channel = channel(transport, address, TIMEOUTS).await.map_err(|error| with_causes(&error))?;
+        link::check_cell(channel, &self.token, &self.cell).await
     }
 
     fn check(&self) -> Result<(), Error> {

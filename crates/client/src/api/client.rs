@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{RwLock, broadcast, oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::cells::Cells;
 use crate::error::Error;
@@ -33,6 +33,8 @@ use crate::session::view::SessionView;
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long it may wait for background work before that, even if the client's deadline is shorter.
 const MIN_FINISH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before an unlimited wait makes a failed call again.
+pub(crate) const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A client with a session in a cell. Clones are cheap and share the session. Any number of calls can run
 /// concurrently, on any executor. Their I/O runs on the tokio runtime in which the client connected, so that
@@ -192,7 +194,10 @@ impl Client {
     /// # Errors
     /// [`Error::Unavailable`] if no replica opened a session within the deadline.
     pub async fn another_session(&self) -> Result<Self, Error> {
-        let settings = Settings { is_further: true, ..self.cells.local.further_settings() };
+        let mut settings = Settings { is_further: true, ..self.cells.local.further_settings() };
+        if settings.cell.is_empty() {
+            settings.cell.clone_from(&self.cells.local.view.lock().cell);
+        }
         Self::start(self.runtime().clone(), settings, self.deadline).await
     }
 
@@ -232,6 +237,13 @@ impl Client {
         })
     }
 
+    /// Why the client's last session expired; `None` if none has. It is set before the session's locks are reported
+    /// as lost.
+    #[must_use]
+    pub fn expiry_reason(&self) -> Option<String> {
+        self.shared.view.lock().expiry_reason.clone()
+    }
+
     /// Ends the session for all clones, and waits up to 2.5 s for it to end. Calls in flight get one second
     /// to finish. Later calls fail with [`Error::Closed`].
     ///
@@ -250,6 +262,22 @@ impl Client {
             join_all(sessions.iter().map(|session| session.ended())).await;
         };
         self.runtime().run(closing).await;
+    }
+
+    /// Repeats a step of an unlimited wait for as long as the cell does not serve it. It must be harmless to do it twice.
+    pub(crate) async fn despite_outages<T, F>(&self, step: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        loop {
+            match step().await {
+                // This may be about a mount that only an operator can repair.
+                Err(error @ Error::Unavailable { .. }) if self.cells.has_others() => return Err(error),
+                Err(error) if error.is_outage() => tracing::warn!(%error, "still waiting for the cell"),
+                result => return result,
+            }
+            self.runtime().run(async { sleep(OUTAGE_PAUSE).await }).await;
+        }
     }
 
     /// The runtime of the client's tasks.

@@ -178,7 +178,7 @@ impl OpenRequest {
         let lock_state =
             Arc::new(LockState::new(answered.session, handle, client.canonical(&self.path), instance));
         client.shared.handles.open(&lock_state);
-        let names_cell = client.cells.has_others() || client.shared.view.lock().has_map;
+        let names_cell = client.sequencers_name_cell();
         Ok(Handle { client, lock_state, created, names_cell })
     }
 }
@@ -193,6 +193,19 @@ impl IntoFuture for OpenRequest {
 }
 
 impl Client {
+    /// Whether new sequencers of this session name their cell. Those of a cell that knows no other keep their short form.
+    pub(crate) fn sequencers_name_cell(&self) -> bool {
+        self.cells.has_others() || self.shared.view.lock().has_map
+    }
+
+    /// The path in a sequencer of this session.
+    pub(crate) fn lock_name(&self, path: &str, names_cell: bool) -> String {
+        match names_cell {
+            true => in_cell(&self.shared.view.lock().cell, split_cell(path).1),
+            false => path.to_owned(),
+        }
+    }
+
     /// Opens a handle on the node at `path`.
     ///
     /// ```no_run
@@ -223,17 +236,14 @@ pub struct Handle {
     pub(super) client: Client,
     pub(super) lock_state: Arc<LockState>,
     created: bool,
-    /// Whether its sequencers name their cell. Those of a cell that knows no other keep their short form.
+    /// Whether its sequencers name their cell.
     names_cell: bool,
 }
 
 impl Handle {
     /// The path in the sequencers of this handle.
     pub(super) fn lock_name(&self) -> String {
-        match self.names_cell {
-            true => in_cell(&self.client.shared.view.lock().cell, split_cell(self.path()).1),
-            false => self.path().to_owned(),
-        }
+        self.client.lock_name(self.path(), self.names_cell)
     }
 
     /// Whether the node was created when the handle was opened.

@@ -97,7 +97,10 @@ impl LockRequest {
     }
 
     async fn acquire(self) -> Result<Lock, Error> {
-        let handle = self.open().await?;
+        let handle = match self.wait_limit {
+            WaitLimit::Unlimited => self.client.despite_outages(|| self.open()).await?,
+            _ => self.open().await?,
+        };
         let acquired = match self.wait_limit {
             WaitLimit::Unlimited => Some(handle.acquire(self.mode).await?),
             WaitLimit::NoWait => handle.try_acquire(self.mode).await?,

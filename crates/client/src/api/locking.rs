@@ -6,8 +6,9 @@ use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation as Op;
 use bramah_wire::v1::outcome::Outcome;
 use bramah_wire::v1::read_on_handle::Verb as ReadVerb;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::client::OUTAGE_PAUSE;
 use super::handle::Handle;
 use super::sequencer::Sequencer;
 use crate::error::Error;
@@ -86,8 +87,12 @@ impl Handle {
     /// The errors of [`Handle::contents`]; [`Error::LockInUse`] if the handle holds the lock, or waits for
     /// it, in the other mode; [`Error::TooMany`] if the waiter limit is reached.
     pub async fn acquire(&self, mode: LockMode) -> Result<Sequencer, Error> {
+        self.wait(mode, true).await
+    }
+
+    async fn wait(&self, mode: LockMode, outlasts_outages: bool) -> Result<Sequencer, Error> {
         // `take` returns no lock only if it may not wait.
-        self.take(mode, true).await?.ok_or_else(|| Error::unexpected("acquire"))
+        self.take(mode, true, outlasts_outages).await?.ok_or_else(|| Error::unexpected("acquire"))
     }
 
     /// Acquires the lock without waiting. Returns `None` if the lock is not available, or if this handle is
@@ -96,7 +101,7 @@ impl Handle {
     /// # Errors
     /// The errors of [`Handle::acquire`].
     pub async fn try_acquire(&self, mode: LockMode) -> Result<Option<Sequencer>, Error> {
-        self.take(mode, false).await
+        self.take(mode, false, false).await
     }
 
     /// Like [`Handle::acquire`], with a timeout. If the timeout expires, this cancels the wait and returns
@@ -105,14 +110,19 @@ impl Handle {
     /// # Errors
     /// The errors of [`Handle::acquire`].
     pub async fn acquire_within(&self, mode: LockMode, limit: Duration) -> Result<Option<Sequencer>, Error> {
-        let acquiring = async { timeout(limit, self.acquire(mode)).await };
+        let acquiring = async { timeout(limit, self.wait(mode, false)).await };
         match self.client.runtime().run(acquiring).await {
             Ok(acquired) => acquired.map(Some),
             Err(_) => Ok(None),
         }
     }
 
-    async fn take(&self, mode: LockMode, wait: bool) -> Result<Option<Sequencer>, Error> {
+    async fn take(
+        &self,
+        mode: LockMode,
+        wait: bool,
+        outlasts_outages: bool,
+    ) -> Result<Option<Sequencer>, Error> {
         let shared = mode == LockMode::Shared;
         self.lock_state.check()?;
         self.lock_state.add_waiter(shared)?;
@@ -131,6 +141,10 @@ impl Handle {
                 }
                 NextStep::Request(number) => match self.request_lock(number, shared, wait).await {
                     Err(Error::LockHeld { .. }) if !wait => return Ok(None),
+                    // The caller still waits, so a request that has arrived keeps its place in the queue.
+                    Err(error) if outlasts_outages && error.is_outage() => {
+                        self.client.runtime().run(async { sleep(OUTAGE_PAUSE).await }).await;
+                    }
                     requested => requested?,
                 },
                 NextStep::Wait if wait || self.lock_state.now().phase == LockPhase::Leaving => {
@@ -209,10 +223,21 @@ impl Handle {
         let shared = &self.client.shared;
         let view = shared.view.lock();
         let until = view.lease_until.filter(|_| view.session == self.session());
-        match (until, tokio::time::Instant::now()) {
+        match (until, Instant::now()) {
             (Some(until), now) if now < until => LockStatus::Held,
             (Some(until), now) if now < until + shared.settings.grace => LockStatus::InJeopardy,
             _ => LockStatus::Lost(LostReason::SessionExpired),
+        }
+    }
+
+    /// Waits until the status is no longer [`LockStatus::Held`].
+    pub(crate) async fn untrusted(&self) {
+        while self.lock_status() == LockStatus::Held {
+            let until = self.client.shared.view.lock().lease_until.unwrap_or_else(Instant::now);
+            tokio::select! {
+                () = self.client.runtime().run(async { sleep_until(until).await }) => {}
+                _ = self.lost() => {}
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bramah_wire::limits::MAX_LEASE;
 use bramah_wire::sessions::sessions_client::SessionsClient;
 use bramah_wire::sessions::{self, SessionRequest};
 use bramah_wire::transport::channel;
@@ -89,7 +90,8 @@ impl ClientBuilder {
         self.ask_about(address, session, false).await
     }
 
-    /// Ends a session as if its lease had run out, so lock-delays apply. Returns what it held.
+    /// Ends a session, and returns what it held. The session is gone when its client has confirmed the end, or its
+    /// lease has run out, so this may take up to 60 s longer than the deadline. Lock-delays begin then.
     ///
     /// # Errors
     /// The errors of [`ClientBuilder::show_session`]. [`Error::PermissionDenied`] unless the caller is the
@@ -109,7 +111,8 @@ impl ClientBuilder {
         let request = self.token.sign(SessionRequest { session, deadline_ms }).await;
         let request = request.map_err(|message| Error::InvalidArgument { message })?;
         let asking = async { if ends { client.end(request).await } else { client.show(request).await } };
-        let reply = tokio::time::timeout(self.deadline + ANSWER_MARGIN, asking).await;
+        let lease = if ends { MAX_LEASE } else { Duration::ZERO };
+        let reply = tokio::time::timeout(self.deadline + lease + ANSWER_MARGIN, asking).await;
         let reply = reply.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
         reply.map(|reply| reply.into_inner().into()).map_err(|status| failed(address, &status, ends))
     }

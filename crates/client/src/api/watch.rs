@@ -14,7 +14,7 @@ use self::parts::{Merger, Part};
 use super::client::Client;
 use crate::error::Error;
 use crate::session::inbox::{Inbox, WatchCheckpoint};
-use crate::session::watch_events::{EventKind, WatchEvent};
+use crate::session::watch_events::{EventKind, GapReason, WatchEvent};
 use crate::session::watches::Interest;
 
 /// How many events can wait for the reader by default.
@@ -49,7 +49,8 @@ impl WatchRequest {
         self
     }
 
-    /// Sets how many events are buffered for the reader. Default: 1,024.
+    /// Sets how many events are buffered for the reader. Default: 1,024. If more new events arrive, the watch reports a
+    /// gap. A watch that replays past events waits for its reader instead, for as long as the cell keeps them.
     pub fn buffer(mut self, events: usize) -> Self {
         self.buffer = events.max(1);
         self
@@ -76,7 +77,7 @@ impl WatchRequest {
         let parts = Box::pin(self.begin_parts(until)).await?;
         let (inbox, begun_at) = (Arc::new(Inbox::new(self.buffer)), parts[0].begun_at);
         if parts.len() > 1 && self.interest.after.is_some() {
-            inbox.gap(begun_at);
+            inbox.gap(begun_at, GapReason::MountChanged);
         }
         Ok(Watch { source: Source::Merged { _task: self.merge(parts, inbox.clone()) }, inbox, begun_at })
     }
@@ -132,6 +133,12 @@ impl Watch {
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         let next = std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await;
         next.unwrap_or_else(|| Err(Error::closed(false)))
+    }
+
+    /// The reason of the last [`WatchEvent::Gap`] that this watch has returned; `None` if there was none.
+    #[must_use]
+    pub fn gap_reason(&self) -> Option<GapReason> {
+        self.inbox.gap_reason()
     }
 
     /// How often the connection was lost or left. The watch goes on, but its events come later.

@@ -1,11 +1,15 @@
 //! Elections: one client leads at a time, and all can find out which one (the primary election of Chubby §4.1).
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use bramah_wire::election::{encode, parse};
 use bytes::Bytes;
+use tokio::time::sleep;
 
-use crate::api::client::Client;
+use crate::api::client::{Client, OUTAGE_PAUSE};
 use crate::api::lock::Lock;
 use crate::api::locking::LockStatus;
 use crate::api::sequencer::Sequencer;
@@ -19,7 +23,8 @@ use crate::session::watch_events::EventKind;
 ///
 /// * The election has at most one leader at a time. Candidates become leader in the order in which they began
 ///   to campaign. When the leader changes, only the next candidate is woken.
-/// * Each leadership has a term, which is the lock generation. It is greater than all earlier terms.
+/// * Each leadership has a term, which is the lock generation. It is greater than all earlier terms of the
+///   same file, and starts again if the file is deleted. Sequencers stay ordered even then.
 /// * A client may not know yet that it has lost the leadership. Pass [`Leadership::sequencer`] to the
 ///   services that act for the leader, or make writes conditional on it.
 /// * The first line of the file contains the term. The leader's value follows.
@@ -40,6 +45,8 @@ pub struct Elected {
     pub value: Bytes,
     /// Its session.
     pub session: u64,
+    /// The sequencer of its leadership. Unlike the term, it also orders leaders across a deletion of the file.
+    pub sequencer: Sequencer,
 }
 
 impl Client {
@@ -67,8 +74,42 @@ impl Election {
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         let lock = self.client.lock(&*self.path).lock_delay(self.lock_delay).parents().await?;
         let leadership = Leadership { client: self.client.clone(), lock };
-        leadership.proclaim(value).await?;
+        let value = value.into();
+        self.client.despite_outages(|| leadership.proclaim(value.clone())).await?;
         Ok(leadership)
+    }
+
+    /// Runs `work` whenever this client leads, and passes it the sequencer. As soon as the leadership is lost or in
+    /// jeopardy, this drops the work's future and campaigns again, through any outage. When the work completes, this
+    /// resigns and returns its result. Dropping the future stops the work, and then resigns in the background.
+    ///
+    /// Tasks that the work has spawned are not stopped.
+    ///
+    /// # Errors
+    /// Those errors of [`Election::campaign`] that another attempt would get too, such as [`Error::PermissionDenied`]
+    /// and [`Error::Closed`].
+    pub async fn run<F: Future>(
+        &self,
+        value: impl Into<Bytes>,
+        mut work: impl FnMut(Sequencer) -> F,
+    ) -> Result<F::Output, Error> {
+        let value = value.into();
+        loop {
+            match self.campaign(value.clone()).await {
+                Ok(leadership) => {
+                    let sequencer = leadership.sequencer().clone();
+                    if let Some(done) = leadership.while_held(async { work(sequencer).await }).await {
+                        // If this fails, the leadership has ended, or ends in the background.
+                        let _ = leadership.resign().await;
+                        return Ok(done);
+                    }
+                }
+                Err(Error::LockNotHeld { .. } | Error::NodeDeleted { .. }) => {}
+                Err(error) if error.is_retryable() => tracing::warn!(%error, "campaigning again"),
+                Err(error) => return Err(error),
+            }
+            self.client.runtime().run(async { sleep(OUTAGE_PAUSE).await }).await;
+        }
     }
 
     /// The current leader; `None` if there is no leader, or it has not published a value yet.
@@ -85,7 +126,11 @@ impl Election {
         let locks = self.client.lock_page().below(&*self.path).limit(1).await?.locks;
         let lock = locks.into_iter().find(|lock| lock.path == path && lock.generation == term);
         let holder = lock.and_then(|lock| lock.holders.into_iter().next());
-        Ok(holder.map(|holder| Elected { term, value, session: holder.session }))
+        let Some(holder) = holder else { return Ok(None) };
+        let owner = self.client.known_session_for(&self.path);
+        let path = owner.lock_name(&path, owner.sequencers_name_cell());
+        let sequencer = Sequencer { path, instance: file.stat.instance, generation: term, shared: false };
+        Ok(Some(Elected { term, value, session: holder.session, sequencer }))
     }
 
     /// Reports the current leader, and then each change.
@@ -112,7 +157,7 @@ pub struct Observer {
 
 impl Observer {
     /// The first call returns the current leader immediately. Later calls wait until the leader has changed.
-    /// Between two calls the leader may change several times. Cancel-safe.
+    /// Between two calls the leader may change several times. All calls wait through outages. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Election::leader`] and [`Watch::next`].
@@ -122,7 +167,7 @@ impl Observer {
                 self.watch.next().await?;
                 self.must_check = true;
             }
-            let leader = self.election.leader().await?;
+            let leader = self.election.client.despite_outages(|| self.election.leader()).await?;
             self.must_check = false;
             if self.last_told.as_ref() != Some(&leader) {
                 self.last_told = Some(leader.clone());
@@ -141,7 +186,20 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// The term, which is greater than all earlier terms.
+    /// `None` if the work was stopped, because the leadership could not be trusted any more.
+    async fn while_held<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let (mut work, mut untrusted) = (pin!(work), pin!(self.lock.handle().untrusted()));
+        poll_fn(|context| {
+            // After a pause of the process, the work may be woken before the timer.
+            if untrusted.as_mut().poll(context).is_ready() || !self.lock.is_held() {
+                return Poll::Ready(None);
+            }
+            work.as_mut().poll(context).map(Some)
+        })
+        .await
+    }
+
+    /// The term, which is greater than all earlier terms of the election's file.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.lock.sequencer().generation

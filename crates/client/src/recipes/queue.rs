@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use self::taking::Taking;
 use crate::api::client::Client;
 use crate::api::lock::{Lock, LockRequest};
-use crate::api::watch::Watch;
 use crate::error::Error;
 use crate::session::watch_events::EventKind;
 
@@ -85,7 +84,8 @@ impl Queue {
             return Ok(item);
         }
         let created = [EventKind::Created];
-        let mut watch: Watch = self.client.watch(self.items()).subtree().kinds(created).await?;
+        let watch = || self.client.watch(self.items()).subtree().kinds(created).into_future();
+        let mut watch = self.client.despite_outages(watch).await?;
         loop {
             if let Some(item) = self.take_first(&lock).await? {
                 return Ok(item);

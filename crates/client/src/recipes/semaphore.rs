@@ -90,6 +90,10 @@ impl Semaphore {
     /// is not a directory; [`Error::InvalidArgument`] if others use the semaphore with another number of
     /// permits.
     pub async fn acquire(&self) -> Result<Permit, Error> {
+        self.client.despite_outages(|| self.wait()).await
+    }
+
+    async fn wait(&self) -> Result<Permit, Error> {
         let (shared, mut handles) = self.open().await?;
         if let Some(directory) = &shared.directory {
             directory.acquire(LockMode::Shared).await?;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use super::watch_events::{Event, WatchEvent};
+use super::watch_events::{Event, GapReason, WatchEvent};
 use crate::error::Error;
 
 /// The events that wait for the reader of a watch. Their number is limited, so a reader that does not read disturbs
@@ -22,15 +22,41 @@ pub(crate) struct Inbox {
 
 #[derive(Debug, Default)]
 struct Inner {
-    waiting: VecDeque<WatchEvent>,
-    /// Events up to this revision were dropped after those that wait.
-    lagged: Option<u64>,
+    waiting: VecDeque<Entry>,
+    /// The gap that follows the waiting events, for lack of room.
+    lagged: Option<(u64, GapReason)>,
+    /// The reason of the last gap that the reader took.
+    gap_reason: Option<GapReason>,
+    /// Who waits for room, and until at most how many events wait.
+    writer: Option<(Waker, usize)>,
     begun: Option<u64>,
     ended: Option<Error>,
     reader: Option<Waker>,
 }
 
+#[derive(Debug)]
+enum Entry {
+    Event(Arc<Event>),
+    Gap(u64, GapReason),
+}
+
 impl Inner {
+    fn lag(&mut self, resume: u64, reason: GapReason) {
+        self.lagged = Some((resume, self.lagged.map_or(reason, |(_, earlier)| earlier.merge(reason))));
+    }
+
+    fn has_at_most(&self, events: usize) -> bool {
+        (self.waiting.len() <= events && self.lagged.is_none()) || self.ended.is_some()
+    }
+
+    fn wake_writer(&mut self) {
+        if self.writer.as_ref().is_some_and(|(_, events)| self.has_at_most(*events))
+            && let Some((writer, _)) = self.writer.take()
+        {
+            writer.wake();
+        }
+    }
+
     /// Whether [`Inbox::poll`] is ready.
     fn is_ready(&self) -> bool {
         !self.waiting.is_empty() || self.lagged.is_some() || self.ended.is_some()
@@ -54,16 +80,45 @@ impl Inbox {
 
     pub(crate) fn push(&self, event: Arc<Event>) {
         self.change(|inner| match inner.lagged {
-            None if inner.waiting.len() < self.limit => inner.waiting.push_back(WatchEvent::Happened(event)),
-            _ => inner.lagged = Some(event.revision),
+            None if inner.waiting.len() < self.limit => inner.waiting.push_back(Entry::Event(event)),
+            _ => inner.lag(event.revision, GapReason::Overflow),
         });
     }
 
-    pub(crate) fn gap(&self, resume: u64) {
+    pub(crate) fn gap(&self, resume: u64, reason: GapReason) {
         self.change(|inner| match inner.lagged {
-            None if inner.waiting.len() < self.limit => inner.waiting.push_back(WatchEvent::Gap { resume }),
-            _ => inner.lagged = Some(resume),
+            None if inner.waiting.len() < self.limit => inner.waiting.push_back(Entry::Gap(resume, reason)),
+            _ => inner.lag(resume, reason),
         });
+    }
+
+    /// Whether one more event would cause a gap.
+    pub(crate) fn is_full(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.waiting.len() >= self.limit && inner.lagged.is_none()
+    }
+
+    /// Ready when there is room for an event, or the watch has ended.
+    pub(crate) fn poll_room(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.poll_at_most(context, self.limit - 1)
+    }
+
+    /// Ready when the reader has taken everything, or the watch has ended.
+    pub(crate) fn poll_drained(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.poll_at_most(context, 0)
+    }
+
+    fn poll_at_most(&self, context: &mut Context<'_>, events: usize) -> Poll<()> {
+        let mut inner = self.inner.lock();
+        if inner.has_at_most(events) {
+            return Poll::Ready(());
+        }
+        inner.writer = Some((context.waker().clone(), events));
+        Poll::Pending
+    }
+
+    pub(crate) fn gap_reason(&self) -> Option<GapReason> {
+        self.inner.lock().gap_reason
     }
 
     pub(crate) fn begun(&self, revision: u64) {
@@ -78,7 +133,10 @@ impl Inbox {
     }
 
     pub(crate) fn end(&self, error: Error) {
-        self.change(|inner| inner.ended = Some(error));
+        self.change(|inner| {
+            inner.ended = Some(error);
+            inner.wake_writer();
+        });
     }
 
     /// The watch goes on in other cells, although its first cell has ended it.
@@ -107,11 +165,17 @@ impl Inbox {
 
     pub(crate) fn poll(&self, context: &mut Context<'_>) -> Poll<Option<Result<WatchEvent, Error>>> {
         let mut inner = self.inner.lock();
-        if let Some(event) = inner.waiting.pop_front() {
-            return Poll::Ready(Some(Ok(event)));
-        }
-        if let Some(resume) = inner.lagged.take() {
-            return Poll::Ready(Some(Ok(WatchEvent::Gap { resume })));
+        let next = inner.waiting.pop_front();
+        if let Some(entry) = next.or_else(|| inner.lagged.take().map(|(resume, why)| Entry::Gap(resume, why)))
+        {
+            inner.wake_writer();
+            return Poll::Ready(Some(Ok(match entry {
+                Entry::Event(event) => WatchEvent::Happened(event),
+                Entry::Gap(resume, reason) => {
+                    inner.gap_reason = Some(reason);
+                    WatchEvent::Gap { resume }
+                }
+            })));
         }
         if let Some(error) = &inner.ended {
             return Poll::Ready(Some(Err(error.clone())));

@@ -1,6 +1,6 @@
 //! The stream to a replica: how the client opens it, and how it describes errors.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bramah_wire::limits::MAX_REPLY_BYTES;
@@ -8,12 +8,16 @@ use bramah_wire::pool::{Connected, Connection, Pool};
 use bramah_wire::transport::{TLS_ONLY, Timeouts};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
+use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+use tonic::codegen::http::Response;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
+use tower::ServiceExt;
 
 use super::security::is_refusal;
 use super::token::Token;
@@ -49,6 +53,10 @@ pub(crate) struct Link {
     pub(crate) connection: Arc<Connection>,
     /// How long it took to connect: about one round trip.
     pub(crate) connected_in: Duration,
+    /// Keep-alives that wait for room in `requests`.
+    pub(crate) unsent_keep_alives: usize,
+    /// A watch was sent after the last reply.
+    pub(crate) awaits_watch: bool,
 }
 
 /// What a replica said when it opened the session.
@@ -128,7 +136,11 @@ async fn open_session(
     requests.try_send(Box::new(first)).map_err(|error| OpenError::Unreachable(error.to_string()))?;
     let (stream, asked) =
         (signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request)), Instant::now());
-    let mut replies = client(channel.clone()).session(stream).await.map_err(unreachable)?.into_inner();
+    // The pool counts strong references as streams.
+    let listener = Arc::downgrade(&connection);
+    let noting = channel.clone().map_response(move |response| noting_progress(response, listener));
+    let mut client = BramahClient::new(noting).max_decoding_message_size(MAX_REPLY_BYTES);
+    let mut replies = client.session(stream).await.map_err(unreachable)?.into_inner();
     loop {
         let reply = replies.message().await.map_err(unreachable)?;
         let Some(reply) = reply else {
@@ -150,6 +162,8 @@ async fn open_session(
                 channel,
                 connection,
                 connected_in,
+                unsent_keep_alives: 0,
+                awaits_watch: false,
             };
             let lease = Duration::from_millis(reply.lease_ms.max(usual_lease_ms).into());
             return Ok((
@@ -158,6 +172,33 @@ async fn open_session(
             ));
         }
     }
+}
+
+/// Notes each piece of a reply, because a whole one may take long on a slow link.
+fn noting_progress(response: Response<Body>, connection: Weak<Connection>) -> Response<Body> {
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            connection.upgrade().inspect(|connection| connection.note_heard(Instant::now()));
+            frame
+        }))
+    })
+}
+
+/// Checks that the replica belongs to this cell, for calls that cannot name one. An empty name allows any.
+pub(crate) async fn check_cell(channel: Channel, token: &Token, cell: &str) -> Result<(), String> {
+    if cell.is_empty() {
+        return Ok(());
+    }
+    let request = token.sign(v1::StatusRequest::default()).await?;
+    let status = client(channel).status(request).await.map_err(|status| describe(&status))?;
+    expect_cell(&status.into_inner().cell, cell)
+}
+
+pub(crate) fn expect_cell(found: &str, expected: &str) -> Result<(), String> {
+    if expected.is_empty() || found == expected {
+        return Ok(());
+    }
+    Err(format!("this replica belongs to the cell {found}, and not to {expected}"))
 }
 
 /// A gRPC client that accepts the largest replies: full pages, and many answers at once.

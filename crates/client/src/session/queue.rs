@@ -23,7 +23,7 @@ use crate::error::Error;
 /// An upper limit for the size of a message without its calls.
 const MESSAGE_OVERHEAD: usize = 16 << 10;
 /// The maximum number of bytes of operations in one message.
-pub(crate) const MAX_BATCH_BYTES: usize = MAX_MESSAGE_BYTES - MESSAGE_OVERHEAD;
+const MAX_BATCH_BYTES: usize = MAX_MESSAGE_BYTES - MESSAGE_OVERHEAD;
 /// The size of a call without its operation: tags, lengths, number and deadline.
 const CALL_OVERHEAD: usize = 32;
 /// The size of a call's place in a trace.

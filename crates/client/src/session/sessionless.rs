@@ -131,6 +131,7 @@ impl<'a> PendingCall<'a> {
     async fn ask(&self, address: &str) -> Result<Outcome, String> {
         let transport = self.settings.transport.clone();
         let channel = channel(transport, address, TIMEOUTS).await.map_err(|error| with_causes(&error))?;
+        link::check_cell(channel.clone(), &self.settings.token, &self.settings.cell).await?;
         let left = self.call.deadline.saturating_duration_since(Instant::now());
         let request = self.settings.token.sign(v1::CallRequest {
             idempotency_key: self.key.clone(),

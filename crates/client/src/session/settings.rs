@@ -31,6 +31,8 @@ pub enum Route {
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) addresses: Vec<String>,
+    /// The name that the cell must have; empty: any.
+    pub(crate) cell: String,
     /// `None`: the calls of the session decide.
     pub(crate) route: Option<Route>,
     /// It was opened beside another session of its application, and so begins at a random address.
@@ -38,6 +40,8 @@ pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) lease_ms: u32,
     pub(crate) grace: Duration,
+    /// Whether a revocation is confirmed only when the client closes.
+    pub(crate) confirms_on_close: bool,
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
     /// Whether the transport encrypts.

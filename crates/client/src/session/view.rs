@@ -13,6 +13,8 @@ pub(crate) struct SessionView {
     pub(crate) replica: u64,
     pub(crate) address: String,
     pub(crate) lease_until: Option<Instant>,
+    /// Why the last session expired.
+    pub(crate) expiry_reason: Option<String>,
     /// For calls outside of the stream; none while there is no connection.
     pub(crate) channel: Option<Channel>,
 }
@@ -20,6 +22,10 @@ pub(crate) struct SessionView {
 impl SessionView {
     /// The session is over. The cell stays the same for as long as the client exists.
     pub(crate) fn clear(&mut self) {
-        *self = Self { cell: std::mem::take(&mut self.cell), ..Self::default() };
+        *self = Self {
+            cell: std::mem::take(&mut self.cell),
+            expiry_reason: self.expiry_reason.take(),
+            ..Self::default()
+        };
     }
 }

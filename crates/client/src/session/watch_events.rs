@@ -1,5 +1,6 @@
 //! The events of a watch: what has happened to nodes (guarantees E-1 to E-4).
 
+use std::fmt;
 use std::sync::Arc;
 
 use bramah_wire::v1;
@@ -139,10 +140,57 @@ impl Event {
 pub enum WatchEvent {
     /// A node has changed. The watches of a client share the event.
     Happened(Arc<Event>),
-    /// Events may have been missed, because a buffer in the client or the cell overflowed, or the cell no
-    /// longer keeps them. Read the watched nodes again. All later events are delivered.
+    /// Events may have been missed, and [`Watch::gap_reason`](crate::Watch::gap_reason) says why. Read the watched
+    /// nodes again. All later events are delivered.
     Gap {
         /// Events up to this revision may be missing.
         resume: u64,
     },
+}
+
+/// Why a watch has a [gap](WatchEvent::Gap).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum GapReason {
+    /// The application read too slowly, and the client dropped events.
+    Overflow,
+    /// The cell no longer has the events.
+    TooOld,
+    /// A mount changed, or a watch that spans several cells was to start in the past.
+    MountChanged,
+    /// The cell's revision is below that of the watch, as after a rollback. Earlier events may have been undone.
+    WentBack,
+    /// The cell was founded again, restored or recovered. Earlier events may have been undone.
+    NewHistory,
+}
+
+impl GapReason {
+    /// The name that the clients of all languages use, such as `too_old`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Overflow => "overflow",
+            Self::TooOld => "too_old",
+            Self::MountChanged => "mount_changed",
+            Self::WentBack => "went_back",
+            Self::NewHistory => "new_history",
+        }
+    }
+
+    /// The reason for two gaps that are reported as one. Later variants say more.
+    pub(crate) fn merge(self, other: Self) -> Self {
+        std::cmp::max_by_key(self, other, |reason| *reason as u8)
+    }
+}
+
+impl fmt::Display for GapReason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Overflow => "the events were read too slowly",
+            Self::TooOld => "the cell no longer has the events",
+            Self::MountChanged => "the nodes have moved, or are in several cells",
+            Self::WentBack => "the cell has an earlier revision than the watch",
+            Self::NewHistory => "the cell was founded again, restored or recovered",
+        })
+    }
 }

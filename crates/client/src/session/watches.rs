@@ -4,18 +4,25 @@
 //! that starts again asks for the events after the newest complete revision, and skips those of the next revision
 //! that it already has. So no event comes twice and none is missed. Events that the cell no longer has are reported
 //! as a gap (guarantee E-3).
+//!
+//! The cell replays past events faster than an application reads them. A watch whose inbox fills up with them therefore
+//! pauses, and starts again when the reader has caught up.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_wire::limits::MAX_WATCHES_PER_SESSION;
 use bramah_wire::v1;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::calls::is_transient;
 use super::inbox::Inbox;
-use super::watch_events::Event;
+use super::watch_events::{Event, GapReason};
 use crate::error::Error;
 
 /// The most watches in one message, and the most bytes of their paths.
@@ -23,6 +30,8 @@ const MOST_PER_MESSAGE: usize = 500;
 const MOST_BYTES_PER_MESSAGE: usize = 1 << 20;
 /// How long the client waits before it tries again to start a watch.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// A paused watch gets a new number from here on, so that it takes nothing that was sent for the old one.
+const RENUMBERED: u64 = 1 << 48;
 
 /// What the application wants to watch.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +44,11 @@ pub(crate) struct Interest {
 }
 
 struct Watch {
+    /// The number by which the application ends it.
+    first_number: u64,
+    /// Up to this revision, a full inbox pauses the watch instead of causing a gap.
+    replays_until: u64,
+    is_paused: bool,
     /// Once the watch has started, `after` is the revision after which it first started.
     interest: Interest,
     inbox: Arc<Inbox>,
@@ -63,10 +77,14 @@ impl Watch {
         v1::Watch { number, path, subtree, kinds, after_revision }
     }
 
-    fn take(&mut self, event: &Arc<Event>) {
+    /// Returns `false` if the watch has to pause instead.
+    fn take(&mut self, event: &Arc<Event>) -> bool {
         let revision = event.revision;
         if revision <= self.complete || revision < self.newest.0 {
-            return;
+            return true;
+        }
+        if revision <= self.replays_until && self.inbox.is_full() {
+            return false;
         }
         if revision > self.newest.0 {
             self.newest = (revision, 0);
@@ -74,15 +92,18 @@ impl Watch {
         }
         if self.to_skip > 0 {
             self.to_skip -= 1;
-            return;
+            return true;
         }
         self.newest.1 += 1;
         self.inbox.push(event.clone());
+        true
     }
 
-    fn gap(&mut self, revision: u64) {
-        (self.complete, self.newest, self.to_skip) = (self.complete.max(revision), (0, 0), 0);
-        self.inbox.gap(revision);
+    fn gap(&mut self, revision: u64, reason: GapReason) {
+        let went_back = matches!(reason, GapReason::WentBack | GapReason::NewHistory);
+        self.complete = if went_back { revision } else { self.complete.max(revision) };
+        (self.newest, self.to_skip) = ((0, 0), 0);
+        self.inbox.gap(revision, reason);
     }
 }
 
@@ -100,6 +121,11 @@ pub(crate) struct Watches {
     confirmations: u64,
     /// The watches that could not start, and when to try them again.
     to_retry: Option<(Instant, Vec<u64>)>,
+    /// The present numbers of the watches that have paused, by their first numbers.
+    renumbered: HashMap<u64, u64>,
+    pauses: u64,
+    /// Each yields the number of a paused watch when its reader has caught up.
+    draining: FuturesUnordered<BoxFuture<'static, u64>>,
 }
 
 impl Watches {
@@ -115,14 +141,63 @@ impl Watches {
             return inbox.end(Error::TooMany { message });
         }
         let complete = interest.after.unwrap_or(0);
-        let watch = Watch { interest, inbox, complete, newest: (0, 0), to_skip: 0, begun: None };
+        let replays_until = if interest.after.is_some() { u64::MAX } else { 0 };
+        let watch = Watch {
+            first_number: number,
+            replays_until,
+            is_paused: false,
+            interest,
+            inbox,
+            complete,
+            newest: (0, 0),
+            to_skip: 0,
+            begun: None,
+        };
         self.table.insert(number, watch);
         self.to_begin.insert(number);
     }
 
     pub(crate) fn end(&mut self, number: u64) {
-        if self.table.remove(&number).is_some() && !self.to_begin.remove(&number) {
-            self.to_end.push_back(number);
+        let number = self.renumbered.remove(&number).unwrap_or(number);
+        match self.table.remove(&number) {
+            // This also ends the wait for its reader.
+            Some(watch) if watch.is_paused => watch.inbox.end(Error::closed(false)),
+            Some(_) if !self.to_begin.remove(&number) => self.to_end.push_back(number),
+            _ => {}
+        }
+    }
+
+    fn pause(&mut self, number: u64) {
+        let Some(mut watch) = self.table.remove(&number) else { return };
+        self.to_end.push_back(number);
+        self.pauses += 1;
+        let (number, inbox) = (RENUMBERED + self.pauses, watch.inbox.clone());
+        (watch.is_paused, watch.begun, watch.replays_until) = (true, None, u64::MAX);
+        inbox.interrupted();
+        self.renumbered.insert(watch.first_number, number);
+        self.table.insert(number, watch);
+        self.draining.push(Box::pin(poll_fn(move |context| inbox.poll_drained(context).map(|()| number))));
+    }
+
+    /// Waits until a paused watch can [resume](Watches::resume), and returns its number. Cancel-safe.
+    pub(crate) async fn drained(&mut self) -> u64 {
+        match self.draining.next().await {
+            Some(number) => number,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(crate) fn resume(&mut self, number: u64) {
+        if let Some(watch) = self.table.get_mut(&number) {
+            watch.is_paused = false;
+            self.to_begin.insert(number);
+        }
+    }
+
+    /// To be called for a new connection, on which the cell replays the events up to its present revision.
+    pub(crate) fn connected(&mut self, revision: Option<u64>) {
+        for watch in self.table.values_mut() {
+            watch.replays_until = watch.replays_until.max(revision.unwrap_or(0));
         }
     }
 
@@ -134,7 +209,8 @@ impl Watches {
             watch.begun = None;
             watch.inbox.interrupted();
         }
-        self.to_begin = self.table.keys().copied().collect();
+        self.to_begin =
+            self.table.iter().filter(|(_, watch)| !watch.is_paused).map(|(number, _)| *number).collect();
         self.to_end.clear();
         self.to_retry = None;
     }
@@ -145,11 +221,10 @@ impl Watches {
 
     /// To be called after [`Watches::connection_lost`] if the cell no longer has the changes that it reported. Each watch
     /// that has a position gets a gap, and continues from `revision`.
-    pub(crate) fn rewind(&mut self, revision: u64) {
+    pub(crate) fn rewind(&mut self, revision: u64, reason: GapReason) {
         self.newest_revision = revision;
         for watch in self.table.values_mut().filter(|watch| watch.interest.after.is_some()) {
-            watch.complete = revision;
-            watch.gap(revision);
+            watch.gap(revision, reason);
         }
     }
 
@@ -199,8 +274,8 @@ impl Watches {
             let Some(event) = Event::of(event) else { continue };
             let event = Arc::new(event);
             for number in numbers {
-                if let Some(watch) = self.table.get_mut(&number) {
-                    watch.take(&event);
+                if self.table.get_mut(&number).is_some_and(|watch| !watch.take(&event)) {
+                    self.pause(number);
                 }
             }
         }
@@ -234,7 +309,7 @@ impl Watches {
             self.newest_revision = self.newest_revision.max(state.revision);
         }
         if state.gap {
-            watch.gap(state.revision);
+            watch.gap(state.revision, if state.went_back { GapReason::WentBack } else { GapReason::TooOld });
         } else if watch.interest.after.is_none() {
             // The watch starts here, and on a later connection it continues from here.
             watch.complete = state.revision;

@@ -91,6 +91,10 @@ pub(crate) struct State {
     answered: HashMap<Vec<u8>, v1::Outcome>,
     last_session: u64,
     pub(crate) history: u64,
+    /// Like released replicas, they report no revision when they open a session, and no `went_back`.
+    pub(crate) is_released: bool,
+    /// The sessions that an operator has ended. They last until their clients give them up.
+    revoked: Vec<u64>,
     pub(crate) opened: Vec<(u64, v1::OpenSession)>,
     pub(crate) counters: HashMap<String, i64>,
     pub(crate) world: World,
@@ -140,6 +144,10 @@ pub(crate) fn failure(code: Code, message: &str) -> v1::Failure {
 
 pub(crate) fn expired() -> v1::Failure {
     failure(Code::SessionExpired, "its lease ran out")
+}
+
+fn revoked() -> v1::Failure {
+    v1::Failure { reason: v1::failure::Reason::SessionRevoked.into(), ..expired() }
 }
 
 impl Cell {
@@ -195,6 +203,16 @@ impl Cell {
         state.tell();
     }
 
+    /// Ends a session as an operator does. Its client hears of it if it is connected.
+    pub(crate) fn revoke(&self, session: u64) {
+        let mut state = self.state();
+        state.revoked.push(session);
+        for stream in state.streams.iter().filter(|stream| stream.session == session) {
+            let _ =
+                stream.replies.send(Ok(v1::SessionReply { ended: Some(revoked()), ..Default::default() }));
+        }
+    }
+
     /// How many sessions there are.
     pub(crate) fn sessions(&self) -> usize {
         self.state().sessions.len()
@@ -244,8 +262,16 @@ impl Cell {
 
 impl State {
     fn open(&mut self, replica: u64, open: v1::OpenSession) -> Result<u64, v1::Failure> {
-        let (wanted, nonce) = (open.session, open.nonce.to_vec());
+        let (wanted, nonce, gives_up) = (open.session, open.nonce.to_vec(), open.give_up);
         self.opened.push((replica, open));
+        if gives_up && self.nonces.get(&nonce) == Some(&wanted) {
+            self.sessions.remove(&wanted);
+            self.world.end(wanted);
+            self.tell();
+        }
+        if self.revoked.contains(&wanted) {
+            return Err(revoked());
+        }
         if wanted != 0 {
             return if self.sessions.contains_key(&wanted) { Ok(wanted) } else { Err(expired()) };
         }
@@ -312,7 +338,7 @@ impl State {
 
     /// Starts watches, and reports to each what it has missed.
     fn watch(&mut self, replica: u64, session: u64, watches: Vec<v1::Watch>, ended: &[u64]) {
-        let Self { streams, world, .. } = self;
+        let Self { streams, world, is_released, .. } = self;
         let mut own = streams.iter_mut().rev();
         let Some(stream) = own.find(|stream| (stream.replica, stream.session) == (replica, session)) else {
             return;
@@ -322,7 +348,10 @@ impl State {
             let gap = watch.after_revision.is_some_and(|after| after < world.kept_after);
             let begins = watch.after_revision.unwrap_or(world.revision);
             let begins = if gap { world.kept_after } else { begins };
-            let state = v1::WatchState { number: watch.number, revision: begins, gap, ..Default::default() };
+            let went_back = begins > world.revision && !*is_released;
+            let (begins, gap) = if went_back { (world.revision, true) } else { (begins, gap) };
+            let state =
+                v1::WatchState { number: watch.number, revision: begins, gap, went_back, failure: None };
             let missed = world.events[..stream.events].iter();
             let missed = missed.filter(|event| event.revision > begins && wants(&watch, event));
             let events =
@@ -538,7 +567,7 @@ impl Stream {
         let (session, replica) = (self.session, self.replica);
         let state = self.cell.state();
         let cell = state.behaviours[&replica].cell.to_owned();
-        let (history, revision) = (state.history, Some(state.world.revision));
+        let (history, revision) = (state.history, (!state.is_released).then_some(state.world.revision));
         v1::Opened { session, lease_ms, cell, replica, members: members.collect(), history, revision }
     }
 

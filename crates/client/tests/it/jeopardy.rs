@@ -231,7 +231,7 @@ async fn a_client_never_moves_to_another_cell() {
     cell.behave(2, |replica| replica.cell = "staging");
     cell.kill(1);
     cell.expire_sessions();
-    let error = client.lock("/l").await.expect_err("no replica of its own cell is there");
+    let error = client.lock("/l").at_once().await.expect_err("no replica of its own cell is there");
     assert!(error.to_string().contains("the cell staging, and not to fake"), "{error}");
     assert_eq!(cell.state().opened.last().unwrap().1.cell, "fake");
     cell.start_replica(1).await;

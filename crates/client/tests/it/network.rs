@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bramah_client::transport::{Listener, Stream, Transport};
 use futures_util::future::BoxFuture;
-use tokio::io::{DuplexStream, copy_bidirectional, duplex};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, copy_bidirectional, duplex, split,
+};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -22,6 +24,8 @@ struct Host {
     hangs: bool,
     /// How long it takes to connect.
     connect_time: Duration,
+    /// How many bytes a new connection carries in each direction in 10 ms; `None`: no limit.
+    speed: Option<usize>,
     attempts: usize,
 }
 
@@ -55,6 +59,11 @@ impl Network {
         self.with(address, |host| host.connect_time = connect_time);
     }
 
+    /// Limits new connections to `address` to this many bytes per second.
+    pub(crate) fn set_speed(&self, address: &str, bytes: usize) {
+        self.with(address, |host| host.speed = Some(bytes / 100));
+    }
+
     /// How often clients have tried to connect to `address`.
     pub(crate) fn attempts(&self, address: &str) -> usize {
         self.with(address, |host| host.attempts)
@@ -73,13 +82,31 @@ impl Network {
             if arrivals.is_none_or(|arrivals| arrivals.send(far).is_err()) {
                 return Some(Err(refused()));
             }
+            let speed = host.speed;
             let connection = tokio::spawn(async move {
-                let _ = copy_bidirectional(&mut near_end, &mut far_end).await;
+                let Some(speed) = speed else {
+                    return drop(copy_bidirectional(&mut near_end, &mut far_end).await);
+                };
+                let (near, far) = (split(near_end), split(far_end));
+                let _ = tokio::try_join!(trickle(near.0, far.1, speed), trickle(far.0, near.1, speed));
             });
             host.connections.push(connection.abort_handle());
             Some(Ok(near))
         })
     }
+}
+
+async fn trickle(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    step: usize,
+) -> io::Result<()> {
+    let mut buffer = vec![0; step];
+    while let length @ 1.. = from.read(&mut buffer).await? {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        to.write_all(&buffer[..length]).await?;
+    }
+    to.shutdown().await
 }
 
 impl Transport for Network {

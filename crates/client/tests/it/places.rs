@@ -124,7 +124,7 @@ async fn a_stopped_replica_is_left() {
     let start = Instant::now();
     assert_eq!(client.counter("/c").increment(1).await.unwrap(), 1);
     let took = start.elapsed();
-    assert!(took > Duration::from_millis(900) && took < Duration::from_millis(1100), "{took:?}");
+    assert!(took > Duration::from_millis(1100) && took < Duration::from_millis(1200), "{took:?}");
     assert_eq!(client.session().unwrap().replica, 2);
 
     cell.behave(1, |replica| replica.stopped = false);
@@ -135,11 +135,11 @@ async fn a_stopped_replica_is_left() {
     assert!(info.lease_left > Duration::from_secs(4));
 }
 
-/// If connecting took long, the replica may be silent for longer.
+/// If opening the stream took long, the replica may be silent for longer.
 #[tokio::test(start_paused = true)]
 async fn a_far_replica_may_be_silent_longer() {
     let cell = Cell::start(2).await;
-    cell.network.set_connect_time(&address(1), Duration::from_millis(200));
+    cell.behave(1, |replica| replica.opens.push_back(Open::AcceptLate(Duration::from_millis(200))));
     let client = cell.client().connect().await.unwrap();
     cell.behave(1, |replica| replica.stopped = true);
     let start = Instant::now();

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bramah_client::{Change, Client, Error, EventKind, Watch, WatchEvent};
+use bramah_client::{Change, Client, Error, EventKind, GapReason, Watch, WatchEvent};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use futures_util::future::join_all;
@@ -169,6 +169,7 @@ async fn what_is_not_kept_is_a_gap() {
     cell.state().world.kept_after = 8;
     cell.start_replica(2).await;
     assert_eq!(next(&mut watch).await, WatchEvent::Gap { resume: 8 });
+    assert_eq!(watch.gap_reason(), Some(GapReason::TooOld));
     assert_eq!(revisions(&mut watch, 2).await, [9, 10]);
     let mut late = client.watch("/a").after_revision(3).await.unwrap();
     assert_eq!((late.begun_at(), next(&mut late).await), (8, WatchEvent::Gap { resume: 8 }));
@@ -207,6 +208,7 @@ async fn a_slow_reader_lags_alone() {
     assert_eq!(client.counter("/c").increment(1).await.unwrap(), 1);
     assert_eq!(revisions(&mut slow, 10).await, (1..=10).collect::<Vec<_>>());
     assert_eq!(next(&mut slow).await, WatchEvent::Gap { resume: 1000 });
+    assert_eq!(slow.gap_reason(), Some(GapReason::Overflow));
     set(&cell, "/a");
     assert_eq!(revisions(&mut slow, 1).await, [1001], "and it goes on");
 }
@@ -298,7 +300,7 @@ async fn a_watch_begins_in_time_or_not_at_all() {
 /// Guarantee E-3: the cell is founded again and has passed its old revision, or its disks are rolled back.
 #[tokio::test(start_paused = true)]
 async fn a_new_history_or_a_lower_revision_is_a_gap() {
-    for (history, revision) in [(8, 50), (7, 1)] {
+    for (history, revision, reason) in [(8, 50, GapReason::NewHistory), (7, 1, GapReason::WentBack)] {
         let cell = Cell::start(2).await;
         cell.state().history = 7;
         let client = cell.client().connect().await.unwrap();
@@ -312,7 +314,71 @@ async fn a_new_history_or_a_lower_revision_is_a_gap() {
             state.world.events.iter_mut().for_each(|event| event.revision = 0);
         }
         assert!(matches!(next(&mut watch).await, WatchEvent::Gap { resume } if resume == revision));
+        assert_eq!(watch.gap_reason(), Some(reason));
         set(&cell, "/a");
         assert_eq!(revisions(&mut watch, 1).await, [revision + 1]);
     }
+}
+
+/// Guarantee E-3.
+#[tokio::test(start_paused = true)]
+async fn a_watch_from_a_future_revision_continues_from_the_present() {
+    let (cell, client) = connected().await;
+    set(&cell, "/a");
+    let mut watch = client.watch("/a").after_revision(1_000).await.unwrap();
+    assert_eq!(next(&mut watch).await, WatchEvent::Gap { resume: 1 });
+    assert_eq!(watch.gap_reason(), Some(GapReason::WentBack));
+    set(&cell, "/a");
+    assert_eq!(revisions(&mut watch, 1).await, [2]);
+}
+
+/// Guarantee E-3. A listing of the fake cell has the revision 7.
+#[tokio::test(start_paused = true)]
+async fn a_wipe_is_noticed_at_released_replicas() {
+    for (before, is_wiped) in [(7, false), (10, true)] {
+        let (cell, client) = connected().await;
+        cell.state().is_released = true;
+        let mut watch = client.watch("/a").await.unwrap();
+        (0..before).for_each(|_| set(&cell, "/a"));
+        revisions(&mut watch, before).await;
+        cell.kill(1);
+        cell.expire_sessions();
+        cell.act(|world| {
+            world.revision = 7;
+            world.events.iter_mut().for_each(|event| event.revision = 0);
+        });
+        if is_wiped {
+            assert_eq!(next(&mut watch).await, WatchEvent::Gap { resume: 7 });
+            assert_eq!(watch.gap_reason(), Some(GapReason::WentBack));
+        }
+        silent(&mut watch).await;
+        set(&cell, "/a");
+        assert_eq!(revisions(&mut watch, 1).await, [8]);
+    }
+}
+
+/// Guarantee E-3: past events wait in the cell for a slow reader, also when one revision has more than the buffer.
+#[tokio::test(start_paused = true)]
+async fn a_replay_does_not_overflow() {
+    let (cell, client) = connected().await;
+    let mut resumed = client.watch("/").subtree().buffer(4).await.unwrap();
+    cell.kill(1);
+    (0..30).for_each(|number| set(&cell, &format!("/{number}")));
+    cell.act(|world| world.events[10..20].iter_mut().for_each(|event| event.revision = 11));
+    let mut past = client.watch("/").subtree().buffer(4).after_revision(0).await.unwrap();
+    for watch in [&mut resumed, &mut past] {
+        for number in 0..30 {
+            sleep(Duration::from_millis(10)).await;
+            let event = next(watch).await;
+            let is_next = matches!(&event, WatchEvent::Happened(event) if event.path == format!("/{number}"));
+            assert!(is_next, "{number}: {event:?}");
+        }
+        silent(watch).await;
+    }
+    set(&cell, "/last");
+    assert_eq!([revisions(&mut resumed, 1).await, revisions(&mut past, 1).await], [[31], [31]]);
+    let paused = client.watch("/").subtree().buffer(4).after_revision(0).await.unwrap();
+    drop((resumed, past, paused));
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(client.session(), None, "no watch is left, so the session was idle");
 }

@@ -275,8 +275,37 @@ impl World {
                 Some(node) => Outcome::Stat(stat(node)),
                 None => refused(Code::NotFound, "no such node"),
             },
+            Op::Txn(txn) => self.set_if_held(txn),
+            Op::ListLocks(list) => self.lock_of(&list.below),
             _ => return None,
         })
+    }
+
+    /// The transaction with which a leader publishes its value.
+    fn set_if_held(&mut self, txn: &v1::Txn) -> Outcome {
+        let (Some(v1::guard::Guard::Held(lock)), Some(v1::txn_operation::Operation::SetContents(set))) =
+            (&txn.guards[0].guard, &txn.then[0].operation)
+        else {
+            panic!("the fake cell has no {txn:?}");
+        };
+        let is_held = |node: &Node| node.lock_generation == lock.generation && !node.holders.is_empty();
+        let held = self.nodes.get(&lock.path).is_some_and(is_held);
+        if held {
+            self.set(&set.path, &String::from_utf8_lossy(&set.contents));
+        }
+        Outcome::Txn(v1::TxnDone { held, outcomes: Vec::new() })
+    }
+
+    fn lock_of(&self, path: &str) -> Outcome {
+        let party =
+            |handle: &u64| v1::LockParty { session: self.handles[handle].session, ..Default::default() };
+        let lock = self.nodes.get(path).map(|node| v1::LockInfo {
+            path: path.to_owned(),
+            generation: node.lock_generation,
+            holders: node.holders.iter().map(party).collect(),
+            ..Default::default()
+        });
+        Outcome::Locks(v1::LockPage { locks: lock.into_iter().collect(), more: false })
     }
 
     fn open_node(&mut self, session: u64, open: &v1::OpenNode) -> Outcome {

@@ -175,7 +175,7 @@ impl Client {
         let (mut settings, runtime) = (self.cells.local.further_settings(), self.runtime().clone());
         settings.addresses = addresses.iter().map(|address| split_scheme(address).0.to_owned()).collect();
         settings.addresses.iter().try_for_each(|address| check_address(address))?;
-        settings.leader_lookups = Arc::default();
+        (settings.cell, settings.leader_lookups) = Default::default();
         if !settings.is_secure && addresses.iter().any(|address| split_scheme(address).1) {
             settings.transport = Security::with_system_roots().secure(settings.transport).await?;
             settings.pool = Arc::new(Pool::new(settings.transport.clone(), TIMEOUTS));

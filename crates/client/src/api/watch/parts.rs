@@ -16,7 +16,7 @@ use crate::cell_map::{MountState, in_cell, split_cell};
 use crate::error::Error;
 use crate::session::inbox::Inbox;
 use crate::session::queue::TaskRequest;
-use crate::session::watch_events::WatchEvent;
+use crate::session::watch_events::{GapReason, WatchEvent};
 use crate::session::watches::Interest;
 
 /// How many events of one cell are passed on before the next cell has its turn.
@@ -59,7 +59,9 @@ impl Part {
     /// Passes on what has arrived, with the paths as the application wrote them. Returns the error that ended the part.
     fn forward(&mut self, context: &mut Context<'_>, cell: Option<&str>, to: &Inbox) -> Option<Error> {
         for _ in 0..EVENTS_PER_TURN {
-            if self.inbox.poll_ready(context, self.interruptions).is_pending() {
+            if self.inbox.poll_ready(context, self.interruptions).is_pending()
+                || to.poll_room(context).is_pending()
+            {
                 return None;
             }
             match self.inbox.poll(context) {
@@ -69,7 +71,9 @@ impl Part {
                     }
                     to.push(event);
                 }
-                Poll::Ready(Some(Ok(WatchEvent::Gap { resume }))) => to.gap(resume),
+                Poll::Ready(Some(Ok(WatchEvent::Gap { resume }))) => {
+                    to.gap(resume, self.inbox.gap_reason().unwrap_or(GapReason::TooOld))
+                }
                 Poll::Ready(Some(Err(error))) => return Some(error),
                 Poll::Ready(None) | Poll::Pending => {
                     self.interruptions = self.inbox.interruptions();
@@ -138,7 +142,7 @@ impl super::WatchRequest {
                 while parts.is_empty() {
                     match self.begin_parts(self.client.until()).await {
                         Ok(new) => {
-                            inbox.gap(new[0].begun_at);
+                            inbox.gap(new[0].begun_at, GapReason::MountChanged);
                             parts = new;
                         }
                         Err(error) if error.is_retryable() => {

@@ -8,13 +8,16 @@ use bramah_wire::v1::failure::Code;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::leader::{KnownLeader, LeaderUpdate};
+use super::doubt::Doubt;
+use super::leader::LeaderUpdate;
 use super::placement::Destination;
 use super::state::{Attempt, Purpose, Session};
 use crate::session::calls::is_transient;
 use crate::session::events::{Leader, SessionEvent};
 use crate::session::leader_lookup::Successor;
+use crate::session::lease::Action;
 use crate::session::link::{self, Link, OpenError, OpenReply};
+use crate::session::settings::Settings;
 use crate::session::view::SessionView;
 
 /// A tenth of the shortest lease.
@@ -46,8 +49,8 @@ impl Session {
     /// The term of the leader and when to doubt that it still leads, if the session is there and waits for answers. A
     /// follower reports a new leader by itself, and behind a proxy, which hides the address, the proxy does this work.
     fn doubt(&self) -> Option<(u64, Instant)> {
-        let at = self.silence.doubt_at()?;
         let link = self.link.as_ref()?;
+        let at = self.doubt.at(link.connection.last_heard())?;
         let leader = self
             .leader
             .get()
@@ -139,14 +142,14 @@ impl Session {
         if let (Some(link), Some(sent)) = (&self.link, self.lease.last_keep_alive()) {
             self.placement.answered(now - sent, link.connected_in, lease_ms > link.usual_lease_ms);
         }
-        self.lease.extended(Duration::from_millis(lease_ms.into()));
+        self.lease.extended(Duration::from_millis(lease_ms.into()), now);
         self.view.lock().lease_until = self.lease.until();
     }
 
     /// The address at which to look for a replica that reaches a leader, and the earliest time for that. None: the
     /// present replica reaches one, or there is no other.
     fn next_search(&self) -> Option<(&str, Instant)> {
-        let at = self.leader.next_search(self.lease.look_elsewhere_at())?;
+        let at = self.leader.next_search(self.lease.search_at())?;
         self.addresses.other_replica().map(|address| (address, at))
     }
 
@@ -156,15 +159,19 @@ impl Session {
         (stays && (has_session || !self.watches.is_empty())) || !self.calls.is_empty()
     }
 
-    fn start_attempt(&mut self, address: String, purpose: Purpose) {
-        let request = v1::OpenSession {
+    pub(super) fn open_request(&self) -> v1::OpenSession {
+        v1::OpenSession {
             session: self.identity.id(),
             nonce: self.identity.nonce(),
             lease_ms: self.settings.lease_ms,
             client: self.settings.name.clone(),
             cell: self.identity.cell().to_owned(),
             give_up: false,
-        };
+        }
+    }
+
+    fn start_attempt(&mut self, address: String, purpose: Purpose) {
+        let request = self.open_request();
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
         let link = Box::pin(link::open(pool, token, address.clone(), request));
         self.attempt = Some(Attempt { link, address, purpose, revision: self.watches.newest_revision() });
@@ -182,7 +189,9 @@ impl Session {
             Ok((link, reply)) => self.install(&attempt, link, reply, now),
             Err(OpenError::Unreachable(text)) => self.attempt_failed(&attempt, text, now),
             Err(OpenError::Refused(failure)) => match failure.code() {
-                Code::SessionExpired if self.identity.id() != 0 => self.session_over(&failure.message, now),
+                Code::SessionExpired if self.identity.id() != 0 => {
+                    self.expired_at(attempt.address, &failure, now)
+                }
                 Code::SessionExpired => {
                     // An earlier attempt opened the session, and the session has expired since. Another session needs
                     // another nonce.
@@ -237,16 +246,8 @@ impl Session {
         self.calls.connection_lost();
         self.watches.connection_lost();
         self.cache.connection_lost();
-        if let Some(revision) = opened.revision
-            && (self.identity.has_other_history(&opened) || revision < attempt.revision)
-        {
-            tracing::warn!(
-                revision,
-                "the cell was founded again, restored or rolled back: watches have a gap"
-            );
-            self.watches.rewind(revision);
-            self.leader = KnownLeader::new(now);
-        }
+        self.check_history(&opened, attempt.revision, now);
+        self.watches.connected(opened.revision);
         self.identity.opened(&opened);
         self.calls.session_opened(opened.session);
         self.handles.session_opened(opened.session);
@@ -258,10 +259,8 @@ impl Session {
         self.learn_members(&opened.members);
         // So that the sessions of one replica do not all leave it for the same one.
         (0..self.random.random_range(0..self.addresses.len())).for_each(|_| self.addresses.advance_search());
-        // The request that opened the session extended its lease, as a keep-alive does.
-        self.lease.connection_lost();
-        self.lease.keep_alive_sent(asked);
-        self.lease.extended(lease);
+        self.lease.opened(asked, lease, now);
+        let expiry_reason = self.view.lock().expiry_reason.clone();
         *self.view.lock() = SessionView {
             session: opened.session,
             cell: opened.cell,
@@ -269,9 +268,10 @@ impl Session {
             replica: opened.replica,
             address: link.address.clone(),
             lease_until: self.lease.until(),
+            expiry_reason,
             channel: Some(link.channel.clone()),
         };
-        self.silence.connected(link.connected_in, now);
+        self.doubt = Doubt::new(link.connected_in);
         self.reconnect.connected();
         self.leader.connected(now);
         self.link = Some(link);
@@ -288,8 +288,7 @@ impl Session {
         self.calls.connection_lost();
         self.watches.connection_lost();
         self.cache.connection_lost();
-        self.lease.connection_lost();
-        self.silence.nothing_owed();
+        self.lease.closed();
     }
 
     pub(super) fn link_lost(&mut self, text: String, now: Instant) {
@@ -314,35 +313,32 @@ impl Session {
         }
     }
 
-    /// Leaves a replica that is connected and silent: it may have stopped, or be cut off. Also leaves one that does
-    /// not answer keep-alives, whatever else it sends.
+    /// Sends keep-alives, and leaves a replica that is silent or grants no lease.
     pub(super) fn check_link(&mut self, now: Instant) {
-        let Some(link) = &self.link else { return };
-        if !self.end.is_ending() && self.lease.overdue().is_some_and(|at| now >= at) {
-            link.connection.retire();
-            return self.link_lost("connected, but keep-alives got no response".into(), now);
-        }
-        let is_awaiting_answers = self.calls.is_awaiting_answers();
-        self.silence.others_heard(link.connection.last_heard());
-        if let Some(silent) = self.silence.check(is_awaiting_answers, self.lease.last_keep_alive(), now) {
-            link.connection.retire();
-            self.link_lost(
-                format!("connected, but received no message for {:.1} s", silent.as_secs_f64()),
-                now,
-            );
-        }
+        self.note_waiting(now);
+        let Some(link) = &mut self.link else { return };
+        // A reply to another session on the same connection shows that the replica is busy, and not gone.
+        self.lease.heard(link.connection.last_heard());
+        let text = match self.lease.poll(now, |due| aligned(&self.settings, due)) {
+            None => return,
+            Some(Action::KeepAlive) => {
+                link.unsent_keep_alives += 1;
+                return;
+            }
+            Some(Action::LeaveOverdue) => "connected, but keep-alives got no response".into(),
+            Some(Action::LeaveSilent(silent)) => {
+                format!("connected, but received no message for {:.1} s", silent.as_secs_f64())
+            }
+        };
+        link.connection.retire();
+        self.link_lost(text, now);
     }
 
-    /// Whether to send a keep-alive, either to extend the lease or to see whether the replica still answers.
-    pub(super) fn wants_keep_alive(&self, now: Instant) -> bool {
-        let due = self.keep_alive_due().is_some_and(|at| now >= at);
-        due || self.silence.probe_at(self.lease.last_keep_alive()).is_some_and(|at| now >= at)
-    }
-
-    /// Further sessions send their keep-alives a little early, at common times, so that many share a packet.
-    fn keep_alive_due(&self) -> Option<Instant> {
-        let due = self.lease.next_keep_alive()?;
-        Some(if self.settings.is_further { self.settings.pool.align(due, KEEP_ALIVE_STEP) } else { due })
+    /// Notes whether the replica owes an answer.
+    pub(super) fn note_waiting(&mut self, now: Instant) {
+        let calls_wait = self.calls.is_awaiting_answers();
+        self.doubt.set_waiting(calls_wait, now);
+        self.lease.set_busy(calls_wait || self.link.as_ref().is_some_and(|link| link.awaits_watch), now);
     }
 
     /// When [`Session::connect`], [`Session::check_link`] or a keep-alive is due next.
@@ -354,16 +350,16 @@ impl Session {
     }
 
     fn link_due(&self, link: &Link) -> Option<Instant> {
-        // While messages wait for the connection, a keep-alive would only wait behind them.
-        let keep_alives = [self.keep_alive_due(), self.silence.probe_at(self.lease.last_keep_alive())];
-        let keep_alives = keep_alives.map(|at| at.filter(|_| !self.blocked));
         let settled = self.attempt.is_none() && !self.end.is_ending() && self.end.refused_since().is_none();
         let may_move = settled && self.leader_elsewhere(link).is_some();
         let search = self.next_search().filter(|_| settled).map(|(_, at)| at);
-        let overdue = self.lease.overdue().filter(|_| !self.end.is_ending());
         let doubt = self.doubt().filter(|_| self.lookup.is_none()).map(|(_, at)| at);
-        let times =
-            [self.silence.next_check(), may_move.then_some(self.leader.next_move()), search, overdue, doubt];
-        times.into_iter().chain(keep_alives).flatten().min()
+        let renewal = self.lease.next_due(|due| aligned(&self.settings, due));
+        [renewal, may_move.then_some(self.leader.next_move()), search, doubt].into_iter().flatten().min()
     }
+}
+
+/// Further sessions send their keep-alives a little early, at common times, so that many share a packet.
+fn aligned(settings: &Settings, due: Instant) -> Instant {
+    if settings.is_further { settings.pool.align(due, KEEP_ALIVE_STEP) } else { due }
 }

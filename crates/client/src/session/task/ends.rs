@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bramah_wire::v1;
-use tokio::time::Instant;
+use bramah_wire::v1::failure::Reason;
+use tokio::time::{Instant, timeout};
 
 use super::state::Session;
 use crate::error::Error;
 use crate::session::events::SessionEvent;
+use crate::session::link;
 use crate::session::lock_state::Ended;
 
 /// Guarantee S-1: a session that nothing has used for this long is ended.
@@ -92,11 +94,39 @@ impl Session {
         }
     }
 
+    /// The replica at `address` says that the session has expired.
+    pub(super) fn expired_at(&mut self, address: String, failure: &v1::Failure, now: Instant) {
+        if failure.reason() != Reason::SessionRevoked {
+            return self.session_over(&failure.message, now);
+        }
+        let request = v1::OpenSession { give_up: true, ..self.open_request() };
+        // The confirmation passes the locks on, so the client must have stopped trusting them.
+        self.session_over("an operator ended the session", now);
+        let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
+        // If it fails, the cell waits until the lease has run out.
+        self.confirmation = Some(Box::pin(async { drop(link::open(pool, token, address, request).await) }));
+    }
+
+    /// Completes a confirmation before the task ends.
+    pub(super) async fn confirm_last(&mut self) {
+        if let Some(confirmation) = self.confirmation.take() {
+            let _ = timeout(END_TIMEOUT, confirmation).await;
+        }
+    }
+
     pub(super) fn session_over(&mut self, reason: &str, now: Instant) {
         let session = self.identity.id();
+        self.note_expiry(reason);
         let message = format!("session {session} of cell {} has ended: {reason}", self.identity.cell());
         self.forget_session(&message, now);
         self.report_expired(session, reason);
+    }
+
+    /// To be called before the handles are ended, so that the holder of a lost lock finds the reason.
+    fn note_expiry(&self, reason: &str) {
+        if self.identity.id() != 0 {
+            self.view.lock().expiry_reason = Some(reason.to_owned());
+        }
     }
 
     /// Reports the expiry to the application. To be called after the session's handles were ended, so that an
@@ -120,6 +150,7 @@ impl Session {
         self.view.lock().clear();
         self.calls.session_lost(message);
         self.own_calls.clear();
+        self.revision_read = None;
         self.addresses.forget_refusals();
         self.identity.clear(&mut self.random);
         self.lease.clear();
@@ -131,6 +162,7 @@ impl Session {
     /// The cell will never serve this client, so the client does not try again.
     pub(super) fn refused_for_good(&mut self, failure: &v1::Failure, now: Instant) {
         let session = self.identity.id();
+        self.note_expiry(&failure.message);
         self.calls.fail_all(|uncertain| match uncertain {
             true => Error::SessionExpired { message: failure.message.clone(), may_have_been_done: true },
             false => Error::from_failure(failure.clone(), false),

@@ -5,11 +5,13 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
+use crate::session::link::expect_cell;
+
 /// Identifies the session to the cell.
 pub(super) struct Identity {
     /// 0: no session.
     id: u64,
-    /// Empty until the first session is open. From then on the client stays with this cell (guarantee S-9).
+    /// Empty until the first session is open, unless the application named it. The client stays with this cell (guarantee S-9).
     cell: String,
     /// 0: unknown.
     history: u64,
@@ -18,8 +20,8 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    pub(super) fn new(random: &mut StdRng) -> Self {
-        Self { id: 0, cell: String::new(), history: 0, nonce: new_nonce(random) }
+    pub(super) fn new(cell: String, random: &mut StdRng) -> Self {
+        Self { id: 0, cell, history: 0, nonce: new_nonce(random) }
     }
 
     /// The session's number; 0: no session.
@@ -37,12 +39,7 @@ impl Identity {
 
     /// Refuses a session that the client did not ask for. Older replicas do not check the name of the cell.
     pub(super) fn check(&self, opened: &v1::Opened) -> Result<(), String> {
-        if !self.cell.is_empty() && opened.cell != self.cell {
-            return Err(format!(
-                "this replica belongs to the cell {}, and not to {}",
-                opened.cell, self.cell
-            ));
-        }
+        expect_cell(&opened.cell, &self.cell)?;
         if opened.session == 0 || (self.id != 0 && opened.session != self.id) {
             return Err(format!("asked for session {}, but the replica opened {}", self.id, opened.session));
         }

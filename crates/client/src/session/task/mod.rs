@@ -4,6 +4,7 @@
 //! [`Session`](state::Session) holds the whole state of the task. Fields that belong together are a struct in a file
 //! of its own, and only that file changes them. Each module uses only those above it.
 
+mod doubt;
 mod end_state;
 mod identity;
 mod leader;
@@ -11,9 +12,10 @@ mod opening;
 mod own_calls;
 mod reconnect;
 mod placement;
-mod silence;
 
 mod state;
+
+mod history;
 
 mod connections;
 mod ends;

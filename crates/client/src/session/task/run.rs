@@ -6,23 +6,32 @@
 use bramah_wire::limits::MAX_CALLS_PER_MESSAGE;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
+use futures_util::future::BoxFuture;
+use prost::Message;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::state::{Attempt, Session};
+use super::state::{Attempt, RevisionRead, Session};
 use crate::error::Error;
-use crate::session::calls::is_transient;
+use crate::session::calls::{Answer, is_transient};
 use crate::session::leader_lookup::{Lookup, Successor};
 use crate::session::link::{self, Link, OpenError, OpenReply};
 use crate::session::lock_state::Ended;
-use crate::session::queue::{MAX_BATCH_BYTES, TaskRequest};
+use crate::session::queue::TaskRequest;
+
+/// The most bytes of calls in one message, unless it has only one. A keep-alive cannot overtake a message on a slow link.
+const BATCH_BYTES: usize = 256 << 10;
 
 enum Event {
     Reply(Result<Option<v1::SessionReply>, Status>),
     Attempted(Result<(Link, OpenReply), OpenError>),
     LookedUp(Option<Successor>),
+    RevisionRead(Answer),
+    Confirmed,
+    /// The reader of the paused watch with this number has caught up.
+    Drained(u64),
     Calls,
     Room,
     Time,
@@ -41,6 +50,7 @@ impl Session {
             self.handle(event, now);
             self.turn(now);
         }
+        self.confirm_last().await;
     }
 
     async fn next_event(&mut self) -> Event {
@@ -50,6 +60,9 @@ impl Session {
             reply = next_reply(&mut self.link) => Event::Reply(reply),
             result = next_attempt(&mut self.attempt) => Event::Attempted(result),
             found = next_lookup(&mut self.lookup) => Event::LookedUp(found),
+            answer = next_revision(&mut self.revision_read) => Event::RevisionRead(answer),
+            () = confirmed(&mut self.confirmation), if !self.settings.confirms_on_close => Event::Confirmed,
+            number = self.watches.drained() => Event::Drained(number),
             () = room(blocked) => Event::Room,
             () = self.queue.woken() => Event::Calls,
             () = self.timer.fired() => Event::Time,
@@ -63,6 +76,13 @@ impl Session {
             Event::Reply(Err(status)) => self.stream_ended(link::describe(&status), now),
             Event::Attempted(result) => self.attempted(result, now),
             Event::LookedUp(found) => self.looked_up(found, now),
+            Event::RevisionRead(answer) => {
+                if self.revision_was_read(answer, now) {
+                    self.drop_link();
+                }
+            }
+            Event::Confirmed => self.confirmation = None,
+            Event::Drained(number) => self.watches.resume(number),
             Event::Calls | Event::Room | Event::Time => {}
         }
     }
@@ -81,6 +101,7 @@ impl Session {
         self.make_own_calls(now);
         self.cache.tick(self.leader.get().filter(|_| self.link.is_some()), now);
         self.flush(now);
+        self.note_waiting(now);
         self.connect(now);
         self.check_leader(now);
         self.queue.release(self.calls.take_released());
@@ -152,8 +173,11 @@ impl Session {
     // Messages from the replica.
 
     fn replied(&mut self, reply: v1::SessionReply, now: Instant) {
-        self.silence.replied(!reply.answers.is_empty(), now);
-        self.link.iter().for_each(|link| link.connection.note_heard(now));
+        self.lease.heard(now);
+        if !reply.answers.is_empty() {
+            self.doubt.answered(now);
+        }
+        self.link.iter_mut().for_each(|link| link.awaits_watch = false);
         self.reconnect.replied();
         if let Some(leader) = reply.leader {
             self.learn_leader(leader, now);
@@ -169,7 +193,7 @@ impl Session {
         if reply.lease_ms > 0 {
             self.lease_extended(reply.lease_ms, now);
         } else if reply.keep_alive_failed {
-            self.lease.keep_alive_failed();
+            self.lease.failed(now);
         }
         if self.calls.session_refused() {
             self.end.refused(now);
@@ -192,7 +216,7 @@ impl Session {
     fn ended_by_replica(&mut self, failure: v1::Failure, now: Instant) {
         match failure.code() {
             _ if self.end.is_ending() => self.end_session(now),
-            Code::SessionExpired => self.session_over(&failure.message, now),
+            Code::SessionExpired => self.expired_at(self.addresses.current().to_owned(), &failure, now),
             code if is_transient(code) => self.link_lost(failure.message, now),
             _ => self.refused_for_good(&failure, now),
         }
@@ -217,9 +241,16 @@ impl Session {
         let mut end = self.end.must_send_end();
         let open = !self.end.is_ending() && self.end.refused_since().is_none();
         let calls = open && !self.lease.is_in_jeopardy();
-        let mut keep_alive = self.link.is_some() && self.wants_keep_alive(now);
-        let Some(link) = &self.link else { return };
-        while end || keep_alive || (calls && self.calls.has_unsent()) || (open && self.watches.has_unsent()) {
+        let Some(link) = &mut self.link else { return };
+        loop {
+            let keep_alive = link.unsent_keep_alives > 0;
+            if !(end
+                || keep_alive
+                || (calls && self.calls.has_unsent())
+                || (open && self.watches.has_unsent()))
+            {
+                return;
+            }
             let place = match link.requests.try_reserve() {
                 Ok(place) => place,
                 Err(TrySendError::Full(())) => {
@@ -233,15 +264,14 @@ impl Session {
             // Calls together with the long paths of watches could exceed the size limit of a message, so the calls
             // follow in the next one.
             let most = if calls && watches.is_empty() { MAX_CALLS_PER_MESSAGE } else { 0 };
-            let batch = self.calls.next_batch(now, most, MAX_BATCH_BYTES);
+            let batch = self.calls.next_batch(now, most, BATCH_BYTES);
             if batch.is_empty() && watches.is_empty() && unwatches.is_empty() && !keep_alive && !end {
                 return;
             }
-            if !batch.is_empty() {
-                self.silence.calls_sent(now);
-            }
+            link.awaits_watch |= !watches.is_empty();
+            link.unsent_keep_alives -= usize::from(keep_alive);
             let confirmed = self.calls.confirmed();
-            place.send(Box::new(v1::SessionRequest {
+            let request = Box::new(v1::SessionRequest {
                 open: None,
                 calls: batch,
                 confirmed,
@@ -250,15 +280,12 @@ impl Session {
                 watches,
                 unwatches,
                 cache: None,
-            }));
-            if keep_alive {
-                self.lease.keep_alive_sent(now);
-            }
-            self.silence.owes(now);
-            if end {
+            });
+            self.lease.uploaded(request.encoded_len(), now);
+            place.send(request);
+            if std::mem::take(&mut end) {
                 self.end.end_sent();
             }
-            (keep_alive, end) = (false, false);
         }
     }
 
@@ -326,6 +353,20 @@ async fn next_attempt(attempt: &mut Option<Attempt>) -> Result<(Link, OpenReply)
 async fn next_lookup(lookup: &mut Option<Lookup>) -> Option<Successor> {
     match lookup {
         Some(lookup) => lookup.await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn next_revision(read: &mut Option<RevisionRead>) -> Answer {
+    match read {
+        Some(read) => (&mut read.answer).await.unwrap_or_else(|_| Err(Error::closed(false))),
+        None => std::future::pending().await,
+    }
+}
+
+async fn confirmed(confirmation: &mut Option<BoxFuture<'static, ()>>) {
+    match confirmation {
+        Some(confirmation) => confirmation.await,
         None => std::future::pending().await,
     }
 }

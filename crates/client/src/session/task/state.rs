@@ -6,9 +6,10 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{broadcast, oneshot, watch};
 use tokio::time::Instant;
 
+use super::doubt::Doubt;
 use super::end_state::EndState;
 use super::identity::Identity;
 use super::leader::KnownLeader;
@@ -16,11 +17,10 @@ use super::opening::Opening;
 use super::own_calls::OwnCalls;
 use super::placement::Placement;
 use super::reconnect::Reconnect;
-use super::silence::Silence;
 use crate::session::addresses::Addresses;
 use crate::session::cache::protocol::CacheProtocol;
 use crate::session::cache::store::Store;
-use crate::session::calls::Calls;
+use crate::session::calls::{Answer, Calls};
 use crate::session::events::SessionEvent;
 use crate::session::handles::Handles;
 use crate::session::leader_lookup::Lookup;
@@ -48,6 +48,12 @@ pub(super) struct Attempt {
     pub(super) purpose: Purpose,
     /// The newest revision that the cell had reported when this began. The old connection may bring newer ones.
     pub(super) revision: u64,
+}
+
+/// A read of the cell's revision, to compare it with the newest one that the cell had reported.
+pub(super) struct RevisionRead {
+    pub(super) answer: oneshot::Receiver<Answer>,
+    pub(super) seen: u64,
 }
 
 /// What a connection is made for.
@@ -90,6 +96,9 @@ pub(crate) struct Session {
     pub(super) lease: Lease,
     pub(super) opening: Opening,
     pub(super) end: EndState,
+    pub(super) revision_read: Option<RevisionRead>,
+    /// Tells the cell that the client has given up a session that an operator ended.
+    pub(super) confirmation: Option<BoxFuture<'static, ()>>,
 
     // Its connection.
     pub(super) link: Option<Link>,
@@ -100,7 +109,7 @@ pub(crate) struct Session {
     /// The search for a newer leader, while the current one is silent.
     pub(super) lookup: Option<Lookup>,
     pub(super) placement: Placement,
-    pub(super) silence: Silence,
+    pub(super) doubt: Doubt,
     /// Messages wait for the connection, which accepts no further ones for now.
     pub(super) blocked: bool,
 
@@ -132,7 +141,7 @@ impl Session {
             &mut random,
         );
         let addresses = Addresses::new(settings.addresses.clone(), first);
-        let identity = Identity::new(&mut random);
+        let identity = Identity::new(settings.cell.clone(), &mut random);
         Self {
             settings,
             random,
@@ -151,6 +160,8 @@ impl Session {
             lease: Lease::default(),
             opening,
             end: EndState::new(now),
+            revision_read: None,
+            confirmation: None,
             link: None,
             attempt: None,
             addresses,
@@ -158,7 +169,7 @@ impl Session {
             leader: KnownLeader::new(now),
             lookup: None,
             placement,
-            silence: Silence::new(now),
+            doubt: Doubt::default(),
             blocked: false,
             _done: done,
         }
