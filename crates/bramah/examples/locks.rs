@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use bramah_client::{Client, Error, SequencerCheck, SessionEvent, TreeCache, TreeChange, WatchEvent};
+use bramah_client::{
+    Client, Error, Sequencer, SequencerCheck, SessionEvent, TreeCache, TreeChange, WatchEvent,
+};
 use bramah_server::TestCell;
 
 #[tokio::main]
@@ -14,6 +16,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     getting_started(cell.addresses()).await?;
     locks(&client).await?;
     elections(&client).await?;
+    worker(cell.addresses()).await?;
     sessions(&client).await?;
     restarted(cell.addresses()).await?;
     watching(&client).await?;
@@ -74,6 +77,21 @@ async fn elections(client: &Client) -> Result<(), Error> {
     let leader = observed.next().await?;
     assert!(leader.is_some_and(|leader| leader.value == "node-1"));
     leadership.resign().await
+}
+
+async fn worker(addresses: Vec<String>) -> Result<(), Error> {
+    let client = Client::connect(addresses).await?;
+    let election = client.election("/service/leader");
+    tokio::select! {
+        done = election.run("node-1", serve) => done?,
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    client.close().await;
+    Ok(())
+}
+
+async fn serve(sequencer: Sequencer) {
+    println!("serving as {sequencer}");
 }
 
 async fn sessions(client: &Client) -> Result<(), Error> {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::unavailable;
 use crate::cli::{BenchArgs, Shared};
-use crate::command::connect::{plain_builder, status_of_all};
+use crate::command::connect::{cell_builder, status_of_all};
 use crate::output::{Failure, Printer};
 
 /// The file that each session watches, so that it is not ended because it is idle.
@@ -64,7 +64,7 @@ fn mebibytes(bytes: &serde_json::Value) -> f64 {
 
 /// Sorted by number.
 async fn replicas(shared: &Shared) -> Result<Vec<ReplicaStatus>, Failure> {
-    let connect = plain_builder(&shared.tls);
+    let connect = cell_builder(shared);
     let replies = status_of_all(&connect, &shared.addresses, false, shared.timeout).await;
     let replies: Result<Vec<_>, _> = replies.into_iter().map(|(_, reply)| reply).collect();
     let mut replicas = replies.map_err(|error| unavailable(error.to_string()))?;
@@ -75,7 +75,7 @@ async fn replicas(shared: &Shared) -> Result<Vec<ReplicaStatus>, Failure> {
 async fn open_all(shared: &Shared, count: usize) -> Result<Vec<(Client, Watch)>, Failure> {
     let mut held = Vec::with_capacity(count);
     for index in 0..count {
-        let builder = plain_builder(&shared.tls).addresses(&shared.addresses[..]).name("bramah bench");
+        let builder = cell_builder(shared).addresses(&shared.addresses[..]).name("bramah bench");
         let route = Route::Fixed(index % shared.addresses.len());
         let client = builder.route(route).deadline(shared.timeout).connect().await?;
         let watch = client.watch(WATCHED).await?;

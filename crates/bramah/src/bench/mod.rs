@@ -20,7 +20,7 @@ use bramah_client::ClientBuilder;
 use bytes::Bytes;
 
 use crate::cli::{BenchArgs, BenchRoute, Protocol, Shared, Workload};
-use crate::command::connect::{plain_builder, status_of_all};
+use crate::command::connect::{cell_builder, status_of_all};
 use crate::output::{Failure, Printer};
 use generator::{Measured, Plan};
 use report::CpuTime;
@@ -93,7 +93,7 @@ async fn probe_any(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -> Resu
     let value = Bytes::from(vec![b'x'; args.value_bytes as usize]);
     match args.protocol {
         Protocol::Bramah => {
-            let builder = plain_builder(&shared.tls).deadline(shared.timeout);
+            let builder = cell_builder(shared).deadline(shared.timeout);
             let target = bramah::Bramah::connect(builder, &shared.addresses, 0, args.route, names).await;
             let target = target.map_err(unavailable)?;
             target.make_folder().await.map_err(unavailable)?;
@@ -124,7 +124,7 @@ struct Access {
 
 impl Access {
     fn new(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -> Self {
-        let builder = plain_builder(&shared.tls).deadline(shared.timeout);
+        let builder = cell_builder(shared).deadline(shared.timeout);
         Self { builder, addresses: shared.addresses.clone(), route: args.route, names }
     }
 
@@ -212,7 +212,7 @@ async fn server_cpu(shared: &Shared, args: &BenchArgs) -> Option<Duration> {
         return None;
     }
     let asked_at = Instant::now();
-    let connect = plain_builder(&shared.tls);
+    let connect = cell_builder(shared);
     let replies = status_of_all(&connect, &shared.addresses, false, shared.timeout).await;
     tracing::debug!(took = ?asked_at.elapsed(), "asked the replicas for their CPU time");
     replies.into_iter().map(|(_, reply)| Some(Duration::from_micros(reply.ok()?.cpu_us))).sum()

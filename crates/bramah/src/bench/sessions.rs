@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::unavailable;
 use crate::cli::{BenchArgs, Protocol, Shared};
-use crate::command::connect::plain_builder;
+use crate::command::connect::cell_builder;
 use crate::output::{Failure, Printer};
 
 /// The file that each session watches, so that it is not ended because it is idle.
@@ -77,10 +77,8 @@ async fn open_sessions(
     args: &BenchArgs,
     jeopardies: &Arc<AtomicU64>,
 ) -> Result<Vec<Client>, Failure> {
-    let builder = plain_builder(&shared.tls)
-        .addresses(&shared.addresses[..])
-        .name("bramah bench")
-        .deadline(shared.timeout);
+    let builder =
+        cell_builder(shared).addresses(&shared.addresses[..]).name("bramah bench").deadline(shared.timeout);
     let applications = args.connections.unwrap_or(1).min(args.clients);
     let first =
         stream::iter(0..applications).map(async |_| keep(builder.clone().connect().await?, jeopardies).await);

@@ -107,7 +107,8 @@ pub struct WatchArgs {
     #[arg(long, default_value = "5s", value_parser = input::duration)]
     pub grace: Duration,
     /// Command to run for each event, after --. It receives the event in BRAMAH_PATH, BRAMAH_EVENT and
-    /// BRAMAH_REVISION; the event `gap` means that events up to this revision may be missing
+    /// BRAMAH_REVISION; the event `gap` means that events up to this revision may be missing, and BRAMAH_GAP
+    /// then has the reason
     #[arg(last = true, value_name = "COMMAND")]
     pub command_line: Vec<OsString>,
 }

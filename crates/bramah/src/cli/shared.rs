@@ -22,6 +22,15 @@ pub struct Shared {
     /// that responds is used
     #[arg(long, global = true, help_heading = "Flags of every command", env = "BRAMAH_ADDRESSES", default_value = DEFAULT_ADDRESSES, value_parser = parse_addresses)]
     pub addresses: Vec<String>,
+    /// Name that the cell must have; replicas of other cells are not used
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Flags of every command",
+        env = "BRAMAH_EXPECT_CELL",
+        value_name = "NAME"
+    )]
+    pub expect_cell: Option<String>,
     /// Format of results and errors; json prints one object on one line
     #[arg(long, global = true, help_heading = "Flags of every command", value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,

@@ -35,7 +35,9 @@ pub async fn long_client(shared: &Shared, what: &str) -> Result<Client, Failure>
 pub async fn client_for_lock(shared: &Shared, what: &str, lock: &str) -> Result<Client, Failure> {
     let lock = super::holding::session_name(lock);
     let name = format!("{what} ({}, process {}, {lock})", host_name(), std::process::id());
-    explained(shared, builder(shared, &name).connect().await).await
+    // A confirmation would start the lock-delay while the command may still run. Without one, the lock stays until the
+    // lease has run out, and the supervisor counts from then.
+    explained(shared, builder(shared, &name).confirm_revocation_on_close().connect().await).await
 }
 
 /// The same, with a session that ends after this lease without a message from the client; zero: the default
@@ -52,7 +54,7 @@ pub fn host_name() -> String {
 
 /// The settings that all clients have.
 pub(super) fn builder(shared: &Shared, name: &str) -> ClientBuilder {
-    let builder = plain_builder(&shared.tls).addresses(&shared.addresses[..]).name(name);
+    let builder = cell_builder(shared).addresses(&shared.addresses[..]).name(name);
     let builder = builder.deadline(shared.timeout);
     match &shared.token_file {
         Some(file) if !file.as_os_str().is_empty() => builder.token_file(file),
@@ -63,9 +65,14 @@ pub(super) fn builder(shared: &Shared, name: &str) -> ClientBuilder {
 /// The settings for asking for the status. Only a replica with `require_identity` needs a token for that.
 pub(super) fn status_builder(shared: &Shared) -> ClientBuilder {
     match &shared.token_file {
-        Some(file) if file.is_file() => plain_builder(&shared.tls).token_file(file),
-        _ => plain_builder(&shared.tls),
+        Some(file) if file.is_file() => cell_builder(shared).token_file(file),
+        _ => cell_builder(shared),
     }
+}
+
+/// The settings for TLS, and the name that the cell must have.
+pub fn cell_builder(shared: &Shared) -> ClientBuilder {
+    plain_builder(&shared.tls).expect_cell(shared.expect_cell.as_deref().unwrap_or_default().trim())
 }
 
 /// The settings of a client that only has those for TLS.

@@ -80,8 +80,8 @@ async fn observe(shared: &Shared, client: &Client, args: &ElectArgs) -> Result<(
 }
 
 fn shown(leader: &Elected) -> (String, serde_json::Value) {
-    let Elected { term, value, session, .. } = leader;
+    let Elected { term, value, session, sequencer, .. } = leader;
     let value = String::from_utf8_lossy(value);
     let text = format!("{value} leads in term {term}");
-    (text, json!({ "leader": value, "term": term, "session": session }))
+    (text, json!({ "leader": value, "term": term, "session": session, "sequencer": sequencer }))
 }

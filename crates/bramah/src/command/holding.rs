@@ -18,11 +18,11 @@ const MIN_WAIT: Duration = Duration::from_secs(20);
 /// How much of a lock's name appears in the name of its session, which may have 256 bytes.
 const MAX_NAME_BYTES: usize = 120;
 
-/// Why a lock or leadership was lost.
-fn why(reason: &LostReason) -> String {
+/// Why a lock or leadership was lost. `expiry`: why the last session expired.
+fn why(reason: &LostReason, expiry: Option<String>) -> String {
     match reason {
         LostReason::SessionExpired => {
-            "the session expired: its lease ran out, an operator ended it, or the cell no longer accepts it"
+            return format!("the session expired: {}", expiry.as_deref().unwrap_or("its lease ran out"));
         }
         LostReason::NodeDeleted => "its node was deleted",
         LostReason::HandleClosed => "an ACL no longer allows it",
@@ -47,25 +47,28 @@ pub(super) async fn lost_or_in_jeopardy(
         }
         std::future::pending().await
     };
-    first_doubt(doubted, status, lost).await
+    match first_doubt(doubted, status, lost).await {
+        Some(reason) => why(&reason, client.expiry_reason()),
+        None => "the cell cannot be reached, and the lease has expired".to_owned(),
+    }
 }
 
-/// `doubted` reports later doubts; earlier ones are in the status.
+/// `doubted` reports later doubts; earlier ones are in the status. `None`: the lock is in jeopardy.
 async fn first_doubt(
     doubted: impl Future<Output = ()>,
     status: impl Fn() -> LockStatus,
     lost: impl Future<Output = LostReason>,
-) -> String {
+) -> Option<LostReason> {
     let in_doubt = async {
         match status() {
             LockStatus::InJeopardy => {}
-            LockStatus::Lost(reason) => return why(&reason),
+            LockStatus::Lost(reason) => return Some(reason),
             _ => doubted.await,
         }
-        "the cell cannot be reached, and the lease has expired".to_owned()
+        None
     };
     tokio::select! {
-        reason = lost => why(&reason),
+        reason = lost => Some(reason),
         doubt = in_doubt => doubt,
     }
 }
@@ -158,13 +161,12 @@ mod tests {
     #[tokio::test]
     async fn what_is_in_doubt_already_is_seen() {
         let lost = || pending::<LostReason>();
-        let out_of_reach = "the cell cannot be reached, and the lease has expired";
-        assert_eq!(first_doubt(pending(), || LockStatus::InJeopardy, lost()).await, out_of_reach);
-        assert_eq!(first_doubt(ready(()), || LockStatus::Held, lost()).await, out_of_reach);
+        assert_eq!(first_doubt(pending(), || LockStatus::InJeopardy, lost()).await, None);
+        assert_eq!(first_doubt(ready(()), || LockStatus::Held, lost()).await, None);
         let deleted = || LockStatus::Lost(LostReason::NodeDeleted);
-        assert_eq!(first_doubt(pending(), deleted, lost()).await, "its node was deleted");
+        assert_eq!(first_doubt(pending(), deleted, lost()).await, Some(LostReason::NodeDeleted));
         let told = ready(LostReason::NodeDeleted);
-        assert_eq!(first_doubt(pending(), || LockStatus::Held, told).await, "its node was deleted");
+        assert_eq!(first_doubt(pending(), || LockStatus::Held, told).await, Some(LostReason::NodeDeleted));
     }
 
     #[test]

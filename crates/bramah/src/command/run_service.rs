@@ -1,10 +1,11 @@
 //! `bramah run`: runs a command as an instance of a service.
 
+use std::convert::Infallible;
 use std::net::UdpSocket;
 use std::time::Duration;
 
 use bramah_client::discovery::{Check, Health, Instance, Registration, RegistrationState, is_name, probe};
-use bramah_client::{Client, Error};
+use bramah_client::{Client, Error, SessionEvent};
 use parking_lot::Mutex;
 
 use super::connect::{client_with_lease, host_name};
@@ -108,7 +109,20 @@ impl Service<'_> {
             session: None,
             is_reaction: false,
         };
-        job.run(signals, self.stay(), first).await
+        tokio::select! {
+            ended = job.run(signals, self.stay(), first) => ended,
+            never = self.report_expiries() => match never {},
+        }
+    }
+
+    async fn report_expiries(&self) -> Infallible {
+        let mut events = self.client.session_events();
+        while let Some(event) = events.next().await {
+            if let SessionEvent::Expired { session, reason, .. } = event {
+                self.say(&format!("lost session {session}: {reason}"));
+            }
+        }
+        std::future::pending().await
     }
 
     /// Registers the instance when the first check passes, and keeps it registered. Returns only if the cell

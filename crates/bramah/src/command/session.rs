@@ -1,5 +1,8 @@
 //! `bramah session`: shows sessions and what they hold, and ends them.
 
+use std::io::IsTerminal;
+use std::time::Duration;
+
 use bramah_client::{Client, Code, Error, OpenHandle, SessionDetails, SessionEntry};
 use futures_util::future::join_all;
 use serde_json::json;
@@ -10,6 +13,9 @@ use super::{PAGE, table};
 use crate::cli::{SessionCommand, Shared};
 use crate::numbers::with_separators;
 use crate::output::{Failure, Printer};
+
+/// A client that is connected confirms the end of its session sooner than this.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Runs the command.
 pub async fn run(shared: &Shared, command: SessionCommand) -> Result<(), Failure> {
@@ -22,10 +28,25 @@ pub async fn run(shared: &Shared, command: SessionCommand) -> Result<(), Failure
         }
         SessionCommand::End { session } => {
             let (replica, _) = find(shared, session).await?;
-            let details = builder(shared, "").end_session(&replica, session).await?;
+            let details = end(shared, &replica, session).await?;
             printer.answer(format!("ended {}", describe(&details)), json!(details))
         }
     }
+}
+
+async fn end(shared: &Shared, replica: &str, session: u64) -> Result<SessionDetails, Error> {
+    let builder = builder(shared, "");
+    let mut ending = std::pin::pin!(builder.end_session(replica, session));
+    if let Ok(ended) = tokio::time::timeout(EXPLAIN_AFTER, &mut ending).await {
+        return ended;
+    }
+    if std::io::stderr().is_terminal() {
+        eprintln!(
+            "waiting until the client of session {session} has given up its locks, or its lease has run out \
+             (at most 60 s)"
+        );
+    }
+    ending.await
 }
 
 /// Asks all replicas, because only that of its client knows where the client is. Also returns the one that has answered.

@@ -1,6 +1,6 @@
 //! `bramah watch`: prints the changes of a node, or runs a command for each.
 
-use bramah_client::{Change, Client, Event, EventKind, WatchEvent};
+use bramah_client::{Change, Client, Event, EventKind, GapReason, WatchEvent};
 use serde_json::{Value, json};
 
 use super::connect::long_client;
@@ -60,24 +60,25 @@ async fn follow(
         let Some(event) = signals.unless_asked_to_end(watch.next()).await else { break };
         let event = event?;
         told += u64::from(matches!(event, WatchEvent::Happened(_)));
+        let gap = watch.gap_reason().filter(|_| matches!(event, WatchEvent::Gap { .. }));
         if args.command_line.is_empty() {
-            print(shared, &event)?;
+            print(shared, &event, gap)?;
         } else if let Some(occasion) = occasion(&args.path, &event) {
-            react(args, occasion, signals).await?;
+            react(args, occasion, gap, signals).await?;
         }
     }
     Ok(())
 }
 
-fn print(shared: &Shared, event: &WatchEvent) -> Result<(), Failure> {
+fn print(shared: &Shared, event: &WatchEvent, gap: Option<GapReason>) -> Result<(), Failure> {
     let printer = Printer { json: shared.is_json() };
-    match event {
-        WatchEvent::Happened(event) => printer.answer(text(event), json(event)),
-        WatchEvent::Gap { resume } => {
+    match (event, gap) {
+        (WatchEvent::Happened(event), _) => printer.answer(text(event), json(event)),
+        (WatchEvent::Gap { resume }, Some(reason)) => {
             let text = format!(
-                "{resume} gap: events up to this revision may be missing; read the current state again"
+                "{resume} gap: events up to this revision may be missing; read the current state again ({reason})"
             );
-            printer.answer(text, json!({ "gap": true, "revision": resume }))
+            printer.answer(text, json!({ "gap": true, "revision": resume, "reason": reason.name() }))
         }
         _ => Ok(()),
     }
@@ -96,12 +97,14 @@ fn occasion<'a>(watched: &'a str, event: &'a WatchEvent) -> Option<(&'a str, &'s
 async fn react(
     args: &WatchArgs,
     (path, event, revision): (&str, &str, u64),
+    gap: Option<GapReason>,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let environment = [
         ("BRAMAH_PATH", path.to_owned()),
         ("BRAMAH_EVENT", event.to_owned()),
         ("BRAMAH_REVISION", revision.to_string()),
+        ("BRAMAH_GAP", gap.map_or("", GapReason::name).to_owned()),
     ];
     let job = Job {
         command_line: &args.command_line,

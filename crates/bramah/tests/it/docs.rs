@@ -231,6 +231,7 @@ fn the_examples_of_the_guides_run() {
         "visitor 1",
         "held as /jobs/backup#x",
         "node-1 leads in term 1",
+        "serving as /service/leader#x",
         "node-1 is now at 10.0.0.2:80",
         "ContentsModified",
         "the colour is blue",

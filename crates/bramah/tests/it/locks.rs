@@ -234,3 +234,38 @@ fn an_operator_finds_the_holder_of_a_lock_and_ends_its_session() {
     assert!(!wait(&mut holder.0, PATIENCE).success());
     assert_fails(&cell.run(&["session", "show", &session]), 1, &["there is no session"]);
 }
+
+/// Without a lock-delay, only the holder's late confirmation keeps the next command out.
+#[test]
+fn the_command_of_an_ended_session_is_gone_before_the_next_one_starts() {
+    let cell = ProcessCell::start(1);
+    let lock = |script| ["lock", "--grace", "1s", "--lock-delay", "0s", "/stuck", "--", "sh", "-c", script];
+    let mut holder = Running::start(&cell, &lock("trap '' TERM; echo $$; exec sleep 600"));
+    let script = format!("kill -0 {} && echo overlap || echo alone", holder.says());
+    let mut next = Running::start(&cell, &lock(&script));
+    soon(PATIENCE, "it waits", || lock_of(&cell, "/stuck").is_some_and(|lock| lock["waiter_count"] == 1));
+    let session = cell.json(&["lock", "ls"])["locks"][0]["holders"][0]["session"].to_string();
+    cell.json(&["session", "end", &session]);
+    assert_eq!(next.says(), "alone");
+    let mut said = String::new();
+    holder.0.stderr.take().expect("it is piped").read_to_string(&mut said).expect("text");
+    assert!(said.contains("an operator ended the session"), "{said}");
+}
+
+#[test]
+fn a_watch_says_why_it_has_a_gap() {
+    let cell = ProcessCell::start(1);
+    let mut watch = Running::start(&cell, &["watch", "--json", "--from", "1000000", "/f"]);
+    let gap: Value = serde_json::from_str(&watch.says()).expect("JSON");
+    assert_eq!(gap["reason"], "went_back", "{gap}");
+}
+
+#[test]
+fn a_command_uses_only_the_cell_that_it_expects() {
+    let cell = ProcessCell::start(1);
+    let name = cell.json(&["status"])["cell"].as_str().expect("a name").to_owned();
+    cell.json(&["--expect-cell", &name, "set", "/f", "x"]);
+    let other = cell.run(&["--expect-cell", "other", "--timeout", "500ms", "set", "/f", "y"]);
+    assert_eq!(other.status.code(), Some(3), "{}", stderr(&other));
+    assert_eq!(stdout(&cell.run(&["get", "/f"])), "x");
+}
