@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bramah_client::discovery::{Instance, Registration};
 use bramah_client::{
-    Cache, Client, Code, EphemeralNode, Error, Guard, Leadership, Lock, TxnOp, Watch, WatchEvent,
+    Cache, Client, Code, EphemeralNode, Error, Guard, Leadership, Lock, Permit, TxnOp, Watch, WatchEvent,
 };
 use futures_util::future::try_join_all;
 use serde::Deserialize;
@@ -31,6 +31,12 @@ enum Request {
     Held,
     FencedSet { path: String, value: String },
     Unlock,
+    Lost,
+    AcquirePermit { path: String, permits: usize },
+    TryPermit { path: String, permits: usize },
+    ReleasePermit,
+    Put { path: String, value: String },
+    Take { path: String },
     Watch { path: String },
     Events { until: String },
     Cache { path: String },
@@ -48,6 +54,7 @@ enum Request {
 #[derive(Default)]
 struct Driver {
     lock: Option<Lock>,
+    permit: Option<Permit>,
     watch: Option<Watch>,
     cache: Option<Cache>,
     ephemeral: Option<EphemeralNode>,
@@ -113,6 +120,24 @@ impl Driver {
                 reply["held"] = json!(outcome.held);
             }
             Request::Unlock => self.lock.take().ok_or("no lock")?.release().await?,
+            Request::Lost => {
+                let lock = self.lock.as_ref().ok_or("no lock")?;
+                lock.lost().await;
+                reply["reason"] = json!(lock.handle().client().expiry_reason());
+            }
+            Request::AcquirePermit { path, permits } => {
+                let permit = client.semaphore(path, permits)?.acquire().await?;
+                reply["sequencer"] = json!(self.permit.insert(permit).sequencer());
+            }
+            Request::TryPermit { path, permits } => {
+                reply["acquired"] = json!(try_permit(client, &path, permits).await?)
+            }
+            Request::ReleasePermit => self.permit.take().ok_or("no permit")?.release().await?,
+            Request::Put { path, value } => reply["number"] = json!(client.queue(path).put(value).await?),
+            Request::Take { path } => {
+                let item = client.queue(path).take().await?;
+                reply = json!({ "number": item.number, "value": str::from_utf8(&item.contents)? });
+            }
             Request::Watch { path } => self.watch = Some(client.watch(path).subtree().buffer(1_000).await?),
             Request::Events { until } => {
                 reply["events"] = events(self.watch.as_mut().ok_or("no watch")?, &until).await?;
@@ -149,6 +174,12 @@ async fn increment(client: &Client, path: &str, times: usize) -> Result<Vec<i64>
         values.push(client.counter(path).increment(1).await?);
     }
     Ok(values)
+}
+
+async fn try_permit(client: &Client, path: &str, permits: usize) -> Result<bool> {
+    let Some(permit) = client.semaphore(path, permits)?.try_acquire().await? else { return Ok(false) };
+    permit.release().await?;
+    Ok(true)
 }
 
 async fn events(watch: &mut Watch, until: &str) -> Result<Value> {

@@ -1,14 +1,14 @@
 //! The scenarios that define a correct client. Each function runs once per client, all at the same time.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{slice, thread};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 
 use super::cell::PATIENCE;
 use super::driver::Driver;
-use super::participant::{Participant, expect, expect_list};
+use super::participant::{LONG_LEASE, Participant, expect, expect_list};
 use crate::suite::programs::within;
 
 pub(super) type Scenario = fn(&Participant<'_>) -> Result<()>;
@@ -16,13 +16,16 @@ pub(super) type Scenario = fn(&Participant<'_>) -> Result<()>;
 /// The scenario that only clients with a cache take part in.
 pub(super) const CACHE: &str = "cache";
 
-pub(super) const ALL: [(&str, Scenario); 8] = [
+pub(super) const ALL: [(&str, Scenario); 11] = [
     ("counters", counters),
     ("locks", locks),
     (CACHE, cache),
     ("watches", watches),
     ("expiry", expiry),
+    ("revocation", revocation),
     ("elections", elections),
+    ("semaphore", semaphore),
+    ("queue", queue),
     ("registry", registry),
     ("certificates", certificates),
 ];
@@ -51,13 +54,7 @@ fn locks(me: &Participant<'_>) -> Result<()> {
     let lock = json!({ "op": "lock", "path": me.path("lock") });
     let write = json!({ "op": "fenced_set", "path": me.path("data"), "value": "written" });
     let rival = me.connect_rival()?;
-    // A stall may end so short a lease too early.
-    let holder = within(PATIENCE, || {
-        let holder = Driver::connect(me.client, me.cell, Duration::from_secs(3))?;
-        holder.call(lock.clone())?;
-        ensure!(is_held(&holder)? == true, "a new lock is not held");
-        Ok(holder)
-    })?;
+    let holder = short_lived_holder(me, &lock)?;
     holder.process.suspend()?;
     // The holder must not hear from the cell, so that only its clock can tell it of the loss.
     me.reset_connections()?;
@@ -75,6 +72,16 @@ fn locks(me: &Participant<'_>) -> Result<()> {
     let sequencer = format!("{}#x{}.{}", me.path("lock"), node["instance"], node["lock_generation"]);
     expect("the sequencer", &granted["sequencer"], sequencer)?;
     holder.close().and(rival.close())
+}
+
+fn short_lived_holder(me: &Participant<'_>, lock: &Value) -> Result<Driver> {
+    // A stall may end so short a lease too early.
+    within(PATIENCE, || {
+        let holder = Driver::connect(me.client, me.cell, Duration::from_secs(3))?;
+        holder.call(lock.clone())?;
+        ensure!(is_held(&holder)? == true, "a new lock is not held");
+        Ok(holder)
+    })
 }
 
 fn cache(me: &Participant<'_>) -> Result<()> {
@@ -139,22 +146,127 @@ fn expiry(me: &Participant<'_>) -> Result<()> {
     me.lose_replies()?;
     driver.send(increment(me, 1, 1))?;
     counter_passes(me, 1);
-    me.cell.end_session(&old_session)?;
-    let has_happened = counter(me)? == 2;
-    me.cell.set(slice::from_ref(&watched), "")?;
-    me.reset_connections()?;
+    thread::scope(|scope| {
+        // This returns only when the client has heard of the end, and has confirmed it.
+        let ending = scope.spawn(|| me.cell.end_session(&old_session));
+        // The cell does not show a revocation. If it takes longer, the client gets its answer after all.
+        thread::sleep(Duration::from_millis(500));
+        me.cell.set(slice::from_ref(&watched), "")?;
+        me.reset_connections()?;
+        ending.join().map_err(|_| anyhow!("ending the session panicked"))?
+    })?;
     let reply = driver.reply(Duration::from_secs(PATIENCE))?;
-    if has_happened {
+    let has_happened = counter(me)? == 2;
+    if reply["error"].is_null() {
+        expect("the increment", &reply["values"], [2])?;
+    } else if has_happened {
         expect(&format!("the session expired in {reply}"), &reply["session_expired"], true)?;
         expect(&format!("the call may have happened in {reply}"), &reply["may_have_happened"], true)?;
     }
     expect("the lock is trusted", &is_held(&driver)?, false)?;
-    let next = if has_happened || reply["error"].is_null() { 3 } else { 2 };
+    let next = if has_happened { 3 } else { 2 };
     expect("the next increment", &driver.call(increment(me, 1, 1))?["values"], [next])?;
     expect("the session is the old one", &json!(session(&driver)? == old_session), false)?;
     expect("the ephemeral file", &me.cell.get(&format!("files{ephemeral}"))?, 7)?;
     expect_list("events", &events(&driver, &watched)?, &[json!(watched)])?;
     driver.close()
+}
+
+fn revocation(me: &Participant<'_>) -> Result<()> {
+    let lock = |name| json!({ "op": "lock", "path": me.path(name) });
+    let (holder, rival) = (me.connect()?, me.connect_rival()?);
+    holder.call(lock("told"))?;
+    rival.send(lock("told"))?;
+    let began = Instant::now();
+    me.cell.end_session(&session(&holder)?)?;
+    // Without a confirmation, at least two thirds of the lease would pass.
+    ensure!(began.elapsed() < LONG_LEASE * 3 / 5, "the holder did not confirm the end of its session");
+    rival.success()?;
+    expect("the revoked holder trusts the lock", &is_held(&holder)?, false)?;
+    let lost = holder.call(json!({ "op": "lost" }))?;
+    expect(
+        &format!("{lost} names the operator"),
+        &json!(lost["reason"].to_string().contains("operator")),
+        true,
+    )?;
+    rival.call(json!({ "op": "unlock" }))?;
+    holder.close()?;
+
+    me.wait_for_all()?;
+    let holder = short_lived_holder(me, &lock("cut-off"))?;
+    let its_session = session(&holder)?;
+    holder.process.suspend()?;
+    me.reset_connections()?;
+    me.cell.end_session(&its_session)?;
+    rival.call(lock("cut-off"))?;
+    me.lose_replies()?;
+    holder.send(json!({ "op": "held" }))?;
+    holder.process.resume()?;
+    expect("the holder that was cut off trusts the lock", &holder.success()?["held"], false)?;
+    me.reset_connections()?;
+    holder.close().and(rival.close())
+}
+
+fn semaphore(me: &Participant<'_>) -> Result<()> {
+    let (path, permits) = (common_path(me), me.correct.len());
+    let request = |op, permits| json!({ "op": op, "path": path, "permits": permits });
+    let (driver, rival) = (me.connect()?, me.connect_rival()?);
+    let acquired = driver.call(request("acquire_permit", permits))?;
+    let is_permit = |index| acquired["sequencer"].to_string().contains(&format!("{path}/{index}#x"));
+    expect(&format!("{acquired} is one of the permits"), &json!((0..permits).any(is_permit)), true)?;
+    me.wait_for_all()?;
+    expect("a further permit is granted", &rival.call(request("try_permit", permits))?["acquired"], false)?;
+    rival.send(request("try_permit", permits + 1))?;
+    let reply = rival.reply(Duration::from_secs(PATIENCE))?;
+    expect(&format!("another number of permits fails in {reply}"), &json!(reply["error"].is_string()), true)?;
+    rival.send(request("acquire_permit", permits))?;
+    me.wait_for_all()?;
+    driver.call(json!({ "op": "release_permit" }))?;
+    rival.success()?;
+    me.wait_for_all()?;
+    expect("a further permit is granted", &driver.call(request("try_permit", permits))?["acquired"], false)?;
+    me.wait_for_all()?;
+    rival.call(json!({ "op": "release_permit" }))?;
+    driver.close().and(rival.close())
+}
+
+fn queue(me: &Participant<'_>) -> Result<()> {
+    let (driver, path, languages) = (me.connect()?, common_path(me), me.correct.len());
+    let is_my_turn = |turn: usize| me.correct[turn % languages].language == me.client.language;
+    // Each language takes an item of each, and ten items show whether the names are ordered as numbers.
+    let items = (languages * languages).max(10);
+    let value = |index: usize| format!("Stück {index}");
+    for index in 0..items {
+        if is_my_turn(index) {
+            let put = driver.call(json!({ "op": "put", "path": path, "value": value(index) }))?;
+            expect("the number of a new item", &put["number"], index + 1)?;
+        }
+        me.wait_for_all()?;
+    }
+    for index in 0..items {
+        if is_my_turn(index / languages) {
+            let taken = driver.call(json!({ "op": "take", "path": path }))?;
+            expect(
+                "the first item",
+                &json!([taken["number"], taken["value"]]),
+                json!([index + 1, value(index)]),
+            )?;
+        }
+        me.wait_for_all()?;
+    }
+    // All wait at the empty queue, and each gets one of the items that follow.
+    driver.send(json!({ "op": "take", "path": path }))?;
+    let rival = me.connect_rival()?;
+    rival.call(json!({ "op": "put", "path": path, "value": "late" }))?;
+    expect("the awaited item", &driver.success()?["value"], "late")?;
+    me.wait_for_all()?;
+    expect("the items that are left", &me.cell.get(&format!("nodes{path}/items"))?["children"], 0)?;
+    driver.close().and(rival.close())
+}
+
+/// A path that is the same for all participants.
+fn common_path(me: &Participant<'_>) -> String {
+    format!("{}/common", me.directory.rsplit_once('/').map_or("", |(round, _)| round))
 }
 
 fn elections(me: &Participant<'_>) -> Result<()> {
