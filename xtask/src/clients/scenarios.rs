@@ -271,16 +271,18 @@ fn common_path(me: &Participant<'_>) -> String {
 
 fn elections(me: &Participant<'_>) -> Result<()> {
     let driver = me.connect()?;
-    for (term, leader) in (1..).zip(me.correct) {
+    // In a restored cell, terms do not begin at 1.
+    let mut previous = None;
+    for leader in me.correct {
         let value = format!("{}\nläuft", leader.language);
         let leads = leader.language == me.client.language;
         let op = if leads { "campaign" } else { "observe" };
-        expect(
-            "the term",
-            &driver.call(json!({ "op": op, "path": "/election", "value": value }))?["term"],
-            term,
-        )?;
-        expect("the leader over HTTP", &me.cell.get("elections/election")?["leader"]["value"], value)?;
+        let term = driver.call(json!({ "op": op, "path": "/election", "value": value }))?["term"].take();
+        let elected = me.cell.get("elections/election")?["leader"].take();
+        expect("the leader over HTTP", &elected["value"], value)?;
+        expect("the term", &term, elected["term"].clone())?;
+        expect("the term has grown", &json!(term.as_u64() > previous), true)?;
+        previous = term.as_u64();
         me.wait_for_all()?;
         if leads {
             driver.call(json!({ "op": "resign" }))?;
