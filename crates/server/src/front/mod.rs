@@ -8,6 +8,7 @@ pub(crate) mod dns_directory;
 pub(crate) mod connection;
 pub(crate) mod pinned;
 pub(crate) mod translate;
+pub(crate) mod watch_start;
 pub(crate) mod observer;
 mod batcher;
 pub(crate) mod members;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::{Begun, Cell, Follower, Interest};
+use bramah_cell::{Cell, Follower, Interest};
 use bramah_machine::{Conditions, Extent, HISTORY_VERSION, Path, Principal, Session, SessionId, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -25,6 +25,7 @@ use crate::front::calls::{Deduplication, Front, SingleCall, outage_failure};
 use crate::front::connection::Connection;
 use crate::front::opening::{self, Credentials};
 use crate::front::translate::parse_name;
+use crate::front::watch_start;
 use crate::identity::authenticator::Identity;
 use crate::metrics::{RequestKind, RequestOutcome};
 
@@ -189,12 +190,11 @@ impl Call {
     }
 
     /// Begins a watch without a session. This checks no permissions.
-    pub(super) fn follow(&self, interest: Interest) -> Result<(Follower, Begun)> {
+    pub(super) fn follow(&self, interest: Interest, seen: Option<u64>) -> Result<(Follower, v1::WatchState)> {
         // No session has this id.
         let follower = self.cell().follow(SessionId(0));
-        let begun =
-            follower.watch(interest).map_err(|error| Problem::new(Code::TooMany, error.to_string()))?;
-        Ok((follower, begun))
+        let state = watch_start::begin(self.cell(), &follower, interest, seen)?;
+        Ok((follower, state))
     }
 
     /// Waits for an event, but no longer than `until`.

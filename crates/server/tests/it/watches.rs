@@ -10,8 +10,8 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 
 use crate::raw::{
-    LIMIT, acquire, alone, call, counter, delete, get_counter, increment, nonce, open_file, place, set,
-    three, watch,
+    LIMIT, acquire, alone, call, counter, delete, get_counter, increment, leader_among, nonce, open_file,
+    place, set, three, watch,
 };
 
 /// Guarantees E-1, S-3: events come on the session's own stream, each once, with all its watches, in the order of their
@@ -134,6 +134,55 @@ async fn what_is_not_kept_is_a_gap() {
     stream.keep_alive();
     stream.until(|told| told.revision > 0).await;
     assert_eq!(stream.told.revision, 100);
+}
+
+/// Guarantee E-3. A client that names no cell may be one that keeps its old revision, and drops the events up to it.
+#[tokio::test]
+async fn a_watch_from_the_future_goes_back_and_older_clients_get_gaps_for_what_they_drop() {
+    for (cell, further_gaps) in [("test", &[][..]), ("", &[2, 3])] {
+        let alone = alone().await;
+        alone.single("", set("/f", 1)).await;
+        let open =
+            v1::OpenSession { nonce: nonce(), lease_ms: 60_000, cell: cell.into(), ..Default::default() };
+        let (mut stream, _) = alone.stream(open).await;
+        stream.watch(vec![watch(1, "/", 3), watch(2, "/", 1), watch(3, "/", 9)]);
+        stream.until(|told| told.watches.len() == 3).await;
+        let states = std::mem::take(&mut stream.told.watches);
+        let states: Vec<_> = states.iter().map(|it| (it.number, it.revision, it.gap, it.went_back)).collect();
+        assert_eq!(states, [(2, 1, false, false), (1, 1, true, true), (3, 1, true, true)]);
+        // A client that sends the watch again has understood.
+        stream.watch(vec![watch(3, "/", 1)]);
+        stream.until(|told| told.watches.len() == 1).await;
+        for revision in 2..=5 {
+            alone.single("", set("/f", 1)).await;
+            stream.until(|told| told.events.last().is_some_and(|event| event.revision == revision)).await;
+        }
+        assert!(stream.told.events.iter().all(|event| event.watches == [1, 2, 3]));
+        let gap = |revision: &u64| v1::WatchState {
+            number: 1,
+            revision: *revision,
+            gap: true,
+            ..Default::default()
+        };
+        assert_eq!(stream.told.watches[1..], further_gaps.iter().map(gap).collect::<Vec<_>>());
+    }
+}
+
+/// Guarantee E-3: the client knows a revision from the leader, which the followers have often not applied yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_is_behind_reports_no_gap() {
+    let replicas = three().await;
+    let (leader, _) = leader_among(&replicas.iter().map(|replica| &replica.server).collect::<Vec<_>>()).await;
+    let (mut writer, _) = replicas[leader].new_session().await;
+    let (mut reader, _) = replicas[(leader + 1) % 3].new_session().await;
+    for number in 1..=50 {
+        // After a stall, a write or a barrier may fail.
+        let Outcome::Written(written) = writer.done(number, set("/f", 1)).await else { continue };
+        reader.watch(vec![watch(1, "/other", written.revision)]);
+        reader.until(|told| !told.watches.is_empty()).await;
+        let state = reader.told.watches.remove(0);
+        assert!(!state.gap && (state.revision == written.revision || state.failure.is_some()), "{state:?}");
+    }
 }
 
 /// Guarantee E-4: a session has so many watches and no more; what is no watch is refused, and disturbs no other.

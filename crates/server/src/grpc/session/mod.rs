@@ -153,7 +153,7 @@ async fn begin(
         backlog: Arc::clone(backlog),
         long_reads: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
     });
-    let notifier = Notifier::new(Arc::clone(&client));
+    let notifier = Notifier::new(Arc::clone(&client), first);
     head.handles = notifier.handles_with_locks();
     let memory = connection.memory.take(stream_bytes)?;
     Ok((Session { client, notifier, cache: None, memory, watch_bytes: BTreeMap::new() }, head))

@@ -1,20 +1,23 @@
 //! Notifications of a session: the events of its watches, and changes of its handles (guarantees S-3, E-2 to
 //! E-4).
 
+mod ahead;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bramah_cell::{Follower, Told};
+use bramah_cell::{Delivery, Follower, Told};
 use bramah_machine::{CellMap, State};
 use bramah_wire::limits::MAX_WATCHES_PER_SESSION;
 use bramah_wire::v1;
-use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::handle_state::Place;
 use tokio::sync::Semaphore;
 
+use self::ahead::WatchesAhead;
 use super::Client;
 use super::replies::Notification;
-use crate::front::translate;
+use crate::front::{translate, watch_start};
 
 /// How many events are taken at a time. Apart from these, events wait only in the bounded inbox of the
 /// follower.
@@ -37,14 +40,21 @@ pub(super) struct Notifier {
     last_seen: u64,
     /// The map with which the watches were last checked; `None` until the cell has one.
     map: Option<Arc<CellMap>>,
+    ahead: WatchesAhead,
+    /// The client has named its cell, which those that do not know `went_back` never do.
+    knows_went_back: bool,
+    /// For each watch that went back, the revision up to which an older client drops its events.
+    dropped_up_to: BTreeMap<u64, u64>,
 }
 
 impl Notifier {
     /// Follows the changes of a session from now on.
-    pub(super) fn new(client: Arc<Client>) -> Notifier {
+    pub(super) fn new(client: Arc<Client>, first: &v1::SessionRequest) -> Notifier {
         let follower = client.front.cell.follow(client.session);
         let turn = Arc::new(Semaphore::new(MAX_UNSENT_BATCHES));
-        Notifier { client, follower, turn, last_seen: 0, map: None }
+        let knows_went_back = first.open.as_ref().is_some_and(|open| !open.cell.is_empty());
+        let (ahead, dropped_up_to) = Default::default();
+        Notifier { client, follower, turn, last_seen: 0, map: None, ahead, knows_went_back, dropped_up_to }
     }
 
     /// The handles that hold a lock or wait for one. The follower already existed before this reads the
@@ -81,6 +91,7 @@ impl Notifier {
                 .iter()
                 .any(|it| if watch.subtree { it.overlaps(&watch.path) } else { it.contains(&watch.path) })
         });
+        ended.iter().for_each(|number| _ = self.dropped_up_to.remove(number));
         let why = translate::wrong_cell("a mount has changed; start the watch again");
         let ended = ended.into_iter().map(|number| failed(number, why.clone()));
         // No watch has the number 0, so older clients ignore this.
@@ -90,21 +101,39 @@ impl Notifier {
         states
     }
 
-    /// Ends and starts watches, and returns the state of each new one.
+    /// Ends and starts watches, and returns the states of the new ones. Those that need a barrier get theirs from
+    /// [`Notifier::next`].
     pub(super) fn change_watches(&mut self, ended: &[u64], begun: &[v1::Watch]) -> Vec<Notification> {
-        self.last_seen = 0;
-        ended.iter().for_each(|number| self.follower.unwatch(*number));
+        ended.iter().for_each(|number| self.unwatch(*number));
         self.client.backlog.watch_states.fetch_add(begun.len(), Ordering::Relaxed);
-        begun.iter().map(|watch| Notification::Watch(self.watch(watch))).collect()
+        let mut states = Vec::new();
+        for watch in begun {
+            self.unwatch(watch.number);
+            match watch_start::is_ahead(&self.client.front.cell, watch.after_revision) {
+                true => self.ahead.add(watch.clone()),
+                false => states.push(self.watch(watch, Ok(()))),
+            }
+        }
+        states
     }
 
-    fn watch(&self, watch: &v1::Watch) -> v1::WatchState {
-        let number = watch.number;
-        self.begin(watch).unwrap_or_else(|failure| {
-            // Otherwise another watch with the same number would continue.
-            self.follower.unwatch(number);
-            failed(number, failure)
-        })
+    fn unwatch(&mut self, number: u64) {
+        self.follower.unwatch(number);
+        self.dropped_up_to.remove(&number);
+        if self.ahead.remove(number) {
+            self.client.backlog.watch_states.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// `passed` is the result of the barrier, if the watch has needed one.
+    fn watch(&mut self, watch: &v1::Watch, passed: Result<(), v1::Failure>) -> Notification {
+        self.last_seen = 0;
+        let state = passed.and_then(|()| self.begin(watch));
+        let state = state.unwrap_or_else(|failure| failed(watch.number, failure));
+        if state.went_back && !self.knows_went_back {
+            self.dropped_up_to.insert(watch.number, watch.after_revision());
+        }
+        Notification::Watch(state)
     }
 
     fn begin(&self, watch: &v1::Watch) -> Result<v1::WatchState, v1::Failure> {
@@ -114,17 +143,23 @@ impl Notifier {
             state.permissions(&self.client.identity.principal).read(&interest.path).map(drop)
         };
         self.client.front.cell.read(permitted).map_err(|refusal| translate::refused(&refusal))?;
-        let begun = self.follower.watch(interest);
-        let begun = begun.map_err(|error| translate::failure(Code::TooMany, error.to_string()))?;
-        let bramah_cell::Begun { revision, gap } = begun;
-        Ok(v1::WatchState { number: watch.number, revision, gap, ..v1::WatchState::default() })
+        watch_start::begin(&self.client.front.cell, &self.follower, interest, watch.after_revision)
     }
 
     /// The next notifications, once the stream has sent most of the previous ones. Cancel-safe.
     pub(super) async fn next(&mut self) -> Vec<Notification> {
         // The semaphore is never closed.
         let turn = Arc::clone(&self.turn).acquire_owned().await;
-        let told = self.follower.next(EVENTS_AT_ONCE).await;
+        let told = tokio::select! {
+            biased;
+            (watches, passed) = self.ahead.next(&self.client.front.cell) => {
+                // A map that has changed meanwhile must not end these watches, which are checked with it now.
+                let mut notifications = self.follow_map();
+                notifications.extend(watches.iter().map(|watch| self.watch(watch, passed.clone())));
+                return notifications;
+            }
+            told = self.follower.next(EVENTS_AT_ONCE) => told,
+        };
         let view = self.client.front.cell.view();
         let mut notifications = self.notifications(&view, told);
         notifications.extend(turn.map(Notification::More));
@@ -138,9 +173,8 @@ impl Notifier {
     fn notifications(&self, view: &State, told: Told) -> Vec<Notification> {
         let permissions = view.permissions(&self.client.identity.principal);
         let acls = self.follower.newest_acls(&told.events);
-        let mut notifications: Vec<_> =
-            told.lagged.iter().map(|lagged| Notification::Watch(gap(*lagged))).collect();
-        self.client.backlog.watch_states.fetch_add(notifications.len(), Ordering::Relaxed);
+        let mut notifications: Vec<_> = self.gaps(told.lagged).collect();
+        let mut dropped = BTreeMap::new();
         if told.own_lagged {
             notifications.push(Notification::Handles(self.handle_states()));
         }
@@ -152,20 +186,34 @@ impl Notifier {
             // The right to read was checked for the watched node; each event needs a check for its own node
             // (guarantee A-2).
             if !delivery.watches.is_empty() && permissions.may_hear(&delivery.event, &acl) {
+                dropped.extend(self.dropping(&delivery).map(|number| (number, delivery.event.revision)));
                 notifications.push(Notification::Event(delivery));
             }
         }
+        notifications.extend(self.gaps(dropped));
         if told.revision > 0 {
             notifications.push(Notification::UpTo(told.revision));
         }
         notifications
     }
+
+    /// The watches for which an older client drops this event, because it keeps its revision after `went_back`. A further
+    /// gap makes it read again.
+    fn dropping(&self, delivery: &Delivery) -> impl Iterator<Item = u64> {
+        let revision = delivery.event.revision;
+        let drops = move |number: &u64| self.dropped_up_to.get(number).is_some_and(|old| revision <= *old);
+        delivery.watches.iter().copied().filter(drops)
+    }
+
+    /// A gap for each watch, up to its revision.
+    fn gaps(&self, watches: impl IntoIterator<Item = (u64, u64)>) -> impl Iterator<Item = Notification> {
+        watches.into_iter().map(|(number, revision)| {
+            self.client.backlog.watch_states.fetch_add(1, Ordering::Relaxed);
+            Notification::Watch(v1::WatchState { number, revision, gap: true, ..v1::WatchState::default() })
+        })
+    }
 }
 
 fn failed(number: u64, failure: v1::Failure) -> v1::WatchState {
     v1::WatchState { number, failure: Some(failure), ..v1::WatchState::default() }
-}
-
-fn gap((number, revision): (u64, u64)) -> v1::WatchState {
-    v1::WatchState { number, revision, gap: true, ..v1::WatchState::default() }
 }

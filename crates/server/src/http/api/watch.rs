@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bramah_cell::{Follower, Interest, Kinds, Told};
-use bramah_machine::{Extent, Path, State};
+use bramah_machine::{Extent, Path};
 use bramah_wire::v1;
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
@@ -110,8 +110,7 @@ struct Watch {
     path: Path,
     extent: Extent,
     follower: Follower,
-    /// The client has asked for events that this replica does not have.
-    begins_with_gap: bool,
+    begun: v1::WatchState,
     /// How far the follower has got, and how far the client. A client that resumes may be ahead.
     taken: Position,
     sent: Position,
@@ -124,20 +123,17 @@ async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
     let parse = |id: &str| if id.is_empty() { Some(None) } else { Position::parse(id).map(Some) };
     let asked = LAST_EVENT_ID.read(call.headers(), parse)?.flatten().or(options.after.map(Position::after));
     call.barrier().await?;
-    let newest = call.cell().read(State::revision);
     let extent = if options.recursive { Extent::Subtree } else { Extent::Node };
     permit(&call, &path, extent)?;
-    // A revision of the future comes from another cell, or from before a restore.
-    let from = asked.filter(|position| position.revision <= newest);
     let of_locks = Kinds::LOCK_ACQUIRED | Kinds::LOCK_WANTED | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let kinds = if options.locks { Kinds::OF_THE_NODE | of_locks } else { Kinds::OF_THE_NODE };
-    let after = from.map(Position::complete_revision);
-    let (follower, begun) =
-        call.follow(Interest { number: 1, path: path.clone(), subtree: options.recursive, kinds, after })?;
+    let after = asked.map(Position::complete_revision);
+    let interest = Interest { number: 1, path: path.clone(), subtree: options.recursive, kinds, after };
+    let (follower, begun) = call.follow(interest, asked.map(|position| position.revision))?;
     let taken = Position::after(begun.revision);
-    let sent = from.map_or(taken, |from| from.max(taken));
-    let (begins_with_gap, next_progress) = (begun.gap || from != asked, Instant::now() + PROGRESS_EVERY);
-    Ok(Watch { call, path, extent, follower, begins_with_gap, taken, sent, next_progress })
+    let sent = asked.filter(|_| !begun.went_back).map_or(taken, |asked| asked.max(taken));
+    let next_progress = Instant::now() + PROGRESS_EVERY;
+    Ok(Watch { call, path, extent, follower, begun, taken, sent, next_progress })
 }
 
 fn permit(call: &Call, path: &Path, extent: Extent) -> Result<()> {
@@ -173,7 +169,11 @@ impl Watch {
     /// A message that says that the watch continues after this revision.
     fn notice(&mut self, name: &str, revision: u64) -> String {
         self.sent = self.sent.max(Position::after(revision));
-        let data = json!({ "revision": self.sent.complete_revision() });
+        let mut data = json!({ "revision": self.sent.complete_revision() });
+        // Only the first message says so.
+        if std::mem::take(&mut self.begun.went_back) {
+            data["went_back"] = true.into();
+        }
         format!("event: {name}\nid: {}\ndata: {data}\n\n", self.sent.id())
     }
 
@@ -237,7 +237,7 @@ impl From<v1::Event> for Event {
 
 impl Output for Watch {
     fn into_response(mut self) -> Response {
-        let first = self.notice(if self.begins_with_gap { "gap" } else { "ready" }, 0);
+        let first = self.notice(if self.begun.gap { "gap" } else { "ready" }, 0);
         let rest = stream::unfold(Some(self), |watch| async move {
             let mut watch = watch?;
             Some(match watch.next().await {

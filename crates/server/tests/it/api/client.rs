@@ -114,11 +114,15 @@ impl Api {
             .expect("a number")
     }
 
-    /// Begins a watch, whose first message must have this type.
-    pub(crate) async fn watch(&self, target: &str, first: &str) -> Events {
+    pub(crate) async fn events(&self, target: &str) -> Events {
         let (head, stream) = in_time(self.begin(&format!("GET /v1/watch{target}"), &[])).await;
         assert!(head.contains("text/event-stream"), "{head}");
-        let mut events = Events(stream);
+        Events(stream)
+    }
+
+    /// Begins a watch, whose first message must have this type.
+    pub(crate) async fn watch(&self, target: &str, first: &str) -> Events {
+        let mut events = self.events(target).await;
         assert_eq!(events.next().await.event, first);
         events
     }

@@ -30,6 +30,10 @@ async fn a_watch_resumes_after_any_event_at_another_replica() {
         }
     }
     api.watch("/a?after=1000000", "gap").await;
+    let mut future = api.events("/b?after=1000000").await;
+    assert_eq!(future.next().await.data["went_back"], true);
+    api.with("Idempotency-Key: b").until("PUT /v1/files/b", |answer| answer["revision"].is_u64()).await;
+    assert_eq!(future.next().await.data["path"], "/b");
     cell.kill(2).await;
     cell.kill(3).await;
     assert_eq!(events.next().await.event, "failure");
