@@ -4,6 +4,7 @@
 //! into messages.
 
 pub(crate) mod keep_alive_batcher;
+pub(crate) mod expected_cell;
 pub(crate) mod dns_directory;
 pub(crate) mod connection;
 pub(crate) mod pinned;

@@ -24,6 +24,7 @@ use super::metering::{MeteredRequest, MeteredResponse, Metering, Prefixes, exhau
 use crate::admission::{Brake, NoMemory};
 use crate::etcd::{self, Etcd};
 use crate::front::connection::{Connection, SessionBegan};
+use crate::front::expected_cell;
 use crate::http::{Response, Router, is_grpc, no_memory};
 
 /// What the task of a call and its HTTP/2 stream take, besides the headers.
@@ -104,6 +105,10 @@ impl Services {
         is_grpc: bool,
         method: Option<Method>,
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
+        if is_grpc && let Err(refusal) = expected_cell::check(request.headers(), self.etcd.front.cell.name())
+        {
+            return Box::pin(std::future::ready(Ok(refusal.into_http())));
+        }
         if let Some(method) = method.filter(|_| is_grpc) {
             return Box::pin(etcd::grpc::serve(Arc::clone(&self.etcd), method, request, connection).map(Ok));
         }

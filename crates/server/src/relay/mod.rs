@@ -4,6 +4,7 @@
 //! their KeepAlives as a replica does, from leases that it gets in bulk. It stores nothing, so a client can continue its
 //! session at any other proxy or replica.
 
+mod own_cell;
 mod standing;
 mod replicas;
 mod stream;
@@ -17,6 +18,7 @@ use bramah_wire::tls::{AcceptSettings, CertificateFiles, ConnectSettings, TlsTra
 use bramah_wire::transport::{Listener, Tcp, Transport};
 use futures_util::FutureExt;
 
+use self::own_cell::OwnCell;
 use self::replicas::Replicas;
 use self::service::Service;
 use crate::port;
@@ -29,6 +31,8 @@ pub struct CellProxyConfig {
     pub listen: String,
     /// The client addresses of some replicas. The proxy discovers the others from them.
     pub addresses: Vec<String>,
+    /// The name of the cell. `None` means the cell of the first replica that answers.
+    pub cell: Option<String>,
     /// Maximum number of client connections.
     pub max_connections: usize,
     /// The certificate to present to clients. `None` means plain text.
@@ -40,7 +44,14 @@ pub struct CellProxyConfig {
 impl CellProxyConfig {
     /// Creates settings with plain text on both sides and at most 20,000 connections.
     pub fn new(listen: impl Into<String>, addresses: Vec<String>) -> Self {
-        Self { listen: listen.into(), addresses, max_connections: 20_000, certificate: None, cell_tls: None }
+        Self {
+            listen: listen.into(),
+            addresses,
+            cell: None,
+            max_connections: 20_000,
+            certificate: None,
+            cell_tls: None,
+        }
     }
 
     /// The transports for clients and for replicas. This reads files.
@@ -113,7 +124,7 @@ impl CellProxy {
         let CellProxy { listener, config, to_cell, .. } = self;
         let stop = stop.boxed().shared();
         let shows_certificate = config.cell_tls.is_some_and(|tls| tls.certificate.is_some());
-        let replicas = Arc::new(Replicas::new(config.addresses, to_cell));
+        let replicas = Arc::new(Replicas::new(config.addresses, OwnCell::named(config.cell), to_cell));
         let served = port::grpc_server()
             .add_service(Service { replicas, needs_token: shows_certificate, stop: stop.clone() }.server())
             .serve_with_incoming_shutdown(port::connections(listener, config.max_connections), stop);

@@ -1,5 +1,6 @@
 //! The replicas to which a proxy passes streams and calls, and from which it gets leases.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,17 +10,25 @@ use bramah_wire::pool::{Connection, Pool};
 use bramah_wire::transport::{Timeouts, Transport};
 use bramah_wire::v1;
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::own_cell::OwnCell;
 use super::standing::{self, Reports, Standing};
 use crate::front::keep_alive_batcher::KeepAliveBatcher;
 
-/// How long a batch waits for its leases. A client takes 0.9 s of silence for a dead proxy.
-const RENEW_LIMIT: Duration = Duration::from_millis(800);
+/// How long a batch waits for its leases. A replica answers after 2 s at the latest, and may be far away.
+const RENEW_LIMIT: Duration = Duration::from_millis(2_500);
+
+/// A client takes 0.9 s of silence for a dead proxy, and its KeepAlive may have waited 0.1 s for the batch.
+const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(700);
+
+/// How many streams are opened at a replica at the same time. They share its requests to the leader, so this many take
+/// hardly longer than one. More would crowd out the KeepAlives when another replica has failed.
+const OPENING: usize = 256;
 
 /// A replica that has failed gets nothing new for this long, unless all have.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -31,15 +40,28 @@ const MOST: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Renewed {
     For(u32),
-    /// The replica or its leader did not answer.
-    Unavailable,
+    /// The replica got no lease from a leader, or its connection broke.
+    Refused,
+    /// The replica did not answer.
+    Silent,
     /// The session may have ended, or the replica is too old for KeepAlives in bulk. Its stream will tell.
     AskOnStream,
 }
 
-type Waiting = (KeepAlive, Channel, oneshot::Sender<Renewed>);
+/// A stream whose KeepAlives wait in batches. A batch calls it directly, so that an answer wakes no further task.
+pub(super) trait Renewing: Send + Sync {
+    fn upstream(&self) -> &Upstream;
+
+    /// The replica has not answered yet.
+    fn still_waiting(&self);
+
+    fn answer(self: Arc<Self>, renewed: Renewed);
+}
+
+type Waiting = (KeepAlive, Arc<dyn Renewing>);
 
 pub(super) struct Replicas {
+    pub(super) cell: Arc<OwnCell>,
     pool: Arc<Pool>,
     reports: Reports,
     known: Mutex<Known>,
@@ -56,6 +78,7 @@ struct Replica {
     address: String,
     failed: Mutex<Option<Instant>>,
     keep_alives: KeepAliveBatcher<Waiting>,
+    opening: Semaphore,
     /// Keeps a connection open between single calls.
     latest: Mutex<Option<Arc<Connection>>>,
     standing: watch::Receiver<Standing>,
@@ -65,26 +88,33 @@ struct Replica {
 /// The way of one stream or call to a replica.
 pub(super) struct Upstream {
     replica: Arc<Replica>,
-    pub(super) connection: Arc<Connection>,
+    connection: Arc<Connection>,
     pub(super) channel: Channel,
 }
 
 impl Replicas {
-    pub(super) fn new(addresses: Vec<String>, transport: Arc<dyn Transport>) -> Replicas {
+    pub(super) fn new(addresses: Vec<String>, cell: OwnCell, transport: Arc<dyn Transport>) -> Replicas {
         let pool = Arc::new(Pool::new(transport, Timeouts::default()));
-        let reports = Reports::default();
+        let (cell, reports) = (Arc::new(cell), Reports::default());
         let known = Known {
             given: addresses.len(),
-            replicas: addresses.into_iter().map(|address| Replica::at(address, &pool, &reports)).collect(),
+            replicas: addresses
+                .into_iter()
+                .map(|address| Replica::at(address, &pool, &cell, &reports))
+                .collect(),
             turn: 0,
         };
-        Replicas { pool, reports, known: Mutex::new(known) }
+        Replicas { cell, pool, reports, known: Mutex::new(known) }
     }
 
     /// Connects to the replica whose turn it is, or to the next one that can be reached.
     pub(super) async fn connect(&self) -> Result<Upstream, Status> {
         let mut errors = Vec::new();
         for replica in self.in_turn() {
+            if *replica.standing.borrow() == Standing::Foreign {
+                errors.push(format!("{}: it belongs to another cell", replica.address));
+                continue;
+            }
             let connection = self.pool.connection(&replica.address);
             match connection.connected().await {
                 Ok(connected) => {
@@ -113,6 +143,16 @@ impl Replicas {
         good
     }
 
+    /// Whether another replica knows a leader and has not failed lately.
+    pub(super) fn has_better_than(&self, upstream: &Upstream) -> bool {
+        let is_better = |other: &Arc<Replica>| {
+            !Arc::ptr_eq(other, &upstream.replica)
+                && other.is_good()
+                && standing::knows_leader(&other.address, &self.reports)
+        };
+        self.known.lock().replicas.iter().any(is_better)
+    }
+
     /// Takes over the addresses of the present members.
     pub(super) fn learn(&self, members: &[v1::Member]) {
         if members.is_empty() {
@@ -125,21 +165,23 @@ impl Replicas {
         replicas.extract_if(*given.., has_left).for_each(drop);
         for address in addresses() {
             if replicas.len() < MOST && replicas.iter().all(|replica| replica.address != *address) {
-                replicas.push(Replica::at(address.clone(), &self.pool, &self.reports));
+                replicas.push(Replica::at(address.clone(), &self.pool, &self.cell, &self.reports));
             }
         }
     }
 }
 
 impl Replica {
-    fn at(address: String, pool: &Arc<Pool>, reports: &Reports) -> Arc<Replica> {
+    fn at(address: String, pool: &Arc<Pool>, cell: &Arc<OwnCell>, reports: &Reports) -> Arc<Replica> {
         let keep_alives = KeepAliveBatcher::spawn(renew_all);
         let (sender, standing) = watch::channel(Standing::Good);
-        let following = standing::follow(Arc::clone(pool), address.clone(), reports.clone(), sender);
+        let following =
+            standing::follow(Arc::clone(pool), Arc::clone(cell), address.clone(), reports.clone(), sender);
         Arc::new(Replica {
             address,
             failed: Mutex::default(),
             keep_alives,
+            opening: Semaphore::new(OPENING),
             latest: Mutex::default(),
             standing,
             _following: AbortOnDropHandle::new(tokio::spawn(following)),
@@ -168,38 +210,49 @@ impl Upstream {
     }
 
     /// Makes new streams and calls use another replica for a while, if this failure says that it knows no leader.
-    pub(super) fn note_refusal(&self, failure: &v1::Failure) -> bool {
-        let is_unavailable = failure.code() == v1::failure::Code::Unavailable;
-        if is_unavailable {
+    pub(super) fn note_refusal(&self, failure: &v1::Failure) {
+        if failure.code() == v1::failure::Code::Unavailable {
             self.replica.note_failure();
         }
-        is_unavailable
+    }
+
+    /// Waits until a further stream may be opened at this replica. The caller must apply a timeout.
+    pub(super) async fn turn_to_open(&self) -> Option<SemaphorePermit<'_>> {
+        self.replica.opening.acquire().await.ok()
     }
 
     pub(super) fn standing(&self) -> &watch::Receiver<Standing> {
         &self.replica.standing
     }
 
-    pub(super) fn renew(&self, keep_alive: KeepAlive) -> oneshot::Receiver<Renewed> {
-        let (done, renewed) = oneshot::channel();
-        self.replica.keep_alives.push((keep_alive, self.channel.clone(), done));
-        renewed
+    pub(super) fn renew(&self, keep_alive: KeepAlive, stream: Arc<dyn Renewing>) {
+        self.replica.keep_alives.push((keep_alive, stream));
     }
 }
 
 async fn renew_all(batch: Vec<Waiting>) {
-    let Some((_, channel, _)) = batch.last() else { return };
-    let mut client = LeasesClient::new(channel.clone());
-    let (keep_alives, waiting): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|(asked, _, done)| (asked, done)).unzip();
-    let (lease_ms, otherwise) = match timeout(RENEW_LIMIT, client.renew(RenewRequest { keep_alives })).await {
+    let (keep_alives, streams): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+    let Some(upstream) = streams.last().map(|stream| stream.upstream()) else { return };
+    let mut client = LeasesClient::new(upstream.channel.clone());
+    // A replica of another cell needs no check here: it renews only sessions whose streams it serves.
+    let mut renewing = pin!(timeout(RENEW_LIMIT, client.renew(RenewRequest { keep_alives })));
+    let renewed = loop {
+        match timeout(SIGN_OF_LIFE_EVERY, &mut renewing).await {
+            Ok(renewed) => break renewed,
+            Err(_) => streams.iter().for_each(|stream| stream.still_waiting()),
+        }
+    };
+    let (lease_ms, otherwise) = match renewed {
         Ok(Ok(reply)) => (reply.into_inner().lease_ms, Renewed::AskOnStream),
         Ok(Err(status)) if status.code() == Code::Unimplemented => (Vec::new(), Renewed::AskOnStream),
-        Ok(Err(_)) | Err(_) => (Vec::new(), Renewed::Unavailable),
+        Ok(Err(_)) => (Vec::new(), Renewed::Refused),
+        Err(_) => (Vec::new(), Renewed::Silent),
     };
+    if otherwise != Renewed::AskOnStream {
+        upstream.replica.note_failure();
+    }
     let mut lease_ms = lease_ms.into_iter();
-    for done in waiting {
-        // The stream may have ended.
-        let _ = done.send(lease_ms.next().filter(|lease_ms| *lease_ms > 0).map_or(otherwise, Renewed::For));
+    for stream in streams {
+        stream.answer(lease_ms.next().filter(|lease_ms| *lease_ms > 0).map_or(otherwise, Renewed::For));
     }
 }

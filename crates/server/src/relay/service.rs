@@ -7,6 +7,7 @@ use bramah_wire::limits::{MAX_DEADLINE, MAX_MESSAGE_BYTES, MAX_REPLY_BYTES};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
+use bramah_wire::v1::failure::Code as FailureCode;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{self, BoxStream};
@@ -20,15 +21,24 @@ use tonic::{Code, Extensions, Request, Response, Status, Streaming};
 
 use super::replicas::{Replicas, Upstream};
 use super::stream::{Relay, hide_replicas};
+use crate::front::translate;
 
 /// How long the client may take for its first message, and then the replica for its first reply.
 const OPEN_LIMIT: Duration = Duration::from_millis(2_800);
+
+/// How long a stream waits for its turn to be opened. The client waits 3 s in all, and the replica needs some of that.
+const TURN_LIMIT: Duration = Duration::from_millis(1_500);
+
+/// When a client should try again if its stream got no turn.
+const RETRY_AFTER_MS: u32 = 500;
 
 /// How long a single call may take. A replica gives up a little earlier.
 const CALL_LIMIT: Duration = MAX_DEADLINE.saturating_add(Duration::from_secs(5));
 
 /// The headers that go on to the replica.
 const PASSED_ON: [&str; 2] = ["authorization", "traceparent"];
+
+type Replies = BoxStream<'static, Result<v1::SessionReply, Status>>;
 
 pub(super) struct Service {
     pub(super) replicas: Arc<Replicas>,
@@ -53,7 +63,7 @@ impl Service {
         if self.needs_token && !headers.contains_key("authorization") {
             return Err(Status::unauthenticated("this proxy forwards only calls with a token"));
         }
-        let mut passed = MetadataMap::new();
+        let mut passed = self.replicas.cell.request(()).into_parts().0;
         for name in PASSED_ON {
             headers.get_all(name).iter().for_each(|value| _ = passed.append(name, value.clone()));
         }
@@ -72,45 +82,56 @@ impl Service {
         Ok((reply.into_inner(), upstream))
     }
 
-    async fn open(
-        &self,
-        request: Request<Streaming<v1::SessionRequest>>,
-    ) -> Result<BoxStream<'static, Result<v1::SessionReply, Status>>, Status> {
+    async fn open(&self, request: Request<Streaming<v1::SessionRequest>>) -> Result<Replies, Status> {
         let (headers, mut requests) = (self.admit(request.metadata())?, request.into_inner());
         let first = timeout(OPEN_LIMIT, requests.message()).await.unwrap_or(Ok(None))?;
-        let Some((nonce, first)) = first.and_then(|first| Some((first.open.as_ref()?.nonce.clone(), first)))
-        else {
+        let Some((open, first)) = first.and_then(|first| Some((first.open.clone()?, first))) else {
             return Err(Status::invalid_argument("the first message of a session stream must be `open`"));
         };
+        // The replica would refuse this client too, and the proxy would take that for a fault of the replica.
+        if let Err(why) = self.replicas.cell.check_client(&open.cell) {
+            return Ok(refused(translate::failure(FailureCode::Unavailable, why)));
+        }
         let upstream = self.replicas.connect().await?;
         let (to_replica, outgoing) = mpsc::channel(1);
         let outgoing =
             stream::iter([Box::new(first)]).chain(ReceiverStream::new(outgoing)).map(|request| *request);
         let (mut head, replies) = {
-            let turn = timeout(OPEN_LIMIT, upstream.connection.turn_to_open()).await;
-            let _turn = turn.ok().flatten().ok_or_else(silent)?;
+            let Ok(Some(_turn)) = timeout(TURN_LIMIT, upstream.turn_to_open()).await else {
+                return Ok(refused(crowded()));
+            };
             let opening = async {
                 let request = Request::from_parts(headers, Extensions::new(), outgoing);
                 let mut replies = client(&upstream).session(request).await?.into_inner();
-                Ok((replies.message().await?.ok_or_else(silent)?, replies))
+                let head = replies.message().await?.ok_or_else(silent)?;
+                // Older replicas ignore the header with the name of the cell.
+                let admitted = head.opened.as_ref().map(|opened| self.replicas.cell.admit(&opened.cell));
+                admitted.transpose().map_err(Status::unavailable)?;
+                Ok((head, replies))
             };
             within(OPEN_LIMIT, &upstream, opening).await?
         };
-        if head.ended.as_ref().is_some_and(|failure| upstream.note_refusal(failure)) {
-            upstream.connection.retire();
-        }
+        head.ended.iter().for_each(|failure| upstream.note_refusal(failure));
         hide_replicas(&mut head, &self.replicas);
-        let (to_client, passed) = mpsc::channel(1);
-        if let Some(opened) = &head.opened {
-            let (replicas, session, nonce) =
-                (Arc::clone(&self.replicas), opened.session, Bytes::copy_from_slice(&nonce));
-            let is_waiting = false.into();
-            let relay = Relay { replicas, upstream, session, nonce, to_replica, to_client, is_waiting };
-            tokio::spawn(relay.run(requests, replies));
-        }
-        let replies = stream::iter([Box::new(head)]).chain(ReceiverStream::new(passed));
-        Ok(replies.map(|reply| Ok(*reply)).take_until(self.stop.clone()).boxed())
+        let Some(session) = head.opened.as_ref().map(|opened| opened.session) else { return Ok(only(head)) };
+        let (replicas, nonce) = (Arc::clone(&self.replicas), Bytes::copy_from_slice(&open.nonce));
+        let relay = Relay { replicas, upstream, session, nonce };
+        Ok(relay.start(head, requests, (to_replica, replies), self.stop.clone()).map(Ok).boxed())
     }
+}
+
+fn only(reply: v1::SessionReply) -> Replies {
+    stream::iter([Ok(reply)]).boxed()
+}
+
+fn refused(failure: v1::Failure) -> Replies {
+    only(v1::SessionReply { ended: Some(failure), ..Default::default() })
+}
+
+/// After any other error, a client would give up the connection that its other sessions are waiting for.
+fn crowded() -> v1::Failure {
+    let why = "too many sessions are connecting through this proxy; try again".to_owned();
+    v1::Failure { retry_after_ms: RETRY_AFTER_MS, ..translate::failure(FailureCode::Overloaded, why) }
 }
 
 fn client(upstream: &Upstream) -> BramahClient<Channel> {
@@ -136,7 +157,7 @@ async fn within<R>(
 
 #[tonic::async_trait]
 impl Bramah for Service {
-    type SessionStream = BoxStream<'static, Result<v1::SessionReply, Status>>;
+    type SessionStream = Replies;
 
     async fn session(
         &self,

@@ -1,5 +1,5 @@
 //! Compares what the replicas say about the leader, to find those that the cell has left behind. Such a replica may be
-//! silent or cut off, and its connections do not break.
+//! silent or cut off, and its connections do not break. Those of another cell have no say.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +8,22 @@ use std::time::Duration;
 use bramah_wire::leader::leadership_client::LeadershipClient;
 use bramah_wire::leader::{FollowRequest, LeaderReport};
 use bramah_wire::pool::Pool;
+use bramah_wire::v1::StatusRequest;
+use bramah_wire::v1::bramah_client::BramahClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
 
-/// How long a replica may be behind the others before all its streams move. Most elections take less.
+use super::own_cell::OwnCell;
+
+/// How long a replica may be behind the others before its streams move. Most elections take less.
 const BEHIND_LIMIT: Duration = Duration::from_secs(1);
 
 /// The pause before a replica is asked again after its reports have ended.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a replica may take to name its cell.
+const STATUS_LIMIT: Duration = Duration::from_secs(3);
 
 /// The latest report from each address. A replica that is unreachable, or too old to report, has none.
 pub(super) type Reports = watch::Sender<BTreeMap<String, LeaderReport>>;
@@ -26,13 +34,17 @@ pub(super) enum Standing {
     Good,
     /// It still claims to lead, although there is a newer leader. Streams with unanswered calls move.
     Superseded,
-    /// It has not known the leader for a while, although another replica does. All streams move.
+    /// It has not known the leader for a while, although another replica does. Streams with unanswered calls move at once, and
+    /// the others with their next message, so that a short lag moves only few.
     LeftBehind,
+    /// It belongs to another cell, and gets nothing.
+    Foreign,
 }
 
 /// Follows one replica, for as long as it is polled.
 pub(super) async fn follow(
     pool: Arc<Pool>,
+    cell: Arc<OwnCell>,
     address: String,
     reports: Reports,
     standing: watch::Sender<Standing>,
@@ -40,12 +52,12 @@ pub(super) async fn follow(
     let source = Source { address, reports };
     let listening = async {
         loop {
-            source.listen(&pool).await;
+            source.listen(&pool, &cell, &standing).await;
             source.forget();
             sleep(RETRY_PAUSE).await;
         }
     };
-    tokio::join!(biased; listening, judge(&source.address, &source.reports, standing));
+    tokio::join!(biased; listening, judge(&source.address, &source.reports, standing.clone()));
 }
 
 /// The entry of one replica in the reports.
@@ -56,10 +68,24 @@ struct Source {
 
 impl Source {
     /// Runs until the connection breaks, which its pings ensure if the replica is gone.
-    async fn listen(&self, pool: &Pool) -> Option<()> {
+    async fn listen(&self, pool: &Pool, cell: &OwnCell, standing: &watch::Sender<Standing>) -> Option<()> {
         let connection = pool.connection(&self.address);
         let channel = connection.connected().await.ok()?.channel;
-        let mut stream = LeadershipClient::new(channel).follow(FollowRequest {}).await.ok()?.into_inner();
+        if let Some(Err(why)) = cell_at(channel.clone()).await.map(|name| cell.admit(&name)) {
+            if standing.send_replace(Standing::Foreign) != Standing::Foreign {
+                tracing::warn!(
+                    replica = self.address,
+                    why,
+                    "the proxy does not use a replica of another cell"
+                );
+            }
+            return None;
+        }
+        let following = cell.request(FollowRequest {});
+        let mut stream = LeadershipClient::new(channel).follow(following).await.ok()?.into_inner();
+        if *standing.borrow() == Standing::Foreign {
+            standing.send_replace(Standing::Good);
+        }
         loop {
             let report = stream.message().await.ok()??;
             self.reports.send_modify(|all| drop(all.insert(self.address.clone(), report)));
@@ -75,6 +101,12 @@ impl Drop for Source {
     fn drop(&mut self) {
         self.forget();
     }
+}
+
+/// The name of a replica's cell. `None` if it is slow, or tells only callers with an identity.
+async fn cell_at(channel: Channel) -> Option<String> {
+    let status = timeout(STATUS_LIMIT, BramahClient::new(channel).status(StatusRequest::default())).await;
+    Some(status.ok()?.ok()?.into_inner().cell)
 }
 
 async fn judge(address: &str, reports: &Reports, standing: watch::Sender<Standing>) {
@@ -94,6 +126,11 @@ async fn judge(address: &str, reports: &Reports, standing: watch::Sender<Standin
         }
         standing.send_if_modified(|standing| std::mem::replace(standing, Standing::Good) != Standing::Good);
     }
+}
+
+/// Whether the replica at `address` names a leader.
+pub(super) fn knows_leader(address: &str, reports: &Reports) -> bool {
+    reports.borrow().get(address).is_some_and(|report| report.leader != 0)
 }
 
 /// Whether another replica names a leader that the one at `address` does not know.

@@ -1,5 +1,8 @@
 //! Sessions through a proxy that has no vote and no log (guarantee S-7).
 
+mod replicas;
+mod scripted;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +12,14 @@ use bramah_server::{CellProxy, CellProxyConfig, TestCell};
 use bramah_wire::leases::leases_client::LeasesClient;
 use bramah_wire::leases::{KeepAlive, RenewRequest};
 use bramah_wire::v1;
+use bramah_wire::v1::bramah_client::BramahClient;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::discovery::cuttable::Cuttable;
 use crate::principals::{guarded, token};
-use crate::raw::{LIMIT, alone, eventually, nonce};
+use crate::raw::{LIMIT, alone, alone_with, eventually, nonce, operation, set};
 use crate::recipes::{in_long_time, in_time};
 
 /// It stops when this is dropped.
@@ -91,6 +95,25 @@ async fn a_proxy_extends_leases_only_while_it_reaches_the_leader() {
     while !matches!(in_time(events.next()).await, Some(SessionEvent::Jeopardy { .. })) {}
     network.mend();
     while !matches!(in_time(events.next()).await, Some(SessionEvent::Expired { .. })) {}
+}
+
+/// Guarantee S-9: the proxy may not have noticed yet that an address has changed hands.
+#[tokio::test]
+async fn a_replica_refuses_calls_that_are_meant_for_another_cell() {
+    let replica = alone_with(|config| config.cell = "staging".into()).await;
+    for (cell, is_refused) in [("prod", true), ("staging", false)] {
+        let mut call =
+            tonic::Request::new(v1::CallRequest { operation: operation(set("/f", 1)), ..Default::default() });
+        call.metadata_mut().insert("bramah-cell", cell.parse().unwrap());
+        let code = replica.client().await.call(call).await.err().map(|status| status.code());
+        assert_eq!(code, is_refused.then_some(tonic::Code::Unavailable));
+    }
+    let mut config = CellProxyConfig::new("127.0.0.1:0", vec![replica.server.client_address().to_string()]);
+    config.cell = Some("prod".into());
+    let proxy = Proxy::serving(CellProxy::listen(config).await.unwrap());
+    let mut client = BramahClient::connect(format!("http://{}", proxy.address)).await.unwrap();
+    let refusal = client.status(v1::StatusRequest::default()).await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::Unavailable, "{refusal}");
 }
 
 #[tokio::test]
