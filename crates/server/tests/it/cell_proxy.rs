@@ -11,15 +11,18 @@ use bramah_client::{Client, ClientBuilder, Code, Handle, SessionEvent};
 use bramah_server::{CellProxy, CellProxyConfig, TestCell};
 use bramah_wire::leases::leases_client::LeasesClient;
 use bramah_wire::leases::{KeepAlive, RenewRequest};
+use bramah_wire::sessions::SessionRequest;
+use bramah_wire::sessions::sessions_client::SessionsClient;
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use self::replicas::open_stream;
 use crate::discovery::cuttable::Cuttable;
 use crate::principals::{guarded, token};
-use crate::raw::{LIMIT, alone, alone_with, eventually, nonce, operation, set};
+use crate::raw::{LIMIT, alone, alone_with, eventually, nonce, operation, set, watch};
 use crate::recipes::{in_long_time, in_time};
 
 /// It stops when this is dropped.
@@ -114,6 +117,43 @@ async fn a_replica_refuses_calls_that_are_meant_for_another_cell() {
     let mut client = BramahClient::connect(format!("http://{}", proxy.address)).await.unwrap();
     let refusal = client.status(v1::StatusRequest::default()).await.unwrap_err();
     assert_eq!(refusal.code(), tonic::Code::Unavailable, "{refusal}");
+}
+
+/// Guarantees S-9, S-12.
+#[tokio::test]
+async fn a_client_behind_a_proxy_knows_its_cell_and_hears_of_gaps_and_its_revocation() {
+    let replica = alone().await;
+    let direct = replica.new_session().await.0.open;
+    let expected = replica.stream(direct).await.1.opened.unwrap();
+    let proxy = Proxy::of(vec![replica.server.client_address().to_string()]).await;
+    let client = BramahClient::connect(format!("http://{}", proxy.address)).await.unwrap();
+    let open = async |open: &v1::OpenSession| {
+        let is_timely = |(_, head): &(_, v1::SessionReply)| {
+            head.ended.as_ref().is_none_or(|failure| failure.code() == v1::failure::Code::SessionExpired)
+        };
+        eventually("it answers", async || open_stream(&client, open.clone()).await.ok().filter(is_timely))
+            .await
+    };
+    let mut request = v1::OpenSession { nonce: nonce(), lease_ms: 60_000, ..Default::default() };
+    let (mut stream, head) = open(&request).await;
+    let opened = head.opened.unwrap();
+    assert_eq!((&*opened.cell, opened.revision), ("test", Some(0)));
+    // A new cell gets its history just after its first election.
+    assert!(expected.history == 0 || opened.history == expected.history);
+    stream.watch(vec![watch(1, "/", 7)]);
+    stream.until(|told| told.watches.iter().any(|state| state.went_back)).await;
+
+    let address = format!("http://{}", replica.server.client_address());
+    let mut operator = SessionsClient::connect(address).await.unwrap();
+    let confirming = async {
+        let ended = eventually("it is told", async || stream.reply().await.ended).await;
+        assert_eq!(ended.reason(), v1::failure::Reason::SessionRevoked);
+        (request.session, request.give_up) = (opened.session, true);
+        assert!(open(&request).await.1.ended.is_some());
+    };
+    let ending = operator.end(SessionRequest { session: opened.session, deadline_ms: 0 });
+    // The limit is shorter than the lease.
+    in_time(async { tokio::join!(ending, confirming) }).await.0.unwrap();
 }
 
 #[tokio::test]

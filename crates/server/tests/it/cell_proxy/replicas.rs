@@ -193,12 +193,7 @@ impl Lab {
     /// A stream of a client that expects this cell, and its first reply.
     pub(super) async fn try_open(&self, cell: &str) -> Result<(Stream, v1::SessionReply), Status> {
         let open = v1::OpenSession { nonce: nonce(), cell: cell.to_owned(), ..Default::default() };
-        let (requests, outbound) = mpsc::unbounded_channel();
-        requests.send(v1::SessionRequest { open: Some(open.clone()), ..Default::default() }).unwrap();
-        let replies = self.client.clone().session(UnboundedReceiverStream::new(outbound)).await?.into_inner();
-        let mut stream = Stream { requests, replies, open, told: Told::default() };
-        let head = stream.reply().await;
-        Ok((stream, head))
+        open_stream(&self.client, open).await
     }
 
     /// A stream, and the replica that serves it.
@@ -206,4 +201,17 @@ impl Lab {
         let (stream, head) = self.try_open("").await.unwrap();
         (stream, head.opened.expect("it opens").replica)
     }
+}
+
+/// A stream and its first reply.
+pub(super) async fn open_stream(
+    client: &BramahClient<Channel>,
+    open: v1::OpenSession,
+) -> Result<(Stream, v1::SessionReply), Status> {
+    let (requests, outbound) = mpsc::unbounded_channel();
+    requests.send(v1::SessionRequest { open: Some(open.clone()), ..Default::default() }).unwrap();
+    let replies = client.clone().session(UnboundedReceiverStream::new(outbound)).await?.into_inner();
+    let mut stream = Stream { requests, replies, open, told: Told::default() };
+    let head = stream.reply().await;
+    Ok((stream, head))
 }
