@@ -4,10 +4,12 @@
 //! into messages.
 
 pub(crate) mod keep_alive_batcher;
+pub(crate) mod expected_cell;
 pub(crate) mod dns_directory;
 pub(crate) mod connection;
 pub(crate) mod pinned;
 pub(crate) mod translate;
+pub(crate) mod watch_start;
 pub(crate) mod observer;
 mod batcher;
 pub(crate) mod members;
