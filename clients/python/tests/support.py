@@ -10,6 +10,7 @@ import textwrap
 import threading
 import time
 from collections.abc import Callable, Iterator
+from math import inf
 from pathlib import Path
 
 import bramah
@@ -80,6 +81,7 @@ class Relay:
     def __init__(self, target: str) -> None:
         self.address = ""
         self._port = int(target.rpartition(":")[2])
+        self.upload_rate = inf  # In bytes per second.
         self._trigger: bytes | None = None
         self._losing = False
         self._generation = 0
@@ -102,12 +104,16 @@ class Relay:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while generation == self._generation:
                 for source in select.select([client, server], [], [], 0.02)[0]:
-                    if not (data := source.recv(65536)) or generation != self._generation:
+                    if (
+                        not (data := source.recv(int(min(self.upload_rate / 20, 65536))))
+                        or generation != self._generation
+                    ):
                         return
                     if self._trigger and self._trigger in data:
                         self._losing = True
                     mute = mute or self._losing
                     if source is client:
                         server.sendall(data)
+                        time.sleep(len(data) / self.upload_rate)
                     elif not mute:
                         client.sendall(data)

@@ -46,6 +46,24 @@ def test_an_unreachable_cell() -> None:
         assert_unavailable(f"127.0.0.1:{unused.getsockname()[1]}", "connection refused; check the addresses")
 
 
+def test_another_cell_than_the_expected_one_is_a_failed_address(
+    cell: Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    addresses = ";".join(2 * cell.addresses)
+    environment = {"BRAMAH_EXPECT_CELL": "prod", "BRAMAH_ADDRESSES": addresses}
+    monkeypatch.setattr(os, "environ", cell.environment() | environment)
+    with bramah.connect(expect_cell=cell.name, timeout=PATIENCE) as client:
+        assert client.cell == cell.name
+    timeouts = (min(0.1 * 2**attempt, 10) for attempt in range(100))
+
+    def names_both() -> bool:
+        with pytest.raises(bramah.Unavailable) as failure:
+            bramah.connect(timeout=next(timeouts))
+        return f"the cell {cell.name}, and not to prod" in str(failure.value)
+
+    eventually(names_both)
+
+
 def test_the_wrong_kind_of_port(cell: Cell) -> None:
     assert_unavailable(cell._peers[0], "not the client port")
     with serve(lambda peer: (peer.recv(65536), peer.send(b"HTTP/1.1 400 Bad Request\r\n\r\n"))) as address:

@@ -9,7 +9,7 @@ from bramah._core import calls as limits
 from bramah._core.addresses import Addresses
 from bramah._core.calls import Call, Calls, Result
 from bramah._core.cells import is_refusal
-from bramah._core.lease import Lease, Silence
+from bramah._core.uplink import PING_EVERY, Uplink
 from bramah._core.watches import Watch, Watches
 from bramah._proto import bramah_pb2 as pb
 
@@ -149,37 +149,21 @@ def test_the_queue_is_bounded_and_an_abandoned_call_leaves_it(monkeypatch: pytes
     assert send(calls) == []
 
 
-def test_a_lease_counts_from_the_oldest_keep_alive_with_the_shortest_grant() -> None:
-    lease = Lease()
-    for sent in (100, 104, 108):
-        lease.sent(sent)
-    lease.failed()
-    lease.granted(10)
-    assert lease.valid_until == pytest.approx(109.8)
-    lease.granted(60)
-    lease.granted(60)
-    assert lease.valid_until == pytest.approx(113.8)
+def test_an_upload_is_limited_to_what_the_link_moves_in_a_second() -> None:
+    uplink = Uplink()
 
+    def fill(now: float) -> int:
+        parts = 0
+        while uplink.has_room and parts < 10_000:
+            parts += uplink.sent(PING_EVERY, now)
+        return parts
 
-def test_failing_keep_alives_become_overdue() -> None:
-    lease = Lease()
-    lease.sent(0)
-    lease.granted(12)
-    assert (lease.keep_alive_at, lease.overdue_at) == (4, inf)
-    for sent in (4, 8):
-        lease.sent(sent)
-        lease.failed()
-    assert (lease.keep_alive_at, lease.look_elsewhere_at, lease.overdue_at) == (8.25, 6.5, 12)
-
-
-def test_a_paused_client_probes_before_it_gives_up_on_a_replica() -> None:
-    silence = Silence(0)
-    for now in (0, 100):
-        silence.observe(0, now, owes_reply=True)
-    silence.probed(100)
-    assert 100 < silence.give_up_at < 101
-    silence.observe(1, 100.1, owes_reply=True)
-    assert silence.give_up_at == inf
+    sizes = []
+    for now, delay in enumerate((0.3, 0.3, 2, 2)):
+        sizes.append(fill(now))
+        for _ in range(sizes[-1]):
+            uplink.answered(now + delay)
+    assert sizes[3] == sizes[0] < sizes[1] < sizes[2]
 
 
 def test_a_replica_without_a_leader_is_left_for_a_learned_member() -> None:
@@ -189,6 +173,12 @@ def test_a_replica_without_a_leader_is_left_for_a_learned_member() -> None:
     assert (addresses.attempt_at(inf), addresses.attempt_at(9)) == (inf, 9)
     addresses.learn_leader(pb.Leader(), 5)
     assert (addresses.attempt_at(inf), addresses.next(), addresses.next()) == (6, "b:1", "b:1")
+
+
+def test_fixed_addresses_learn_no_members() -> None:
+    addresses = Addresses(["a:1"], fixed=True)
+    addresses.learn_members([pb.Member(client_address="b:1")])
+    assert {addresses.next(), addresses.next()} == {"a:1"}
 
 
 def test_one_refusal_is_not_final_and_a_failed_round_backs_off() -> None:
@@ -211,8 +201,8 @@ def resume(watches: Watches) -> dict[str, int]:
     return {watch.path: watch.after_revision for watch in watches.next_batch()[0]}
 
 
-def deliver(watches: Watches, revision: int, paths: str) -> None:
-    events = [pb.Event(revision=revision, path=path, kind=pb.Event.CREATED, watches=[1]) for path in paths]
+def deliver(watches: Watches, revision: int, paths: str, number: int = 1) -> None:
+    events = [pb.Event(revision=revision, path=p, kind=pb.Event.CREATED, watches=[number]) for p in paths]
     watches.replied(pb.SessionReply(events=events), 0)
 
 
@@ -244,6 +234,29 @@ def test_a_full_buffer_and_the_cell_report_gaps() -> None:
     watches.replied(pb.SessionReply(watches=[pb.WatchState(number=1, revision=50, gap=True)]), 0)
     assert seen(watch) == [bramah.Gap(4), "e", bramah.Gap(50)]
     assert resume(watches) == {"/": 50}
+
+
+def test_a_lossless_watch_pauses_and_resumes_after_its_last_event() -> None:
+    watch = start(watches := Watches(), Watch("/", buffer=2, lossless=True), 3)
+    deliver(watches, 7, "abcd")
+    watches.replied(pb.SessionReply(revision=20), 0)
+    assert (seen(watch), watches.next_batch(), resume(watches)) == (["a", "b"], ([], [1]), {})
+    assert not watches.awaits_reply
+    watch.inbox.items.clear()
+    assert watches.resume(watch)
+    assert watches.next_batch()[0][0].after_revision == 6
+    deliver(watches, 7, "abcd", watch.number)
+    assert seen(watch) == ["c", "d"]
+
+
+def test_a_revision_that_went_back_is_forgotten_and_its_reason_is_kept() -> None:
+    watch = start(watches := Watches(), Watch("/", buffer=1, lossless=True), 90)
+    for revision, went_back in ((5, True), (8, False)):
+        state = pb.WatchState(number=1, revision=revision, gap=True, went_back=went_back)
+        watches.replied(pb.SessionReply(watches=[state]), 0)
+    (gap,) = watch.inbox.items
+    assert isinstance(gap, bramah.Gap)
+    assert (gap.revision, gap.reason, resume(watches)) == (8, bramah.GapReason.WENT_BACK, {"/": 8})
 
 
 def test_a_watch_is_retried_after_a_transient_failure() -> None:

@@ -10,6 +10,7 @@ import pytest
 
 import bramah
 from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
+from bramah._core.stream import Stream
 from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
 from support import PATIENCE, Relay, eventually, waiters
@@ -33,6 +34,44 @@ def test_calls_and_watches_time_out(remote: Client, relay: Relay, path: str) -> 
     for call in (remote.mkdir, remote.watch):
         with pytest.raises(bramah.DeadlineExceeded, match=f"{path} .*{relay.address}"):
             call(path, timeout=0.05)
+
+
+def test_a_timeout_without_a_replica_is_also_unavailable(remote: Client, relay: Relay, path: str) -> None:
+    relay.lose_replies()
+    remote._inner._runtime.post(remote._inner._session._drop_stream)
+    for call in (remote.mkdir, remote.watch):
+        with pytest.raises(bramah.Unavailable) as raised:
+            call(path, timeout=0.05)
+        assert isinstance(raised.value, bramah.DeadlineExceeded)
+
+
+def test_a_slow_upload_is_a_sign_of_life(
+    remote: Client, relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The upload takes longer than the silence limit, and gets no allowance for its size."""
+    monkeypatch.setattr("bramah._core.lease._UPLOAD_PER_SECOND", 1 << 30)
+    relay.upload_rate = 100_000
+    assert remote.set(path, bytes(130_000)).created
+
+
+def test_a_revoked_session_distrusts_its_lock_and_then_confirms(
+    cell: Cell, remote: Client, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lock, events, session = remote.lock(path), remote.session_events(), remote.session
+    send, confirmations = Stream.send, []
+
+    def note(stream: Stream, request: pb.SessionRequest) -> int:
+        if request.open.give_up:
+            confirmations.append((request.open.session, lock.held))
+        return send(stream, request)
+
+    monkeypatch.setattr(Stream, "send", note)
+    cell.expire(session)
+    assert "an operator ended the session" in events.next(timeout=PATIENCE).reason
+    with pytest.raises(bramah.LockLost, match="an operator ended the session"):
+        lock.check()
+    eventually(lambda: confirmations)
+    assert confirmations == [(session, False)]
 
 
 def test_events_survive_a_broken_connection(client: Client, remote: Client, relay: Relay, path: str) -> None:
@@ -227,6 +266,13 @@ def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
 
 def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
     with Cell() as cell, cell.connect() as client:
+        session = client._inner._session
+
+        def knows_history() -> bool:  # A new cell gets its history shortly after its first election.
+            client._inner._runtime.post(session._drop_stream)
+            return client.exists("/") and bool(session._history)
+
+        eventually(knows_history)
         watch = client.watch("/file")
         cell.run("snapshot", "save", "backup")
         cell.kill(1)
@@ -234,7 +280,8 @@ def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
         member = f"1={cell._peers[0]}/{cell.addresses[0]}"
         cell.run("snapshot", "restore", "backup", "--data=data/1", f"--member={member}", "--yes")
         cell.restart(1)
-        assert isinstance(watch.next(timeout=PATIENCE), bramah.Gap)
+        assert isinstance(gap := watch.next(timeout=PATIENCE), bramah.Gap)
+        assert gap.reason is bramah.GapReason.NEW_HISTORY
         with client.ephemeral("/here", "one") as here:
             here.set("two")
             assert here.state is EphemeralState.PRESENT

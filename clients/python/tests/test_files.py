@@ -94,6 +94,15 @@ def test_a_watch_starts_in_the_past_and_filters(client: Client, path: str) -> No
             watch.next(timeout=0.01)
 
 
+def test_a_slow_reader_loses_no_event_that_the_cell_still_has(client: Client, path: str) -> None:
+    start, names = client.mkdir(path).revision, [f"{path}/{number}" for number in range(30)]
+    for first in range(0, len(names), 10):
+        client.txn(then=[Op.set(name, "") for name in names[first : first + 10]])
+    with client.watch(path, subtree=True, after=start, buffer=4) as watch:
+        eventually(lambda: len(watch._inner._inbox.items) == 4)
+        assert [getattr(watch.next(timeout=PATIENCE), "path", "gap") for _ in names] == names
+
+
 def test_a_followed_file_comes_and_goes(client: Client, path: str) -> None:
     with client.watch_file(path) as config:
         assert config.next(timeout=0) is None

@@ -24,7 +24,7 @@ or an event, it means no limit. Text is written as UTF-8."""
 SECTIONS = {
     "Client and files": "connect Tls Client Counter Guard Op TxnResult",
     "Locks and elections": "Lock LockStatus Sequencer SequencerCheck Election Leadership Elected",
-    "Watches": "Stream Watch Follower Event EventKind Gap",
+    "Watches": "Stream Watch Follower Event EventKind Gap GapReason",
     "Ephemeral files and services": "EphemeralFile EphemeralState Registry Registration Instance Health",
 }
 

@@ -42,6 +42,8 @@ class Options:
     tls: Tls | None
     token: str | None = field(repr=False)
     token_file: FilePath | None
+    expect_cell: str = ""
+    fixed_addresses: bool = False
 
     def __post_init__(self) -> None:
         check_timeout(self.timeout)
@@ -49,6 +51,8 @@ class Options:
         check_seconds("grace", self.grace, 0, 86_400)
         if len(self.name.encode()) > 256:
             raise InvalidArgument("the client's name is too long: use at most 256 bytes")
+        if not re.fullmatch(r"[!-.0-~]{0,255}", self.expect_cell):
+            raise InvalidArgument(f"expect_cell is {self.expect_cell!r:.300}, which is not a cell's name")
         if self.token is not None and self.token_file is not None:
             raise InvalidArgument("give either token or token_file, not both")
 
@@ -108,7 +112,7 @@ def tls_from_environment() -> Tls | None:
 
 def parse_addresses(addresses: str | Iterable[str]) -> tuple[list[str], bool]:
     """Returns the addresses as HOST:PORT, and whether one of them asks for TLS."""
-    given = (addresses if isinstance(addresses, str) else ",".join(addresses)).replace(",", " ").split()
+    given = re.findall(r"[^,;\s]+", addresses if isinstance(addresses, str) else ",".join(addresses))
     if not given:
         raise InvalidArgument("no address was given: give that of a replica, such as 127.0.0.1:7501")
     bare = [re.sub(r"(?i)^https?://", "", address).rstrip("/") for address in given]

@@ -1,7 +1,7 @@
 """The values that calls and watches return, and their conversion from messages."""
 
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ._proto import bramah_pb2 as pb
 
@@ -115,11 +115,27 @@ class Event:
     shared: bool
 
 
+class GapReason(enum.Enum):
+    """Why events may be missing.
+
+    - `TOO_OLD`: the cell no longer has them, because the client was away or read too slowly.
+    - `NEW_HISTORY`: the cell was founded again, restored or recovered. Forget all earlier revisions.
+    - `WENT_BACK`: the cell's revision is below one that the watch knew, as after a rollback. Forget them too.
+    - `MOUNT_CHANGED`: other cells own the path now, or a watch that spans cells cannot start in the past.
+    """
+
+    TOO_OLD = "too_old"
+    NEW_HISTORY = "new_history"
+    WENT_BACK = "went_back"
+    MOUNT_CHANGED = "mount_changed"
+
+
 @dataclass(frozen=True, slots=True)
 class Gap:
     """Events up to `revision` may be missing, so read the watched nodes again. Later events follow."""
 
     revision: int
+    reason: GapReason = field(default=GapReason.TOO_OLD, compare=False, kw_only=True)
 
 
 class SessionState(enum.Enum):

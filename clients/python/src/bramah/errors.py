@@ -119,12 +119,20 @@ class DeadlineExceeded(TransientError, TimeoutError):
     """No answer arrived within the timeout."""
 
 
+class Outage(DeadlineExceeded, Unavailable):
+    """The timeout ran out while no replica was reachable, or the cell had no leader."""
+
+
 class Overloaded(TransientError):
     """The cell or this client has too many calls, and the retry budget is spent."""
 
 
 class SessionExpired(TransientError):
     """The session ended, and its locks with it. The client opens a new one."""
+
+
+class SessionRevoked(SessionExpired):
+    """An operator ended the session."""
 
 
 class RevisionGone(TransientError):
@@ -169,7 +177,10 @@ TRANSIENT_CODES = frozenset(
 
 
 def from_failure(failure: pb.Failure, *, may_have_been_done: bool = False) -> Error:
-    error = _BY_CODE.get(failure.code, Internal)(failure.message, may_have_been_done=may_have_been_done)
+    kind = _BY_CODE.get(failure.code, Internal)
+    if kind is SessionExpired and failure.reason == pb.Failure.SESSION_REVOKED:
+        kind = SessionRevoked
+    error = kind(failure.message, may_have_been_done=may_have_been_done)
     error.retry_after = failure.retry_after_ms / 1000
     error._reason = failure.reason
     # The fallback for older replicas and session proxies, which send no reason.

@@ -14,8 +14,9 @@ _MAX_BACKOFF = 0.5
 
 
 class Addresses:
-    def __init__(self, given: list[str]) -> None:
+    def __init__(self, given: list[str], *, fixed: bool = False) -> None:
         self._given = set(given)
+        self._fixed = fixed
         # The random order spreads clients over the replicas.
         self._order = deque(_jitter.sample(sorted(self._given), len(self._given)))
         self._errors: dict[str, Error] = {}
@@ -34,6 +35,10 @@ class Addresses:
         if self.current is None:
             return self._not_before
         return max(self._not_before, min(unserved_at, self._leaderless_since + _LEADERLESS_PATIENCE))
+
+    @property
+    def knows_leader(self) -> bool:
+        return self.current is not None and self._leaderless_since == inf
 
     @property
     def all_refuse(self) -> bool:
@@ -79,14 +84,14 @@ class Addresses:
         self._leaderless_since = inf if leader.replica else min(self._leaderless_since, now)
 
     def learn_members(self, members: Sequence[pb.Member]) -> None:
-        if members:
+        if members and not self._fixed:
             known = self._given | {m.client_address for m in members[:_MAX_MEMBERS] if m.client_address}
             self._order = deque([*(a for a in self._order if a in known), *known.difference(self._order)])
 
     def describe(self) -> str:
         """Says what is wrong with the cell, and what to do."""
         if self.current:
-            state = "is slow" if self._leaderless_since == inf else "knows no leader"
+            state = "is slow" if self.knows_leader else "knows no leader"
             return f"the replica at {self.current} {state}: check the cell with `bramah status`"
         errors = "; ".join(f"{a}: {self._errors.get(a, 'no reply yet')}" for a in sorted(self._order))
         return errors if self._refusals else f"{errors}; check the addresses, and that the cell is running"

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from math import inf
 
 from .._proto import bramah_pb2 as pb
-from ..errors import TRANSIENT_CODES, Error, Internal, Overloaded, TooLarge, from_failure
+from ..errors import TRANSIENT_CODES, Error, Internal, Overloaded, SessionRevoked, TooLarge, from_failure
 from .addresses import backoff
 
 WINDOW = 4096
@@ -93,6 +93,7 @@ class Calls:
         self.confirmed = 0
         # The cell has refused a call because the session is over.
         self.session_refused = False
+        self.session_revoked = False
         self._newest = 0
         self._numbered: dict[int, Call] = {}
         # Each unfinished call is in one of these four, unless it was refused with its session.
@@ -175,6 +176,7 @@ class Calls:
             call.uncertain_copies -= 1
         if code == pb.Failure.SESSION_EXPIRED:
             self.session_refused = True
+            self.session_revoked |= isinstance(error, SessionRevoked)
         elif code in (pb.Failure.OVERLOADED, pb.Failure.UNAVAILABLE) and self._take_retry(now):
             self._back_off(call, now + max(backoff(call.tries, 0.25), error.retry_after))
         elif code in _TEMPORARY:
@@ -224,7 +226,7 @@ class Calls:
                 self._remove(call)
                 self._queued[call] = None
         self.confirmed = self._newest = 0
-        self.session_refused = False
+        self.session_refused = self.session_revoked = False
 
     def _fail(self, call: Call, error: Error) -> None:
         error = copy.copy(error)

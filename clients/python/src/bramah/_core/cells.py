@@ -85,7 +85,8 @@ class Cells:
             options = self.local.options
             addresses, wants_tls = parse_addresses(cell.addresses)
             tls = options.tls or (Tls() if wants_tls else None)
-            self._links[cell] = Link(Session(replace(options, addresses=addresses, tls=tls)), cell)
+            options = replace(options, addresses=addresses, tls=tls, expect_cell=cell.name)
+            self._links[cell] = Link(Session(options), cell)
             self.local.spawn(self._keep(cell, self._links[cell]))
         return self._links[cell]
 

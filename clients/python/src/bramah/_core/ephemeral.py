@@ -10,7 +10,6 @@ from .._values import EphemeralState, EventKind, File, to_file
 from ..errors import (
     AlreadyExists,
     Closed,
-    DeadlineExceeded,
     Error,
     GenerationMismatch,
     InvalidArgument,
@@ -76,7 +75,9 @@ class Keeper(Resource):
             message = (
                 f"{self.path} was not written within {seconds:g} s ({cause}), and the client keeps trying"
             )
-            raise DeadlineExceeded(message, may_have_been_done=True)
+            error = self._router.local.timed_out(message)
+            error.may_have_been_done = True
+            raise error
         if self._final_error:
             raise copy.copy(self._final_error)
 

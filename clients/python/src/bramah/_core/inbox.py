@@ -34,16 +34,17 @@ class Changes:
 
 
 class Inbox(Generic[T]):
-    """A queue that drops its oldest item when it is full.
+    """A queue that drops its oldest item when it is full. Without a capacity, its writer must bound it.
 
     The reader takes items on its own thread. No item is ever in transit between threads, so a cancelled
     wait cannot lose one.
     """
 
-    def __init__(self, capacity: int) -> None:
+    def __init__(self, capacity: int | None) -> None:
         self.items: deque[T] = deque(maxlen=capacity)
         self.error: Error | None = None
         self.changes = Changes()
+        self.on_empty: Callable[[], None] | None = None  # Called when a reader finds nothing.
 
     def put(self, item: T) -> None:
         self.items.append(item)
@@ -59,7 +60,14 @@ class Inbox(Generic[T]):
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Waits for an item. Raises the error that ended the queue once it is empty."""
-        ready = await self.changes.until(lambda: self.items or self.error, timeout)
+        ready = await self.changes.until(self._is_ready, timeout)
         if self.error and not self.items:
             raise copy.copy(self.error)
         return ready
+
+    def _is_ready(self) -> bool:
+        if self.items or self.error:
+            return True
+        if self.on_empty:
+            self.on_empty()
+        return False

@@ -1,83 +1,131 @@
-"""How long the session is certainly alive, and when to give up on a replica that does not extend it."""
+"""The "Renewal" of `docs/protocol.md`: how long the session is certainly alive, and how it is kept so."""
 
+import enum
 from collections import deque
 from math import inf
 
 _DRIFT = 1 / 50
 _RETRY_AFTER = 0.25
 _MIN_SILENCE, _MAX_SILENCE = 0.9, 2.5
+_SIGN_OF_LIFE = 0.7
+_LAST_LOOK = 0.1
+_UPLOAD_PER_SECOND = 32 << 10
+
+
+class Action(enum.Enum):
+    KEEP_ALIVE = enum.auto()
+    LEAVE_SILENT = enum.auto()
+    LEAVE_OVERDUE = enum.auto()
 
 
 class Lease:
-    """Counts from when a keep-alive was sent, so that the lease ends here before it ends in the cell."""
+    """Counts from when a keep-alive was sent, so that the lease ends here before it ends in the cell.
+
+    Call `step` after the inputs. A time that is not set is infinite.
+    """
 
     def __init__(self) -> None:
         self.valid_until = -inf
-        self.last_sent = -inf
-        self._length = inf
-        # When each keep-alive was sent, and the shortest lease that was granted since.
-        self._unanswered: deque[tuple[float, float]] = deque()
-        self._failing_since = inf
+        self.closed()
 
     def is_valid(self, now: float) -> bool:
         """Any thread may ask."""
         return now < self.valid_until
 
-    @property
-    def awaits_reply(self) -> bool:
-        return bool(self._unanswered)
+    def closed(self) -> None:
+        self.is_busy = False  # The replica owes an answer to something other than a keep-alive.
+        self._has_stream = False
+        # When each keep-alive was sent, and the shortest lease that was granted since.
+        self._unanswered: deque[tuple[float, float]] = deque()
+        self._length = self._limit = self._last_sent = inf
+        self._failing_since = self._silent_since = self._suspected_at = self._uploaded_at = inf
+        self._allowance = 0
 
-    @property
-    def keep_alive_at(self) -> float:
-        must_retry = self._failing_since < inf and not self._unanswered
-        return self.last_sent + (_RETRY_AFTER if must_retry else self._length / 3)
+    def opened(self, sent: float, length: float, now: float) -> None:
+        self.closed()
+        self._has_stream = True
+        self._limit = min(max(10 * (now - sent), _MIN_SILENCE), _MAX_SILENCE)
+        self._sent(sent)
+        self.granted(length)
 
-    @property
-    def look_elsewhere_at(self) -> float:
-        return self._failing_since + _MAX_SILENCE
-
-    @property
-    def overdue_at(self) -> float:
-        oldest = self._unanswered[0][0] if self._unanswered else inf
-        return min(oldest, self._failing_since) + max(self._length * 2 / 3, _MAX_SILENCE)
-
-    def sent(self, now: float) -> None:
-        self._unanswered.append((now, inf))
-        self.last_sent = now
+    def heard(self) -> None:
+        self._silent_since = self._suspected_at = inf
 
     def granted(self, length: float) -> None:
+        self.heard()
         # A reply does not say which keep-alive it answers, so assume the oldest, with the shortest lease.
         self._unanswered = deque((sent, min(shortest, length)) for sent, shortest in self._unanswered)
         if self._unanswered:
             sent, self._length = self._unanswered.popleft()
             self.valid_until = max(self.valid_until, sent + self._length * (1 - _DRIFT))
             self._failing_since = inf
+            if sent >= self._uploaded_at:
+                self._allowance = 0
 
     def failed(self) -> None:
+        self.heard()
         if self._unanswered:
-            self._failing_since = min(self._failing_since, self._unanswered.pop()[0])
+            sent, _ = self._unanswered.pop()
+            if self._failing_since == inf:
+                self._failing_since = sent
 
-    def stream_lost(self) -> None:
-        self._unanswered.clear()
-        self._failing_since = inf
+    def uploaded(self, size: int, now: float) -> None:
+        if seconds := size // _UPLOAD_PER_SECOND:
+            self._allowance, self._uploaded_at = max(self._allowance, seconds), now
 
+    def step(self, now: float) -> Action | None:
+        """Returns what to do now, and assumes that it is done."""
+        if not self._has_stream:
+            return None
+        if self.is_busy or self._unanswered:
+            self._silent_since = min(self._silent_since, now)
+        else:
+            self.heard()
+        if now >= min(self._overdue_at, self._suspected_at + _LAST_LOOK):
+            verdict = Action.LEAVE_OVERDUE if now >= self._overdue_at else Action.LEAVE_SILENT
+            self.closed()
+            return verdict
+        action = None
+        if now >= self._keep_alive_at:
+            action = Action.KEEP_ALIVE
+            self._sent(now)
+            self._silent_since = min(self._silent_since, now)
+        if now >= self._silent_at:
+            self._suspected_at = min(self._suspected_at, now)
+        return action
 
-class Silence:
-    """Detects a replica that owes a reply and sends nothing, even when probed with a keep-alive."""
+    def next_step_at(self, now: float) -> float:
+        silence = self._silent_at if self._suspected_at == inf else self._suspected_at + _LAST_LOOK
+        search = self.search_at if self.search_at > now else inf
+        return min(self._keep_alive_at, self._overdue_at, silence, search)
 
-    def __init__(self, round_trip: float) -> None:
-        self._limit = min(max(10 * round_trip, _MIN_SILENCE), _MAX_SILENCE)
-        self._progress = 0
-        self.probe_at = inf
-        self.give_up_at = inf
+    @property
+    def search_at(self) -> float:
+        """From then on, the client should look for another replica."""
+        return self._failing_since + _MAX_SILENCE
 
-    def observe(self, progress: int, now: float, *, owes_reply: bool) -> None:
-        if progress != self._progress or not owes_reply:
-            self._progress, self.probe_at, self.give_up_at = progress, inf, inf
-        if owes_reply and self.probe_at == self.give_up_at == inf:
-            self.probe_at = now + 0.4 * self._limit
+    def _sent(self, now: float) -> None:
+        self._unanswered.append((now, inf))
+        self._last_sent = now
 
-    def probed(self, now: float) -> None:
-        # The rest counts from the probe, so a pause of this process is not blamed on the replica.
-        if now >= self.probe_at:
-            self.probe_at, self.give_up_at = inf, now + 0.6 * self._limit + 0.1
+    @property
+    def _oldest_sent(self) -> float:
+        return self._unanswered[0][0] if self._unanswered else inf
+
+    @property
+    def _keep_alive_at(self) -> float:
+        regular = self._last_sent + self._length / 3
+        if self._unanswered:
+            return regular
+        retry = inf if self._failing_since == inf else self._last_sent + _RETRY_AFTER
+        return min(regular, retry, self._silent_since + 0.4 * self._limit)
+
+    @property
+    def _silent_at(self) -> float:
+        patience = min(self._limit + self._allowance, max(self._limit, self._length / 2))
+        # The probe gets time of its own, so a pause of this process is not blamed on the replica.
+        return max(self._silent_since + patience, self._oldest_sent + _SIGN_OF_LIFE)
+
+    @property
+    def _overdue_at(self) -> float:
+        return min(self._oldest_sent, self._failing_since) + max(self._length * 2 / 3, _MAX_SILENCE)

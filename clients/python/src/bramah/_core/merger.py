@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 
-from .._values import Event, Gap, canonical, in_cell, split_cell
+from .._values import Event, Gap, GapReason, canonical, in_cell, split_cell
 from ..errors import Error, TransientError
 from .cell_map import KnownCell
 from .cells import MAX_PAUSE, Cells, Link, is_refusal
@@ -20,6 +20,7 @@ class Merger:
         self._prefix = split_cell(canonical(watch.path, cells.local.cell))[0]
         self._parts: dict[Watch, Session] = {}
         self._moving: asyncio.Task[None] | None = None
+        watch.inbox.on_empty = self._resume
 
     async def start(self, timeout: float | None) -> None:
         watch, route = self._watch, Route(self._cells, timeout)
@@ -32,7 +33,7 @@ class Merger:
         if is_first:
             watch.started_after = revision
         if not is_first or (watch.has_position and len(self._parts) > 1):
-            watch.deliver(Gap(revision))
+            watch.deliver(Gap(revision, reason=GapReason.MOUNT_CHANGED))
         # Until now the parts have kept their events, so that a failed attempt delivers none.
         for part in self._parts:
             part.sink = self
@@ -62,6 +63,10 @@ class Merger:
 
         await route.within(cell, start)
 
+    def _resume(self) -> None:
+        for part, session in self._parts.items():
+            session.resume_watch(part)
+
     def deliver(self, item: Event | Gap) -> None:
         if self._prefix and isinstance(item, Event):
             item = replace(item, path=in_cell(self._prefix, item.path))
@@ -86,6 +91,7 @@ class Merger:
             await asyncio.sleep(MAX_PAUSE)
 
     def stop(self) -> None:
+        self._watch.inbox.on_empty = None
         if self._moving:
             self._moving.cancel()
         self._end_parts()

@@ -1,6 +1,7 @@
 """Keeps a session alive across streams and replicas, and replaces it when it expires."""
 
 import asyncio
+import contextlib
 import copy
 import secrets
 from collections.abc import Callable, Coroutine
@@ -9,13 +10,15 @@ from typing import Protocol
 
 from .._options import Options, check_timeout
 from .._proto import bramah_pb2 as pb
-from .._values import SessionEvent, SessionState
+from .._values import GapReason, SessionEvent, SessionState
 from ..errors import (
     Closed,
     DeadlineExceeded,
     Error,
     InvalidArgument,
+    Outage,
     SessionExpired,
+    SessionRevoked,
     TransientError,
     Unavailable,
     from_failure,
@@ -24,13 +27,15 @@ from . import clock
 from .addresses import Addresses
 from .calls import Call, Calls, Result
 from .inbox import Changes, Inbox
-from .lease import Lease, Silence
+from .lease import Action, Lease
 from .runtime import log
 from .stream import Stream, TlsRefused, dial
 from .watches import Watch, Watches
 
 _END_TIMEOUT = 2.0
+_GIVE_UP_TIMEOUT = 3.0
 _REFUSAL_GRACE = 0.5
+_REVOKED = "an operator ended the session"
 
 
 class HandleListener(Protocol):
@@ -52,14 +57,15 @@ class Session:
         self.handles: dict[int, HandleListener] = {}
         self.listeners: set[Inbox[SessionEvent]] = set()
         self._history = 0
+        self._last_address = ""
         self._nonce = secrets.token_bytes(16)
         self._calls = Calls()
         self._watches = Watches()
-        self._addresses = Addresses(options.addresses)
-        self._silence = Silence(0)
+        self._addresses = Addresses(options.addresses, fixed=options.fixed_addresses)
         self._changes = Changes()
         self._stream: Stream | None = None
         self._attempt: asyncio.Task[None] | None = None
+        self._giving_up: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._turn_scheduled = False
@@ -91,6 +97,11 @@ class Session:
     def describe(self) -> str:
         return self._addresses.describe()
 
+    def timed_out(self, message: str) -> DeadlineExceeded:
+        """Returns the error for a timeout that has run out now."""
+        is_served = self._addresses.knows_leader and self.state is SessionState.HEALTHY
+        return DeadlineExceeded(message) if is_served else Outage(message)
+
     async def open(self) -> None:
         self._wake()
         addresses, timeout = self._addresses, self.options.timeout
@@ -107,12 +118,17 @@ class Session:
     async def close(self) -> None:
         self._shut(Closed("the client is closed: connect again"))
         self._wake()
-        await self._changes.until(lambda: not self.id or self._addresses.failed_rounds, _END_TIMEOUT)
+        await self._changes.until(self._has_ended, _END_TIMEOUT)
         if self.id:
             log.info("the cell did not confirm the end of session %d, so its lease must run out", self.id)
         self._stop()
         # Let the callers collect their errors before their tasks are cancelled.
         await asyncio.sleep(0.001)
+
+    def _has_ended(self) -> bool:
+        if self._giving_up and not self._giving_up.done():
+            return False
+        return not self.id or self._addresses.failed_rounds > 0
 
     def check_open(self) -> None:
         if self._closed:
@@ -160,6 +176,10 @@ class Session:
             raise
         finally:
             timer.cancel()
+        if isinstance(result, DeadlineExceeded):  # The replica may have given up first.
+            error = self.timed_out(result.args[0])
+            vars(error).update(vars(result))
+            raise error
         if isinstance(result, Error):
             raise result
         return result
@@ -179,13 +199,17 @@ class Session:
         self._wake()
         if not await inbox.changes.until(lambda: watch.started_after is not None or inbox.error, seconds):
             cause = self._addresses.describe()
-            raise DeadlineExceeded(f"the watch on {watch.path} did not start within {seconds:g} s: {cause}")
+            raise self.timed_out(f"the watch on {watch.path} did not start within {seconds:g} s: {cause}")
         await inbox.wait(0)
 
     def unwatch(self, watch: Watch) -> None:
         self._watches.remove(watch)
         watch.inbox.close()
         self._wake()
+
+    def resume_watch(self, watch: Watch) -> None:
+        if self._watches.resume(watch):
+            self._wake()
 
     def end_watches(self, error: Error) -> None:
         self._watches.fail_all(error)
@@ -219,9 +243,10 @@ class Session:
             self._check_expiry(now)
             self._calls.end_backoffs(now)
             self._watches.end_backoffs(now)
-            self._check_stream(now)
+            self._renew(now)
             if self._stream:
                 self._send(self._stream, now)
+                self._renew(now)
             if now >= self._attempt_at():
                 self._attempt = self.spawn(self._connect(self._addresses.next()))
             self._set_timer(now)
@@ -233,8 +258,7 @@ class Session:
         times = [self._attempt_at(), self._expires_at(), self._calls.retry_at, self._watches.retry_at]
         if self._reported is SessionState.HEALTHY:
             times.append(self.lease.valid_until)
-        if self._stream:
-            times += [self._keep_alive_at(), self.lease.overdue_at, self._silence.give_up_at]
+        times.append(self.lease.next_step_at(now))
         if self._timer:
             self._timer.cancel()
         # The loop's clock stops during a suspend, so look at ours at least every second.
@@ -246,7 +270,7 @@ class Session:
         busy = self._attempt and not self._attempt.done()
         if busy or (self._closed and not self.id):
             return inf
-        return self._addresses.attempt_at(self.lease.look_elsewhere_at)
+        return self._addresses.attempt_at(self.lease.search_at)
 
     async def _connect(self, address: str) -> None:
         # The first rounds skip a dead host quickly. Later ones allow for a slow link.
@@ -259,32 +283,29 @@ class Session:
             self._install(stream, address, asked, seen)
         except SessionExpired as error:
             self._addresses.failed(address, error, clock.now(), refused=False)
-            self._expire(str(error))
+            self._expire(str(error), revoked_at=address if isinstance(error, SessionRevoked) else None)
         except Error as error:
             self._attempt_failed(address, error)
         finally:
             if stream and stream is not self._stream:
                 stream.close()
 
-    async def _open_on(self, stream: Stream, timeout: float) -> None:
-        changes = Changes()
-        stream.on_change = changes.notify
-        request = pb.OpenSession(
+    def _open_request(self) -> pb.OpenSession:
+        return pb.OpenSession(
             session=self.id,
             nonce=self._nonce,
             lease_ms=round(self.options.lease * 1000),
             client=self.options.name,
-            cell=self.cell,
+            cell=self.cell or self.options.expect_cell,
         )
-        stream.send(pb.SessionRequest(open=request))
-        await changes.until(lambda: stream.replies or stream.error, timeout)
-        if not stream.replies:
-            raise stream.error or Unavailable(f"no session within {timeout} s; the cell may have no leader")
-        first = stream.replies[0]
+
+    async def _open_on(self, stream: Stream, timeout: float) -> None:
+        request = self._open_request()
+        first = await stream.open(request, timeout)
         if first.HasField("ended"):
             raise from_failure(first.ended)
-        if self.cell not in ("", first.opened.cell):  # Older replicas do not check this.
-            raise Unavailable(f"this replica belongs to the cell {first.opened.cell}, and not to {self.cell}")
+        if request.cell not in ("", cell := first.opened.cell):  # Older replicas do not check this.
+            raise Unavailable(f"this replica belongs to the cell {cell}, and not to {request.cell}")
         if not first.opened.session or not first.opened.lease_ms or self.id not in (0, first.opened.session):
             raise Unavailable("the replica did not open the session that the client asked for")
 
@@ -293,25 +314,35 @@ class Session:
         log.debug("session %d is connected to %s", first.opened.session, address)
         self._report_lease(now)
         self._drop_stream()
-        self._stream, self._silence, self._end_sent = stream, Silence(now - asked), False
+        self._stream, self._end_sent = stream, False
         stream.on_change = self._wake
         self._check_history(first.opened, seen)
-        self.id, self.cell = first.opened.session, first.opened.cell
+        self.id, self.cell, self._last_address = first.opened.session, first.opened.cell, address
         self._addresses.connected(address, now)
         self._addresses.learn_members(first.opened.members)
-        self.lease.sent(asked)
-        first.lease_ms = max(first.lease_ms, first.opened.lease_ms)
+        # The lease comes after the rest of the reply, which may report a lost lock.
+        length, first.lease_ms = max(first.lease_ms, first.opened.lease_ms) / 1000, 0
+        self._take_reply(stream.replies.popleft(), now)
+        if self._stream:
+            self.lease.opened(asked, length, now)
         self._receive(now)
 
     def _check_history(self, opened: pb.Opened, seen: int) -> None:
         """Gives all watches a gap if the cell no longer has the changes that it reported, up to `seen`."""
-        previous, self._history = self._history, opened.history
         if not opened.HasField("revision"):
             if seen and not self.id and not self._closed:
                 self._read_revision(seen)
-        elif opened.revision < seen or previous not in (0, opened.history):
-            log.warning("the cell was founded again, restored or rolled back: watches have a gap")
-            self._watches.rewind(opened.revision)
+            return
+        previous, self._history = self._history, opened.history
+        if previous not in (0, opened.history):
+            log.warning("the cell was founded again, restored or recovered: watches have a gap")
+            self._watches.rewind(opened.revision, GapReason.NEW_HISTORY)
+        elif opened.revision < seen:
+            self._went_back(seen, opened.revision)
+
+    def _went_back(self, seen: int, revision: int) -> None:
+        log.warning("the cell has lost data: its revision went from %d to %d", seen, revision)
+        self._watches.rewind(revision, GapReason.WENT_BACK)
 
     def _read_revision(self, seen: int) -> None:
         """Older replicas do not report their revision."""
@@ -319,8 +350,7 @@ class Session:
         def compare(result: Result) -> None:
             # A replica may be behind, but this read is linearizable.
             if isinstance(result, pb.Outcome) and (revision := result.directory.revision) < seen:
-                log.warning("the cell has lost its data: its revision went from %d to %d", seen, revision)
-                self._watches.rewind(revision)
+                self._went_back(seen, revision)
 
         read = pb.Operation(read_directory=pb.ReadDirectory(path="/", limit=1))
         self.submit(Call(read, compare, bound=True))
@@ -338,18 +368,23 @@ class Session:
                 self._fail_all(error)
             self._expire(str(error))
 
-    def _check_stream(self, now: float) -> None:
-        if not self._stream:
+    def _renew(self, now: float) -> None:
+        if not (stream := self._stream):
             return
-        self._observe_silence(self._stream, now)
-        if self._stream.error:
-            self._drop_stream(self._stream.error)
-        elif now >= min(self._silence.give_up_at, self.lease.overdue_at):
-            self._drop_stream(Unavailable("the replica stopped answering keep-alives"))
-
-    def _observe_silence(self, stream: Stream, now: float) -> None:
-        owes_reply = self._calls.awaits_reply or self.lease.awaits_reply or self._watches.awaits_reply
-        self._silence.observe(stream.progress, now, owes_reply=owes_reply)
+        if stream.error:
+            self._drop_stream(stream.error)
+            return
+        if stream.has_moved:
+            stream.has_moved = False
+            self.lease.heard()
+        self.lease.is_busy = self._calls.awaits_reply or self._watches.awaits_reply or self._end_sent
+        match self.lease.step(now):
+            case Action.KEEP_ALIVE if not self._end_sent:
+                stream.send(pb.SessionRequest(keep_alive=True, confirmed=self._calls.confirmed))
+            case Action.LEAVE_SILENT:
+                self._drop_stream(Unavailable("the replica stopped answering keep-alives"))
+            case Action.LEAVE_OVERDUE:
+                self._drop_stream(Unavailable("the replica did not extend the lease in time"))
 
     def _drop_stream(self, error: Error | None = None) -> None:
         if not self._stream:
@@ -361,32 +396,23 @@ class Session:
         self._addresses.disconnected(error)
         self._calls.stream_lost()
         self._watches.stream_lost()
-        self.lease.stream_lost()
+        self.lease.closed()
 
     # Messages
-
-    def _keep_alive_at(self) -> float:
-        return inf if self._closed else min(self.lease.keep_alive_at, self._silence.probe_at)
 
     def _send(self, stream: Stream, now: float) -> None:
         if self._closed and not self._end_sent:
             self._end_sent = True
             stream.send(pb.SessionRequest(end=True))
-        if now >= self._keep_alive_at():
-            self.lease.sent(now)
-            self._silence.probed(now)
-            stream.send(pb.SessionRequest(keep_alive=True, confirmed=self._calls.confirmed))
         while stream.has_room and not self._closed and not self._calls.session_refused:
             watches, unwatches = self._watches.next_batch()
             calls = self._calls.next_batch(now) if self.lease.is_valid(now) else []
             if not (calls or watches or unwatches):
                 break
-            stream.send(
-                pb.SessionRequest(
-                    calls=calls, confirmed=self._calls.confirmed, watches=watches, unwatches=unwatches
-                )
+            request = pb.SessionRequest(
+                calls=calls, confirmed=self._calls.confirmed, watches=watches, unwatches=unwatches
             )
-        self._observe_silence(stream, now)
+            self.lease.uploaded(stream.send(request), now)
 
     def _receive(self, now: float) -> None:
         while self._stream and self._stream.replies:
@@ -412,7 +438,8 @@ class Session:
             if isinstance(error, TransientError) and not isinstance(error, SessionExpired):
                 self._drop_stream(error)
             else:  # After an invalid message, a resumed session would send that message again.
-                self._expire(reply.ended.message)
+                revoked_at = self._last_address if isinstance(error, SessionRevoked) else None
+                self._expire(reply.ended.message, revoked_at=revoked_at)
 
     def _take_handles(self, reply: pb.SessionReply) -> None:
         for state in reply.handles:
@@ -454,23 +481,42 @@ class Session:
         )
 
     def _check_expiry(self, now: float) -> None:
-        refused = self._calls.session_refused
-        if refused:
+        reason, revoked = "no replica extended its lease in time", self._calls.session_revoked
+        if self._calls.session_refused:
             # Only the calls wait for their remaining answers. The locks may have new holders already.
-            self._end_handles(SessionExpired(f"the cell has ended session {self.id}"))
+            reason = "the cell has ended it"
+            self._end_handles(self._expiry(reason, revoked=revoked))
             self._refused_at = min(self._refused_at, now)
         if now >= self._expires_at():
-            self._expire("the cell has ended it" if refused else "no replica extended its lease in time")
+            self._expire(reason, revoked_at=self._last_address if revoked else None)
 
-    def _expire(self, reason: str) -> None:
-        error = SessionExpired(f"session {self.id} has expired ({reason})")
+    def _expiry(self, reason: str, *, revoked: bool) -> SessionExpired:
+        if revoked:
+            return SessionRevoked(f"session {self.id} has expired ({_REVOKED})")
+        return SessionExpired(f"session {self.id} has expired ({reason})")
+
+    def _expire(self, reason: str, *, revoked_at: str | None = None) -> None:
+        """`revoked_at` is the address of the replica that has reported a revocation."""
+        error = self._expiry(reason, revoked=bool(revoked_at))
         self._end_handles(error)
+        if revoked_at and self.id:
+            reason = _REVOKED
+            self._giving_up = self.spawn(self._give_up(revoked_at, self._open_request()))
         self._drop_stream()
         self._calls.session_lost(error)
         self._report(SessionState.EXPIRED, reason)
         self.id, self.lease, self._nonce, self._refused_at = 0, Lease(), secrets.token_bytes(16), inf
         if self._attempt:
             self._attempt.cancel()
+
+    async def _give_up(self, address: str, request: pb.OpenSession) -> None:
+        """Lets the locks of a revoked session pass on now. If this fails, they wait for its lease."""
+        request.give_up = True
+        try:
+            with contextlib.closing(await dial(address, self.options, _GIVE_UP_TIMEOUT)) as stream:
+                await stream.open(request, _GIVE_UP_TIMEOUT)
+        except Error as error:
+            log.info("cannot confirm the end of session %d: %s", request.session, error)
 
     def _end_handles(self, error: Error) -> None:
         handles, self.handles = self.handles, {}

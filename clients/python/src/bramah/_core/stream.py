@@ -10,6 +10,7 @@ import os
 import socket
 import ssl
 import struct
+import time
 from collections import deque
 from collections.abc import Callable
 from typing import cast
@@ -23,7 +24,9 @@ from google.protobuf.message import DecodeError
 from .._options import Options, split_address
 from .._proto import bramah_pb2 as pb
 from ..errors import Error, PermissionDenied, Unauthenticated, Unavailable
+from .inbox import Changes
 from .runtime import in_thread
+from .uplink import PING_EVERY, Uplink
 
 _STREAM_ID = 1
 _PREFIX = struct.Struct(">BI")
@@ -44,8 +47,9 @@ class Stream(asyncio.Protocol):
         self.replies: deque[pb.SessionReply] = deque()
         self.error: Error | None = None
         self.on_change: Callable[[], None] = lambda: None
-        # Grows with each part of a message, since a whole one may take long on a slow link.
-        self.progress = 0
+        # Set when a part of a message has moved either way, since a whole one may take long on a slow link.
+        self.has_moved = False
+        self._uplink = Uplink()
         self._headers = headers
         self._http = h2.connection.H2Connection()
         self._incoming = bytearray()
@@ -56,12 +60,24 @@ class Stream(asyncio.Protocol):
 
     @property
     def has_room(self) -> bool:
-        return not self._outgoing and not self.error
+        return self._uplink.has_room and not self._outgoing and not self.error
 
-    def send(self, request: pb.SessionRequest) -> None:
+    def send(self, request: pb.SessionRequest) -> int:
+        """Returns the size of the message."""
         body = request.SerializeToString()
         self._outgoing += _PREFIX.pack(0, len(body)) + body
         self._flush()
+        return len(body)
+
+    async def open(self, request: pb.OpenSession, timeout: float) -> pb.SessionReply:
+        """Sends the first message, and returns the first reply, which stays in `replies`."""
+        changes = Changes()
+        self.on_change = changes.notify
+        self.send(pb.SessionRequest(open=request))
+        await changes.until(lambda: self.replies or self.error, timeout)
+        if not self.replies:
+            raise self.error or Unavailable(f"no session within {timeout} s; the cell may have no leader")
+        return self.replies[0]
 
     def close(self, error: Error | None = None) -> None:
         if self.error or not self._transport or self._pid != os.getpid():
@@ -87,7 +103,9 @@ class Stream(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            for event in self._http.receive_data(data):
+            events = self._http.receive_data(data)
+            self.has_moved |= not events  # A part of a frame.
+            for event in events:
                 self._handle(event)
             self._flush()
         except (h2.exceptions.H2Error, DecodeError) as error:
@@ -98,9 +116,12 @@ class Stream(asyncio.Protocol):
 
     def _handle(self, event: h2.events.Event) -> None:
         self._speaks_http2 = True
-        self.progress += isinstance(event, h2.events.DataReceived | h2.events.WindowUpdated)
         match event:
+            case h2.events.PingAckReceived():
+                self.has_moved = True
+                self._uplink.answered(time.monotonic())
             case h2.events.DataReceived():
+                self.has_moved = True
                 self._http.acknowledge_received_data(event.flow_controlled_length, _STREAM_ID)
                 self._parse(event.data)
             case h2.events.ResponseReceived() | h2.events.TrailersReceived():
@@ -129,9 +150,11 @@ class Stream(asyncio.Protocol):
         if self.error or not self._transport or self._transport.is_closing():
             return
         while self._outgoing and (window := self._http.local_flow_control_window(_STREAM_ID)) > 0:
-            size = min(window, self._http.max_outbound_frame_size)
+            size = min(window, len(self._outgoing), PING_EVERY)
             self._http.send_data(_STREAM_ID, bytes(self._outgoing[:size]))
             del self._outgoing[:size]
+            if self._uplink.sent(size, time.monotonic()):
+                self._http.ping(bytes(8))
         self._transport.write(self._http.data_to_send())
 
 

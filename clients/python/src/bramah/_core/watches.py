@@ -1,12 +1,13 @@
 """Tracks the position of each watch, so that it resumes without a lost or repeated event."""
 
+import contextlib
 from collections.abc import Iterable
 from itertools import islice
 from math import inf
 from typing import Protocol
 
 from .._proto import bramah_pb2 as pb
-from .._values import Event, EventKind, Gap, to_event
+from .._values import Event, EventKind, Gap, GapReason, to_event
 from ..errors import TRANSIENT_CODES, Error, InvalidArgument, TooMany, from_failure
 from .inbox import Inbox
 
@@ -15,6 +16,7 @@ _MAX_WATCHES = 10_000
 _MAX_PATH_BYTES = 4096
 _PER_MESSAGE = 500
 _RETRY_AFTER = 0.5
+_BY_WEIGHT = (GapReason.TOO_OLD, GapReason.MOUNT_CHANGED, GapReason.WENT_BACK, GapReason.NEW_HISTORY)
 
 
 class Sink(Protocol):
@@ -23,6 +25,8 @@ class Sink(Protocol):
 
 
 class Watch:
+    """With a full buffer, a `lossless` watch pauses, and any other replaces its events with a gap."""
+
     def __init__(
         self,
         path: str,
@@ -31,6 +35,7 @@ class Watch:
         kinds: Iterable[EventKind] = (),
         after: int | None = None,
         buffer: int = DEFAULT_BUFFER,
+        lossless: bool = False,
     ) -> None:
         if buffer < 1:
             raise InvalidArgument(f"buffer is {buffer}; it must hold at least one event")
@@ -43,7 +48,10 @@ class Watch:
         self.subtree = subtree
         self.sink: Sink | None = None  # It takes the place of the inbox.
         self.number = 0
-        self.inbox: Inbox[Event | Gap] = Inbox(buffer)
+        self.inbox: Inbox[Event | Gap] = Inbox(None)
+        self._buffer = buffer
+        self._lossless = lossless
+        self._whole: Watch | None = None
         self.started_after: int | None = None
         self._complete = after
         # The revision of the last event, how many of its events arrived, and how many this stream repeats.
@@ -53,6 +61,11 @@ class Watch:
     def has_position(self) -> bool:
         return self._complete is not None
 
+    @property
+    def must_pause(self) -> bool:
+        unread = len(self.inbox.items) + (len(self._whole.inbox.items) if self._whole else 0)
+        return self._lossless and unread >= self._buffer
+
     def part(self, path: str, *, resume: bool) -> "Watch":
         """Returns the same watch for one cell, which is sent `path`."""
         part = Watch(
@@ -60,9 +73,10 @@ class Watch:
             subtree=self.subtree,
             kinds=map(EventKind, self._request.kinds),
             after=self._complete if resume else None,
-            buffer=self.inbox.items.maxlen or DEFAULT_BUFFER,
+            buffer=self._buffer,
+            lossless=self._lossless,
         )
-        part._request.path = path
+        part._request.path, part._whole = path, self
         return part
 
     def request(self) -> pb.Watch:
@@ -75,18 +89,25 @@ class Watch:
     def complete_to(self, revision: int) -> None:
         self._complete = max(self._complete or 0, revision)
 
-    def rewind(self, revision: int) -> None:
-        self._complete = None
-        self.take_state(pb.WatchState(revision=revision, gap=True))
+    def take_gap(self, gap: Gap) -> None:
+        if gap.reason is not GapReason.TOO_OLD:
+            self._complete = None
+        self.complete_to(gap.revision)
+        self._newest = self._count = self._skip = 0
+        self.deliver(gap)
+        self._start(gap.revision)
 
     def take_state(self, state: pb.WatchState) -> None:
-        if state.gap or self._complete is None:
-            self.complete_to(state.revision)
         if state.gap:
-            self._newest = self._count = self._skip = 0
-            self.deliver(Gap(state.revision))
+            reason = GapReason.WENT_BACK if state.went_back else GapReason.TOO_OLD
+            self.take_gap(Gap(state.revision, reason=reason))
+        elif self._complete is None:
+            self.complete_to(state.revision)
+        self._start(state.revision)
+
+    def _start(self, revision: int) -> None:
         if self.started_after is None:
-            self.started_after = state.revision
+            self.started_after = revision
             self.inbox.changes.notify()
 
     def take_event(self, event: Event) -> None:
@@ -104,10 +125,21 @@ class Watch:
         if self.sink:
             self.sink.deliver(item)
             return
-        if len(self.inbox.items) == self.inbox.items.maxlen:
-            self.inbox.items.clear()
-            item = Gap(item.revision)
+        if len(self.inbox.items) >= self._buffer:
+            if not self._lossless:
+                self.inbox.items.clear()
+                item = Gap(item.revision)
+            elif isinstance(item, Gap):
+                item = self._absorb_last(item)
         self.inbox.put(item)
+
+    def _absorb_last(self, gap: Gap) -> Gap:
+        """Makes room for a gap, which cannot wait, and which stands for the items before it anyway."""
+        with contextlib.suppress(IndexError):  # The reader has just taken it.
+            last = self.inbox.items.pop()
+            if isinstance(last, Gap):
+                return Gap(gap.revision, reason=max(last.reason, gap.reason, key=_BY_WEIGHT.index))
+        return gap
 
     def end(self, error: Error) -> None:
         (self.sink or self.inbox).end(error)
@@ -119,6 +151,7 @@ class Watches:
         self._newest = 0
         self._to_start: set[int] = set()
         self._to_retry: set[int] = set()
+        self._paused: set[int] = set()
         self._to_end: list[int] = []
         # For each watch that runs on this stream, the value of `_reports` when it started.
         self._running: dict[int, int] = {}
@@ -130,7 +163,7 @@ class Watches:
 
     @property
     def awaits_reply(self) -> bool:
-        return len(self._all) > len(self._to_start) + len(self._to_retry) + len(self._running)
+        return len(self._all) > sum(map(len, (self._to_start, self._to_retry, self._paused, self._running)))
 
     def add(self, watch: Watch) -> None:
         if len(self._all) >= _MAX_WATCHES:
@@ -144,14 +177,31 @@ class Watches:
             self._to_end.append(watch.number)
         self._to_start.discard(watch.number)
         self._to_retry.discard(watch.number)
+        self._paused.discard(watch.number)
         self._running.pop(watch.number, None)
 
-    def rewind(self, revision: int) -> None:
+    def _pause(self, watch: Watch) -> None:
+        """Ends the watch at the replica. The cell keeps the events until the reader has caught up."""
+        self._save_position(watch.number)
+        self.remove(watch)
+        self.add(watch)
+        self._to_start.remove(watch.number)
+        self._paused.add(watch.number)
+
+    def resume(self, watch: Watch) -> bool:
+        """Returns whether the watch was paused."""
+        if watch.number not in self._paused:
+            return False
+        self._paused.remove(watch.number)
+        self._to_start.add(watch.number)
+        return True
+
+    def rewind(self, revision: int, reason: GapReason) -> None:
         """Starts all watches again after a gap. Their new numbers exclude replies that are under way."""
         self.newest_revision, self._complete = revision, 0
         for watch in list(self._all.values()):
             self.remove(watch)
-            watch.rewind(revision)
+            watch.take_gap(Gap(revision, reason=reason))
             self.add(watch)
 
     def end_backoffs(self, now: float) -> None:
@@ -173,15 +223,21 @@ class Watches:
                 self._take_state(watch, state, now)
         self.newest_revision = max(self.newest_revision, reply.revision, *(e.revision for e in reply.events))
         for message in reply.events:
-            event = to_event(message)
-            for number in message.watches:
-                if event and (watch := self._all.get(number)):
-                    watch.take_event(event)
+            self._take_event(message)
         if reply.revision:
             if reply.revision < self._complete:
                 self._save_positions()
             self._complete = reply.revision
             self._reports += 1
+
+    def _take_event(self, message: pb.Event) -> None:
+        watches = [self._all[number] for number in message.watches if number in self._all]
+        if watches and (event := to_event(message)):
+            for watch in watches:
+                if watch.must_pause:
+                    self._pause(watch)
+                else:
+                    watch.take_event(event)
 
     def _take_state(self, watch: Watch, state: pb.WatchState, now: float) -> None:
         if not state.HasField("failure"):
@@ -199,14 +255,17 @@ class Watches:
 
     def _save_positions(self) -> None:
         """Runs only when needed, so that a reply does not cost time for every watch."""
-        for number, reports in self._running.items():
-            if reports < self._reports:
-                self._all[number].complete_to(self._complete)
+        for number in self._running:
+            self._save_position(number)
+
+    def _save_position(self, number: int) -> None:
+        if self._running.get(number, inf) < self._reports:
+            self._all[number].complete_to(self._complete)
 
     def stream_lost(self) -> None:
         self._save_positions()
         self._running, self._complete = {}, 0
-        self._to_start, self._to_retry, self._to_end = set(self._all), set(), []
+        self._to_start, self._to_retry, self._to_end = self._all.keys() - self._paused, set(), []
 
     def fail_all(self, error: Error) -> None:
         for watch in list(self._all.values()):

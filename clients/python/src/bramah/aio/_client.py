@@ -209,11 +209,12 @@ class Client:
     ) -> Watch:
         """Watches a node, which need not exist. Once this returns, you can read without missing a change.
 
-        `after` starts with the events after a past revision. If more than `buffer` events are unread,
-        a `Gap` replaces them. `timeout` limits only the start. Revisions and the order of events are per
-        cell, so a watch that spans cells answers `after` with a `Gap`.
+        `after` starts with the events after a past revision. With `buffer` unread events, the watch pauses
+        until you have read them, and then gets the rest from the cell. `timeout` limits only the start.
+        Revisions and the order of events are per cell, so a watch that spans cells answers `after` with a
+        `Gap`.
         """
-        watch = watches.Watch(path, subtree=subtree, kinds=kinds, after=after, buffer=buffer)
+        watch = watches.Watch(path, subtree=subtree, kinds=kinds, after=after, buffer=buffer, lossless=True)
         return await Watch(self._runtime, EventFeed(self._router, watch, timeout))._start()
 
     @opens
@@ -298,26 +299,43 @@ async def connect(
     lease: float = 12,
     grace: float = 45,
     name: str | None = None,
+    expect_cell: str | None = None,
+    fixed_addresses: bool = False,
 ) -> Client:
     """Opens a session. Raises `Unavailable` or `Unauthenticated` with the problem at each address.
 
-    - `addresses`: `HOST:PORT` of some replicas, in a list or separated by commas. `https://` enables TLS.
-      Without them, the addresses and any credentials that you omit come from the command line's
-      environment variables, such as `BRAMAH_ADDRESSES` and `BRAMAH_CA_FILE`. The default is `bramah dev`.
+    - `addresses`: `HOST:PORT` of some replicas, in a list or separated by commas or semicolons. `https://`
+      enables TLS. Without them, the addresses, and the credentials and cell name that you omit, come from the
+      command line's environment variables, such as `BRAMAH_ADDRESSES`. The default is `bramah dev`.
     - `token`, `token_file`: identify the client. The file is read for each connection.
     - `timeout`: the limit for connecting, and the default for each call; at most 60 s.
     - `lease`: how long the session outlives a dead client; 1 to 60 s.
     - `grace`: how long the session may be in jeopardy before the client gives it up.
     - `name`: shown by `bramah session ls`. The default has the program, host and process ID.
+    - `expect_cell`: the cell's name, as in `BRAMAH_EXPECT_CELL`. Another cell counts as a failed address.
+    - `fixed_addresses`: ignores the addresses that the cell reports, as you need behind a tunnel.
     """
     if addresses is None:
         addresses = os.environ.get("BRAMAH_ADDRESSES") or DEV_ADDRESSES
         tls = tls or tls_from_environment()
+        expect_cell = expect_cell or os.environ.get("BRAMAH_EXPECT_CELL")
         if token is None and token_file is None:
             token_file = os.environ.get("BRAMAH_TOKEN_FILE") or None
     hosts, wants_tls = parse_addresses(addresses)
     tls = tls or (Tls() if wants_tls else None)
-    client = Client(Options(hosts, name or _default_name(), timeout, lease, grace, tls, token, token_file))
+    options = Options(
+        addresses=hosts,
+        name=name or _default_name(),
+        timeout=timeout,
+        lease=lease,
+        grace=grace,
+        tls=tls,
+        token=token,
+        token_file=token_file,
+        expect_cell=expect_cell or "",
+        fixed_addresses=fixed_addresses,
+    )
+    client = Client(options)
     try:
         await client._runtime.run(client._session.open)
     except BaseException:
