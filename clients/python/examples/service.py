@@ -2,7 +2,6 @@
 
 import signal
 import sys
-import time
 
 import bramah
 from bramah import Guard, Op
@@ -22,16 +21,14 @@ def main(name: str, port: int) -> None:
         client.registry().register("reports", name, bramah.Instance("127.0.0.1", port)),
         client.watch_file("/reports/greeting") as config,
     ):
-        while True:
-            try:
-                with client.election("/reports/leader").campaign(name) as leadership:
-                    while leadership.held:
-                        greeting = file.text if (file := config.current) else "hello"
-                        write_report(client, leadership, f"{greeting} from {name}")
-                        leadership.wait_untrusted(timeout=1)
-            except (bramah.LockLost, bramah.TransientError) as error:
-                print(f"campaigning again: {error}", file=sys.stderr)
-                time.sleep(1)
+
+        def lead(leadership: bramah.Leadership) -> None:
+            while leadership.held:
+                greeting = file.text if (file := config.current) else "hello"
+                write_report(client, leadership, f"{greeting} from {name}")
+                leadership.wait_untrusted(timeout=1)
+
+        client.election("/reports/leader").run(name, lead)
 
 
 if __name__ == "__main__":

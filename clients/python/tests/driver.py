@@ -63,6 +63,38 @@ class Driver:
     def unlock(self) -> None:
         self._lock.release()
 
+    def lost(self) -> Reply:
+        while self._lock.status is not bramah.LockStatus.LOST:
+            if not self._lock.wait_untrusted(timeout=TIMEOUT):
+                raise TimeoutError("the lock is still held")
+            self._lock.revalidate()
+        try:
+            self._lock.check()
+        except bramah.LockLost as error:
+            return {"reason": str(error)}
+        raise ValueError("a lost lock passed its check")
+
+    def acquire_permit(self, path: str, permits: int) -> Reply:
+        self._permit = self._client.semaphore(path, permits).acquire(timeout=TIMEOUT)
+        return {"sequencer": str(self._permit.sequencer)}
+
+    def try_permit(self, path: str, permits: int) -> Reply:
+        try:
+            self._client.semaphore(path, permits).acquire(timeout=0).release()
+        except bramah.LockHeld:
+            return {"acquired": False}
+        return {"acquired": True}
+
+    def release_permit(self) -> None:
+        self._permit.release()
+
+    def put(self, path: str, value: str) -> Reply:
+        return {"number": self._client.queue(path).put(value)}
+
+    def take(self, path: str) -> Reply:
+        item = self._client.queue(path).take(timeout=TIMEOUT)
+        return {"number": item.number, "value": item.text}
+
     def watch(self, path: str) -> None:
         self._watch = self._client.watch(path, subtree=True)
 

@@ -92,6 +92,67 @@ def test_protected_work_stops_when_the_lock_is_lost(cell: Cell, client: Client, 
     asyncio.run(main())
 
 
+def test_protect_outwaits_its_work_however_often_it_is_cancelled(cell: Cell, path: str) -> None:
+    async def main() -> None:
+        working, cleaning, may_end = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+        async def work() -> None:
+            try:
+                working.set()
+                await asyncio.sleep(PATIENCE)
+            finally:
+                cleaning.set()
+                await may_end.wait()
+
+        async with connect(cell.addresses) as other, other.lock(path) as lock:
+            protected = asyncio.create_task(lock.protect(work()))
+            await working.wait()
+            for _ in range(20):
+                protected.cancel()
+                await asyncio.sleep(0)
+            assert (cleaning.is_set(), protected.done()) == (True, False)
+            may_end.set()
+            await cancel(protected)
+
+    asyncio.run(main())
+
+
+def test_a_leader_s_work_is_cancelled_and_runs_again(cell: Cell, client: Client, path: str) -> None:
+    steps = []
+
+    async def work(leadership: bramah.aio.Leadership) -> None:
+        leadership.on_untrusted(lambda: steps.append("alarm"))
+        steps.append("work")
+        if len(steps) == 1:
+            client.delete(path)
+            await asyncio.sleep(PATIENCE)
+
+    async def main() -> None:
+        async with connect(cell.addresses) as other:
+            await asyncio.wait_for(other.election(path).run("me", work), PATIENCE)
+            assert await other.election(path).leader() is None
+
+    asyncio.run(main())
+    assert sorted(steps) == ["alarm", "work", "work"]
+
+
+def test_a_cancelled_take_puts_the_item_back_before_the_client_closes(
+    cell: Cell, client: Client, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bramah._core.router._FINISH_TIMEOUT", PATIENCE)  # The machine may stall.
+
+    async def main() -> None:
+        async with connect(cell.addresses) as other:
+            taking = asyncio.create_task(other.queue(path).take())
+            await asyncio.sleep(0)
+            eventually(lambda: not client.list(f"{path}/items"))
+            await cancel(taking)
+
+    number = client.queue(path).put("first")
+    asyncio.run(main())
+    assert client.queue(path).take(timeout=PATIENCE / 2) == bramah.Item(number, b"first")
+
+
 def test_a_call_in_flight_gets_closed_and_not_cancelled(client: Client, relay: Relay, path: str) -> None:
     async def main() -> None:
         remote = await connect(relay.address)

@@ -64,7 +64,9 @@ def test_a_name_reaches_another_cell(client: Client, east: Cell, west: Cell) -> 
     leadership = client.election(path).campaign("me")
     assert next_path(watch) == path
     elected = bramah.Elected(leadership.term, b"me", client.session_for(path).session)
-    assert client.election(path).leader() == elected
+    assert (leader := client.election(path).leader()) == elected
+    assert leader
+    assert leader.sequencer == leadership.sequencer
     assert not client.exists("/leader")
     with pytest.raises(bramah.InvalidArgument, match="not in the list"):
         client.get("/ls/nowhere/a")

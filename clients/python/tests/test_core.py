@@ -130,6 +130,16 @@ def test_retries_wait_and_have_a_budget(monkeypatch: pytest.MonkeyPatch) -> None
     assert send(calls, 9) == []
 
 
+def test_a_long_timeout_outlasts_the_longest_deadline_of_the_cell() -> None:
+    calls = Calls()
+    results = submit(calls, deadline=100)
+    assert calls.next_batch(0)[0].deadline_ms == 60_000
+    refuse(calls, 1, pb.Failure.DEADLINE_EXCEEDED)
+    assert (results, send(calls, 60)) == ([], [1])
+    refuse(calls, 1, pb.Failure.DEADLINE_EXCEEDED)
+    assert isinstance(error_in(results), bramah.DeadlineExceeded)
+
+
 def test_a_cleanup_outlasts_a_full_disk_without_holding_up_the_window() -> None:
     calls = Calls()
     results = submit(calls, deadline=inf)

@@ -43,6 +43,13 @@ def test_a_dead_predecessor_does_not_keep_the_file(
     assert not client.exists(path)
 
 
+def test_a_live_file_need_not_be_taken_over(client: Client, path: str) -> None:
+    with client.ephemeral(path, "first", take_over=False) as first:
+        with pytest.raises(bramah.AlreadyExists):
+            client.ephemeral(path, "second", take_over=False)
+        assert (client.get(path).text, first.wait_ended(timeout=0)) == ("first", False)
+
+
 def test_a_permanent_file_is_not_taken_over(client: Client, path: str) -> None:
     client.set(path, "keep")
     with pytest.raises(bramah.AlreadyExists):
@@ -70,7 +77,8 @@ def test_a_removed_or_replaced_registration_stays_away(client: Client) -> None:
     eventually(lambda: old.state is EphemeralState.REPLACED)
     old.close()
     client.delete("/services/mail/a")
-    eventually(lambda: new.state is EphemeralState.REMOVED)
+    assert new.wait_ended(timeout=PATIENCE)
+    assert new.state is EphemeralState.REMOVED
     with pytest.raises(bramah.NodeDeleted):
         new.update(WEB)
 

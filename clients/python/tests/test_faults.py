@@ -74,6 +74,24 @@ def test_a_revoked_session_distrusts_its_lock_and_then_confirms(
     assert confirmations == [(session, False)]
 
 
+def test_a_leader_that_stopped_in_a_passing_jeopardy_leads_again(
+    remote: Client, relay: Relay, path: str, skip_time: SkipTime
+) -> None:
+    terms = []
+
+    def work(leadership: bramah.Leadership) -> None:
+        terms.append(leadership.term)
+        if len(terms) == 1:
+            relay.lose_replies()
+            skip_time(60)
+            assert not leadership.held
+            relay.heal()
+            assert leadership.revalidate(timeout=PATIENCE)
+
+    remote.election(path).run("me", work)
+    assert len(terms) == 2
+
+
 def test_events_survive_a_broken_connection(client: Client, remote: Client, relay: Relay, path: str) -> None:
     watch = remote.watch(path)
     relay.lose_replies()

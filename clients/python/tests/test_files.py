@@ -84,6 +84,50 @@ def test_transactions(client: Client, path: str) -> None:
     assert (refusal.value.part, client.counter(path).get()) == (1, 5)
 
 
+def test_operations_have_conditions_and_typed_outcomes(client: Client, path: str) -> None:
+    file = f"{path}-file"
+    names = client.stat(path.rpartition("/")[0]).acl
+    ops = [Op.increment(path, ceiling=1), Op.set(file, "a", if_generation=0), Op.set_acl(file, names)]
+    result = client.txn(then=ops).check()
+    assert (result.value(0), result.value(2)) == (1, client.stat(file).acl_generation)
+    assert result.revision == result.written(1).revision == client.counter(path).read().revision
+    with pytest.raises(TypeError, match="no Deleted"):
+        result.deleted(0)
+    for op, error in [
+        (ops[0], bramah.OutOfRange),
+        (ops[1], bramah.GenerationMismatch),
+        (Op.increment(path, -2, floor=0), bramah.OutOfRange),
+        (Op.set_counter(path, 5, if_value=0), bramah.ValueMismatch),
+        (Op.delete(file, if_generation=result.written(1).generation + 1), bramah.GenerationMismatch),
+    ]:
+        with pytest.raises(error):
+            client.txn(then=[op])
+    with pytest.raises(bramah.GuardFailed):
+        client.txn(when=[Guard.absent(file)]).check()
+
+
+def test_a_watch_continues_after_a_listing(client: Client, path: str) -> None:
+    client.set(f"{path}/listed", "", parents=True)
+    listing, added = client.listing(path), client.counter(f"{path}/later").add(2)
+    assert ([entry.name for entry in listing.entries], added.value) == (["listed"], 2)
+    with client.watch(path, subtree=True, after=listing.revision) as watch:
+        assert watch.next(timeout=PATIENCE).revision == added.revision
+
+
+def test_any_rest_of_a_deadline_is_a_valid_timeout(client: Client, path: str) -> None:
+    registry = client.registry()
+    for call in (client.mkdir, client.watch_file, client.ephemeral):
+        with pytest.raises(bramah.DeadlineExceeded):
+            call(path, timeout=-1)
+    with pytest.raises(bramah.DeadlineExceeded):
+        registry.register("late", "a", bramah.Instance("a", 1), timeout=0)
+    with pytest.raises(bramah.DeadlineExceeded):
+        registry.follow("late", timeout=0)
+    assert not client.exists(path, timeout=120)
+    assert not client.exists(path, timeout=float("inf"))
+    client.lock(path, timeout=-1).release(timeout=-1)
+
+
 def test_a_watch_starts_in_the_past_and_filters(client: Client, path: str) -> None:
     first = client.set(path, "a").revision
     client.set(path, "b")

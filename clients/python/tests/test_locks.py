@@ -1,5 +1,6 @@
 """Locks and elections."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -97,6 +98,60 @@ def test_elections(client: Client, path: str, pool: ThreadPoolExecutor) -> None:
                 first.proclaim("stale")
             assert election.leader() == bramah.Elected(first.term + 1, b"b", client.session)
         eventually(lambda: leaders.current is None)
+
+
+def test_observers_can_order_leaders_across_a_deletion(client: Client, path: str) -> None:
+    election = client.election(path)
+    old = election.campaign("same")
+    with election.observe(timeout=PATIENCE) as leaders:
+        client.delete(path)
+        with election.campaign("same") as new:
+            eventually(lambda: (leader := leaders.current) and leader.sequencer == new.sequencer)
+            assert new.sequencer.is_newer_than(old.sequencer)
+
+
+def test_a_leader_loop_ends_with_its_client_or_a_failure(client: Client, path: str) -> None:
+    def fail(_: bramah.Leadership) -> None:
+        raise failures.pop()
+
+    failures = [KeyError("final"), bramah.Outage("passing"), bramah.LockLost("passing")]
+    with pytest.raises(KeyError):
+        client.election(path).run("me", fail)
+    assert client.election(path).leader() is None
+    client.election(path).run("me", lambda _: client.close())
+
+
+def test_a_finished_item_is_deleted_and_not_created_again(
+    client: Client, path: str, pool: ThreadPoolExecutor
+) -> None:
+    client.set(path, "job")
+    with client.lock(path, create=False) as lock:
+        late = pool.submit(client.lock, path, create=False)
+        eventually(lambda: waiters(client, path))
+        lock.release(delete=True)
+    assert isinstance(late.exception(PATIENCE), bramah.NodeDeleted)
+    with pytest.raises(bramah.NotFound):
+        client.lock(path, create=False)
+    with client.lock(path, shared=True) as shared, pytest.raises(bramah.InvalidArgument, match="shared"):
+        shared.release(delete=True)
+
+
+def test_a_former_holder_deletes_nothing(client: Client, path: str) -> None:
+    lock = client.lock(path)
+    client.txn(then=[bramah.Op.delete(path), bramah.Op.set(path, "new")])
+    with pytest.raises(bramah.LockLost):
+        lock.release(delete=True)
+    assert client.exists(path)
+
+
+def test_a_callback_reports_a_loss_but_not_a_release(client: Client, path: str) -> None:
+    before, calls = set(threading.enumerate()), []
+    with client.lock(path) as released:
+        released.on_untrusted(lambda: calls.append("released"))
+    client.lock(path).on_untrusted(lambda: calls.append("lost"))
+    client.delete(path)
+    eventually(lambda: not [t for t in set(threading.enumerate()) - before if t.name == "bramah-alarm"])
+    assert calls == ["lost"]
 
 
 def test_a_sequencer_check_refuses_former_holders() -> None:

@@ -1,7 +1,9 @@
 """The examples, the documentation, the generated code and the types."""
 
+import inspect
 import re
 from typing import Any, assert_type
+from unittest import mock
 
 import pytest
 
@@ -10,7 +12,7 @@ import generate_docs
 import generate_proto
 from bramah import Client
 from bramah.testing import Cell
-from support import ROOT, eventually, output_of, python, run_script, waiters
+from support import PATIENCE, ROOT, eventually, output_of, python, run_script, waiters
 
 
 def test_the_counter_example(cell: Cell, client: Client) -> None:
@@ -37,9 +39,30 @@ def test_the_service_example(cell: Cell, client: Client) -> None:
             eventually(lambda: list(client.registry().lookup("reports")) == ["b"])
 
 
+def readme_examples() -> list[str]:
+    return re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)
+
+
+def test_the_worker_of_the_readme(cell: Cell, client: Client) -> None:
+    worker, election = readme_examples()[2], client.election("/jobs/worker")
+    assert len(worker.splitlines()) <= 10
+    with python(cell, "-c", worker) as process:
+        assert process.stdout
+        first = process.stdout.readline()
+        leader = election.leader()
+        assert leader
+        assert first == f"working under {leader.sequencer}\n"
+        cell.expire(leader.session)
+        eventually(lambda: (new := election.leader()) and new.sequencer.is_newer_than(leader.sequencer))
+        process.terminate()
+        output_of(process)
+    assert election.campaign("next", timeout=PATIENCE).held
+
+
 def test_the_readme(cell: Cell, client: Client, path: str) -> None:
-    blocking, asynchronous, test = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)
-    assert re.fullmatch(r"visitor \d+\nleading in term 1\n", run_script(cell, blocking + asynchronous))
+    blocking, asynchronous, _, observer, test = readme_examples()
+    output = run_script(cell, blocking + asynchronous + observer)
+    assert re.fullmatch(r"visitor \d+\nleading in term 1\nexists /jobs [\d.]+ s NoneType\n", output)
     names: dict[str, Any] = {}
     exec(test, names)
     names["test_an_expired_session_loses_its_lock"](cell, client, path)
@@ -68,6 +91,15 @@ def test_the_blocking_api_keeps_its_types(client: Client, path: str) -> None:
         client.lock(path, wait=1)  # type: ignore[call-arg]
     with pytest.raises(TypeError, match="connect"):
         Client("localhost:1")
+
+
+def test_a_mock_of_the_blocking_client_has_plain_methods() -> None:
+    fake = mock.Mock(spec=Client)
+    fake.exists.return_value = False
+    assert fake.exists("/a") is False
+    # Newer Pythons decide by the unwrapped method.
+    assert not inspect.iscoroutinefunction(inspect.unwrap(Client.exists))
+    assert inspect.signature(Client.lock).return_annotation is bramah.Lock
 
 
 def test_a_cell_that_cannot_start_says_why(monkeypatch: pytest.MonkeyPatch) -> None:

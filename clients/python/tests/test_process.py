@@ -1,11 +1,14 @@
 """Forks, signals and the exit of the interpreter."""
 
+import gc
 import pickle
 import signal
 import threading
+import warnings
 
 import pytest
 
+import bramah
 from bramah import Client
 from bramah.testing import Cell
 from support import eventually, output_of, python, run_script, waiters
@@ -84,3 +87,102 @@ def test_a_closed_client_leaves_no_thread(cell: Cell, path: str) -> None:
     with cell.connect() as client:
         client.watch_file(path)
     eventually(lambda: set(threading.enumerate()) <= before)
+
+
+def test_a_dropped_client_warns_and_closes_unless_it_keeps_something(
+    cell: Cell, client: Client, path: str, recwarn: pytest.WarningsRecorder
+) -> None:
+    warnings.simplefilter("always")
+    idle, keeping = cell.connect(), cell.connect()
+    lock = idle.lock(path)
+    keeping.ephemeral(f"{path}-file")
+    threads = [dropped._inner._runtime._thread for dropped in (idle, keeping)]
+    del idle
+    lock.release()
+    del lock, keeping
+    eventually(lambda: gc.collect() >= 0 and threads[0].has_stopped and len(recwarn) >= 2)
+    assert "dropped without close" in str(recwarn.pop(ResourceWarning).message)
+    assert client.exists(f"{path}-file")
+    assert not threads[1].must_stop
+    threads[1].stop()
+
+
+def test_a_lazy_client_has_a_session_in_each_process_and_workers_end_theirs(
+    cell: Cell, client: Client, path: str
+) -> None:
+    script = """
+        import multiprocessing, sys, threading, bramah
+        bramah._core.session._END_TIMEOUT = bramah._core.runtime._STOP_TIMEOUT = 50  # The machine may stall.
+        path, client = sys.argv[1], bramah.connect(lease=60, timeout=60, lazy=True)
+        counter = client.counter(path)
+        print(threading.active_count(), counter.increment(), flush=True)
+
+        def work(name):
+            if name == "thread":
+                threading.main_thread().join()
+            client.ephemeral(f"{path}-{name}")
+            print(counter.increment(), flush=True)
+
+        def leave_it_to_a_thread():
+            client.exists("/")
+            threading.Thread(target=work, args=["thread"]).start()
+
+        for target in (lambda: work("main"), leave_it_to_a_thread):
+            worker = multiprocessing.get_context("fork").Process(target=target)
+            worker.start()
+            worker.join()
+        print(client.exists(f"{path}-main"), client.exists(f"{path}-thread"))
+    """
+    assert run_script(cell, script, path).split() == ["1", "1", "2", "3", "False", "False"]
+
+
+@pytest.mark.parametrize(
+    "patch", ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"]
+)
+def test_the_client_has_a_real_thread_among_greenlets(cell: Cell, path: str, patch: str) -> None:
+    script = f"""
+        {patch}
+        import asyncio, logging, sys, threading, time, bramah
+        logging.basicConfig(level=logging.INFO, stream=sys.stdout, format="%(message)s")
+        path = sys.argv[1]
+        with bramah.connect(lease=60, timeout=60) as client, bramah.connect(lease=1, timeout=60) as brief:
+            asyncio.run(asyncio.sleep(0))
+            with client.watch(path) as watch:
+                threading.Timer(0.01, client.set, [path, "from another greenlet"]).start()
+                print(watch.next(timeout=60).kind.name)
+            session, deadline = brief._inner._session, time.monotonic() + 50
+            before = session.lease.valid_until
+            while session.lease.valid_until <= before:
+                assert time.monotonic() < deadline, "no renewal while the application computes"
+    """
+    output = run_script(cell, script, path)
+    assert "CREATED" in output
+    assert "is healthy" in output
+
+
+@pytest.mark.parametrize("place", ["__init__", "__enter__", "__exit__"])
+def test_an_interrupt_beside_the_block_releases_the_lock(
+    client: Client, path: str, place: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(bramah._blocking._Scope, place, interrupt)
+        with pytest.raises(KeyboardInterrupt), client.lock(path):
+            pass
+    eventually(lambda: gc.collect() >= 0 and is_free(client, path))
+
+
+def test_a_dropped_lock_stays_held(client: Client, path: str, caplog: pytest.LogCaptureFixture) -> None:
+    client.lock(path)
+    eventually(lambda: gc.collect() >= 0 and "was dropped" in caplog.text)
+    assert not is_free(client, path)
+
+
+def is_free(client: Client, path: str) -> bool:
+    try:
+        client.lock(path, timeout=0).release()
+    except bramah.LockHeld:
+        return False
+    return True

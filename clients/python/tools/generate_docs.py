@@ -19,13 +19,19 @@ INTRODUCTION = """# Python API reference
 `bramah` is the blocking API, and `bramah.aio` has the same classes for asyncio. Only there must you await
 the methods marked `async`. Those that return a context manager also work directly in `async with`.
 
-Times are in seconds. For a call to the cell, `timeout=None` means the client's timeout. For a wait for a lock
-or an event, it means no limit. Text is written as UTF-8."""
+Times are in seconds, and text is written as UTF-8. A `timeout` may be any number.
+
+| `timeout` of | None | 0 or less |
+|---|---|---|
+| a call to the cell, or the start of a watch | the client's timeout | raises `DeadlineExceeded` at once |
+| a wait for a lock, an item or an event | no limit | takes what is there, and does not wait |"""
 SECTIONS = {
     "Client and files": "connect Tls Client Counter Guard Op TxnResult",
     "Locks and elections": "Lock LockStatus Sequencer SequencerCheck Election Leadership Elected",
+    "Semaphores and queues": "Semaphore Queue Item",
     "Watches": "Stream Watch Follower Event EventKind Gap GapReason",
     "Ephemeral files and services": "EphemeralFile EphemeralState Registry Registration Instance Health",
+    "Metrics and tracing": "Observer Call",
 }
 
 

@@ -1,18 +1,22 @@
 """The blocking API. Each method takes its code, signature and docstring from `bramah.aio`."""
 
+import contextvars
 import functools
+import inspect
+import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 from . import aio
 from ._core.runtime import block_on
 from ._instance import Instance
-from ._sequencer import Sequencer
-from ._values import Elected, EphemeralState, Event, File, Gap, LockStatus, SessionEvent, SessionState
+from ._sequencer import Elected, Sequencer
+from ._values import EphemeralState, Event, File, Gap, LockStatus, SessionEvent, SessionState
 
 P = ParamSpec("P")
 T = TypeVar("T")
 W = TypeVar("W")
+F = TypeVar("F", bound=Callable[..., object])
 
 
 class _Wrapper:
@@ -49,10 +53,24 @@ class _Property(Generic[T]):
         return cast(T, self if wrapper is None else getattr(wrapper._inner, self._name))
 
 
+def _like(original: Callable[..., object], returns: object = None) -> Callable[[F], F]:
+    """Like `functools.wraps` without `__wrapped__`, which makes `Mock` treat a method as a coroutine."""
+
+    def decorate(function: F) -> F:
+        signature = inspect.signature(original)
+        signature = signature.replace(return_annotation=returns or signature.return_annotation)
+        functools.update_wrapper(function, original, updated=())
+        del vars(function)["__wrapped__"]
+        vars(function)["__signature__"] = signature
+        return function
+
+    return decorate
+
+
 def _adapt(
-    method: Callable[Concatenate[Any, P], T], convert: Callable[[T], W]
+    method: Callable[Concatenate[Any, P], T], convert: Callable[[T], W], returns: object = None
 ) -> Callable[Concatenate[Any, P], W]:
-    @functools.wraps(method)
+    @_like(method, returns or (convert if isinstance(convert, type) else None))
     def adapted(self: _Wrapper, /, *args: P.args, **kwargs: P.kwargs) -> W:
         return convert(method(self._inner, *args, **kwargs))
 
@@ -66,7 +84,13 @@ def _waits(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Cal
 def _opens(
     method: Callable[Concatenate[Any, P], aio.Opening[Any]], wrap: Callable[[Any], W]
 ) -> Callable[Concatenate[Any, P], W]:
-    return _adapt(method, lambda opening: wrap(block_on(opening)))
+    def open_it(opening: aio.Opening[Any]) -> W:
+        wrapper = wrap(inner := block_on(opening))
+        if isinstance(inner, aio.Lock):
+            inner._is_loose = True  # No signal handler runs between here and the caller.
+        return wrapper
+
+    return _adapt(method, open_it, wrap)
 
 
 class Stream(_Scope, Generic[T]):
@@ -105,6 +129,25 @@ class Lock(_Scope):
     revalidate = _waits(aio.Lock.revalidate)
     release = _waits(aio.Lock.release)
 
+    @_like(aio.Lock.on_untrusted)
+    def on_untrusted(self, callback: Callable[[], object]) -> None:
+        def alarm() -> None:
+            self.wait_untrusted()
+            self._inner._raise_alarm(callback)
+
+        threading.Thread(target=alarm, name="bramah-alarm", daemon=True).start()
+
+    def __enter__(self) -> Self:
+        self._inner._is_loose = False  # From here on, an interrupt ends in `aio.Lock.__del__`.
+        return super().__enter__()
+
+    def __exit__(self, *exception: object) -> None:
+        try:
+            super().__exit__(*exception)
+        except BaseException:  # An interrupt may have come before the release was on its way.
+            self._inner._abandon()
+            raise
+
 
 class Leadership(Lock):
     term = _Property[int]()
@@ -117,16 +160,37 @@ class Election(_Wrapper):
     leader = _waits(aio.Election.leader)
     observe = _opens(aio.Election.observe, Follower[Elected | None])
 
+    def run(self, value: bytes | str, work: Callable[[Leadership], object]) -> None:
+        context = contextvars.copy_context()  # The work must not inherit that of `block_on`.
+
+        async def lead(leadership: aio.Leadership) -> None:
+            context.run(work, Leadership(leadership))
+
+        block_on(self._inner._run(value, lead))
+
+    run.__doc__ = aio.Election.run.__doc__
+
+
+class Semaphore(_Wrapper):
+    acquire = _opens(aio.Semaphore.acquire, Lock)
+
+
+class Queue(_Wrapper):
+    put = _waits(aio.Queue.put)
+    take = _waits(aio.Queue.take)
+
 
 class EphemeralFile(_Scope):
     state = _Property[EphemeralState]()
     set = _waits(aio.EphemeralFile.set)
+    wait_ended = _waits(aio.EphemeralFile.wait_ended)
     close = _waits(aio.EphemeralFile.close)
 
 
 class Registration(_Scope):
     state = _Property[EphemeralState]()
     update = _waits(aio.Registration.update)
+    wait_ended = _waits(aio.Registration.wait_ended)
     close = _waits(aio.Registration.close)
 
 
@@ -139,7 +203,9 @@ class Registry(_Wrapper):
 
 class Counter(_Wrapper):
     increment = _waits(aio.Counter.increment)
+    add = _waits(aio.Counter.add)
     get = _waits(aio.Counter.get)
+    read = _waits(aio.Counter.read)
     set = _waits(aio.Counter.set)
 
 
@@ -154,6 +220,7 @@ class Client(_Scope):
     exists = _waits(aio.Client.exists)
     mkdir = _waits(aio.Client.mkdir)
     list = _waits(aio.Client.list)
+    listing = _waits(aio.Client.listing)
     delete = _waits(aio.Client.delete)
     delete_tree = _waits(aio.Client.delete_tree)
     set_acl = _waits(aio.Client.set_acl)
@@ -162,6 +229,8 @@ class Client(_Scope):
     lock = _opens(aio.Client.lock, Lock)
     check_sequencer = _waits(aio.Client.check_sequencer)
     election = _adapt(aio.Client.election, Election)
+    semaphore = _adapt(aio.Client.semaphore, Semaphore)
+    queue = _adapt(aio.Client.queue, Queue)
     watch = _opens(aio.Client.watch, Watch)
     watch_file = _opens(aio.Client.watch_file, Follower[File | None])
     ephemeral = _opens(aio.Client.ephemeral, EphemeralFile)
@@ -171,10 +240,11 @@ class Client(_Scope):
 
 
 def _connects(function: Callable[P, aio.Opening[aio.Client]]) -> Callable[P, Client]:
-    @functools.wraps(function, assigned=("__name__", "__qualname__", "__doc__"))
+    @_like(function, Client)
     def adapted(*args: P.args, **kwargs: P.kwargs) -> Client:
         return Client(block_on(function(*args, **kwargs)))
 
+    adapted.__module__ = __name__
     return adapted
 
 

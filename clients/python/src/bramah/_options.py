@@ -5,12 +5,15 @@ import re
 import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from math import inf
 from pathlib import Path
 from typing import NoReturn
 
+from ._observer import Observer
 from .errors import InvalidArgument
 
 DEV_ADDRESSES = "127.0.0.1:7501,127.0.0.1:7511,127.0.0.1:7521"
+_LONGEST_TIMEOUT = 10**9
 FilePath = str | os.PathLike[str]
 
 
@@ -44,9 +47,11 @@ class Options:
     token_file: FilePath | None
     expect_cell: str = ""
     fixed_addresses: bool = False
+    lazy: bool = False
+    observer: Observer | None = None
 
     def __post_init__(self) -> None:
-        check_timeout(self.timeout)
+        check_seconds("timeout", self.timeout, 0.001, _LONGEST_TIMEOUT)
         check_seconds("lease", self.lease, 1, 60)
         check_seconds("grace", self.grace, 0, 86_400)
         if len(self.name.encode()) > 256:
@@ -129,11 +134,12 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def check_timeout(timeout: float) -> float:
-    return check_seconds("timeout", timeout, 0.001, 60)
+    """Any number is valid, so that the rest of a deadline is. Only the client's own calls are endless."""
+    return min(max(check_seconds("timeout", timeout, -inf, inf), 0), _LONGEST_TIMEOUT)
 
 
 def check_wait(timeout: float | None) -> float | None:
-    return None if timeout is None else check_seconds("timeout", timeout, 0, float("inf"))
+    return None if timeout is None else check_timeout(timeout)
 
 
 def check_seconds(what: str, seconds: float, least: float, most: float) -> float:

@@ -3,7 +3,7 @@
 import re
 import threading
 from collections import OrderedDict
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 
 from ._proto import bramah_pb2 as pb
 from ._values import canonical, split_cell
@@ -22,6 +22,10 @@ class Sequencer:
     def __str__(self) -> str:
         return f"{self.path}#{'s' if self.shared else 'x'}{self.instance}.{self.generation}"
 
+    def is_newer_than(self, other: "Sequencer") -> bool:
+        """Orders two acquisitions of one lock, even if its file was deleted between them."""
+        return (self.instance, self.generation) > (other.instance, other.generation)
+
     @staticmethod
     def parse(text: str) -> "Sequencer":
         """Parses the text form, such as `/jobs/backup#x12.3`."""
@@ -29,6 +33,19 @@ class Sequencer:
         if not found or max(int(found[3]), int(found[4])) >= 1 << 64:
             raise InvalidArgument(f"{text[:200]!r} is not a sequencer, such as /jobs/backup#x12.3")
         return Sequencer(found[1], int(found[3]), int(found[4]), found[2] == "s")
+
+
+@dataclass(frozen=True, slots=True)
+class Elected:
+    """The leader of an election, and the value that it has published.
+
+    Order leaders by `sequencer`. The `term` starts again if the election's file is deleted.
+    """
+
+    term: int
+    value: bytes
+    session: int
+    sequencer: Sequencer = field(default=Sequencer("", 0, 0), compare=False, kw_only=True)
 
 
 def to_message(sequencer: Sequencer) -> pb.Sequencer:
@@ -56,7 +73,7 @@ class SequencerCheck:
         with self._mutex:
             path, cell = self._lock_of(sequencer)
             newest, _ = self._newest.get(path, (sequencer, ""))
-            if (sequencer.instance, sequencer.generation) < (newest.instance, newest.generation):
+            if newest.is_newer_than(sequencer):
                 raise SequencerInvalid(f"{sequencer} is older than {newest}: refuse its request")
             self._newest[path] = sequencer, cell
             self._newest.move_to_end(path)

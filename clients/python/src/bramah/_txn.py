@@ -1,14 +1,15 @@
 """The guards, operations and results of transactions."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import Literal
+from dataclasses import asdict, dataclass, field
+from typing import Literal, Self, TypeVar
 
 from ._proto import bramah_pb2 as pb
 from ._sequencer import Sequencer, to_message
-from ._values import Deleted, Written, to_bytes, to_written
-from .errors import InvalidArgument
+from ._values import AclNames, Deleted, Written, to_bytes, to_written
+from .errors import GuardFailed, InvalidArgument
 
+T = TypeVar("T")
 _COMPARISONS = {
     "<": pb.CounterCompares.LESS,
     "<=": pb.CounterCompares.AT_MOST,
@@ -61,9 +62,13 @@ class Op:
     _message: pb.TxnOperation
 
     @staticmethod
-    def set(path: str, contents: bytes | str, *, parents: bool = False) -> "Op":
+    def set(
+        path: str, contents: bytes | str, *, parents: bool = False, if_generation: int | None = None
+    ) -> "Op":
         """Like `Client.set`."""
-        write = pb.SetContents(path=path, contents=to_bytes(contents), parents=parents)
+        write = pb.SetContents(
+            path=path, contents=to_bytes(contents), parents=parents, if_generation=if_generation
+        )
         return Op(pb.TxnOperation(set_contents=write))
 
     @staticmethod
@@ -72,9 +77,9 @@ class Op:
         return Op(pb.TxnOperation(create_directory=pb.CreateDirectory(path=path, parents=parents)))
 
     @staticmethod
-    def delete(path: str) -> "Op":
+    def delete(path: str, *, if_generation: int | None = None) -> "Op":
         """Like `Client.delete`."""
-        return Op(pb.TxnOperation(delete=pb.Delete(path=path)))
+        return Op(pb.TxnOperation(delete=pb.Delete(path=path, if_generation=if_generation)))
 
     @staticmethod
     def delete_tree(path: str) -> "Op":
@@ -82,25 +87,60 @@ class Op:
         return Op(pb.TxnOperation(delete_tree=pb.DeleteTree(path=path)))
 
     @staticmethod
-    def increment(path: str, delta: int = 1) -> "Op":
+    def increment(path: str, delta: int = 1, *, floor: int | None = None, ceiling: int | None = None) -> "Op":
         """Like `Counter.increment`."""
-        return Op(pb.TxnOperation(increment=pb.Increment(path=path, delta=delta, create=True)))
+        add = pb.Increment(path=path, delta=delta, create=True, floor=floor, ceiling=ceiling)
+        return Op(pb.TxnOperation(increment=add))
 
     @staticmethod
-    def set_counter(path: str, value: int) -> "Op":
+    def set_counter(path: str, value: int, *, if_value: int | None = None) -> "Op":
         """Like `Counter.set`."""
-        return Op(pb.TxnOperation(reset_counter=pb.ResetCounter(path=path, value=value, create=True)))
+        reset = pb.ResetCounter(path=path, value=value, expect=if_value, create=if_value is None)
+        return Op(pb.TxnOperation(reset_counter=reset))
+
+    @staticmethod
+    def set_acl(path: str, names: AclNames, *, if_generation: int | None = None) -> "Op":
+        """Like `Client.set_acl`. Its outcome is the new ACL generation."""
+        change = pb.SetAcl(path=path, names=pb.AclNames(**asdict(names)), if_generation=if_generation)
+        return Op(pb.TxnOperation(set_acl=change))
 
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """Whether all guards held, and the result of each operation that ran. Its truth value is `held`."""
+    """Whether all guards held, and the result of each operation that ran. Its truth value is `held`.
+
+    `revision` is the highest that an operation has reported, or 0 if none ran.
+    """
 
     held: bool
     outcomes: tuple[Written | Deleted | int | None, ...]
+    revision: int = field(default=0, compare=False, kw_only=True)
 
     def __bool__(self) -> bool:
         return self.held
+
+    def check(self) -> Self:
+        """Raises `GuardFailed` unless all guards held."""
+        if not self.held:
+            raise GuardFailed("a guard of the transaction did not hold, so `then` did not run")
+        return self
+
+    def written(self, index: int) -> Written:
+        """Returns the outcome of `Op.set` or `Op.mkdir`. Raises `TypeError` for another operation."""
+        return self._outcome(index, Written)
+
+    def deleted(self, index: int) -> Deleted:
+        """Returns the outcome of `Op.delete` or `Op.delete_tree`."""
+        return self._outcome(index, Deleted)
+
+    def value(self, index: int) -> int:
+        """Returns the outcome of `Op.increment`, `Op.set_counter` or `Op.set_acl`."""
+        return self._outcome(index, int)
+
+    def _outcome(self, index: int, kind: type[T]) -> T:
+        if not isinstance(outcome := self.outcomes[index], kind):
+            raise TypeError(f"operation {index} has the outcome {outcome!r}, which is no {kind.__name__}")
+        return outcome
 
 
 def to_operation(when: Iterable[Guard], then: Iterable[Op], otherwise: Iterable[Op] = ()) -> pb.Operation:
@@ -113,7 +153,9 @@ def to_operation(when: Iterable[Guard], then: Iterable[Op], otherwise: Iterable[
 
 
 def to_result(outcome: pb.Outcome) -> TxnResult:
-    return TxnResult(outcome.txn.held, tuple(map(_to_part, outcome.txn.outcomes)))
+    parts = outcome.txn.outcomes
+    revision = max((getattr(value, "revision", 0) for p in parts for _, value in p.ListFields()), default=0)
+    return TxnResult(outcome.txn.held, tuple(map(_to_part, parts)), revision=revision)
 
 
 def _to_part(outcome: pb.Outcome) -> Written | Deleted | int | None:
@@ -124,4 +166,6 @@ def _to_part(outcome: pb.Outcome) -> Written | Deleted | int | None:
             return Deleted(outcome.deleted.revision)
         case "counter":
             return outcome.counter.value
+        case "acl_set":
+            return outcome.acl_set.generation
     return None

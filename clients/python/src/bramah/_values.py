@@ -68,6 +68,25 @@ class DirectoryEntry:
 
 
 @dataclass(frozen=True, slots=True)
+class Listing:
+    """The children of a directory at `revision`, after which a watch can start.
+
+    A directory that is spread over several cells has no common revision, so it has 0.
+    """
+
+    entries: list[DirectoryEntry]
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class CounterValue:
+    """The value of a counter, and the revision that last changed it."""
+
+    value: int
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
 class Written:
     """The result of a write: the node's new content generation, and the cell's revision."""
 
@@ -164,12 +183,16 @@ class LockStatus(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Elected:
-    """The leader of an election, and the value that it has published."""
+class Item:
+    """An item that was taken from a queue."""
 
-    term: int
-    value: bytes
-    session: int
+    number: int
+    contents: bytes
+
+    @property
+    def text(self) -> str:
+        """The contents, decoded as UTF-8."""
+        return self.contents.decode()
 
 
 class EphemeralState(enum.Enum):

@@ -99,6 +99,14 @@ class SequencerInvalid(Error):
     """The lock is no longer held under this sequencer."""
 
 
+class GuardFailed(Error):
+    """A guard of a transaction did not hold. Only `TxnResult.check` raises it."""
+
+
+class QueueEmpty(Error):
+    """The queue had no item within the timeout."""
+
+
 class Closed(Error):
     """The client or the watch was closed."""
 

@@ -14,6 +14,7 @@ MAX_QUEUED = 65_536
 RETRY_BUDGET = 4096
 _MAX_CALL_BYTES = 1 << 20
 _BATCH_BYTES = 128 << 10
+_LONGEST_TRY = 60
 
 # The outcome that each operation, or verb on a handle, has.
 _READS = {
@@ -63,8 +64,10 @@ class Call:
         *,
         bound: bool = False,
         undo: Callable[[Result], None] | None = None,
+        traceparent: str = "",
     ) -> None:
         self.operation = operation
+        self.traceparent = traceparent
         self.on_result = on_result
         self.deadline = deadline
         self.bound = bound
@@ -76,6 +79,7 @@ class Call:
             self.name = self._arguments.WhichOneof("verb")
         self.number = 0
         self.tries = 0
+        self.outlasts_try = False  # Its deadline is later than the one that the cell was told.
         self.uncertain_copies = 0
         self.last_failure = ""
         self.finished = False
@@ -125,6 +129,7 @@ class Calls:
         batch, size = [], 0
         while size < _BATCH_BYTES and (call := self._next_to_send()):
             call.tries += 1
+            call.outlasts_try = call.deadline - now > _LONGEST_TRY + 1
             call.uncertain_copies += 1
             self._sent.add(call)
             size += call.size
@@ -133,6 +138,7 @@ class Calls:
                     number=call.number,
                     deadline_ms=_deadline_ms(call.deadline - now),
                     operation=call.operation,
+                    traceparent=call.traceparent,
                 )
             )
         return batch
@@ -181,7 +187,7 @@ class Calls:
             self._back_off(call, now + max(backoff(call.tries, 0.25), error.retry_after))
         elif code in _TEMPORARY:
             self._back_off(call, now + max(1, error.retry_after))
-            if call.deadline != inf:
+            if call.deadline != inf and not (code == pb.Failure.DEADLINE_EXCEEDED and call.outlasts_try):
                 self.abandon(call, error)
         elif code in _DEFINITE and code != pb.Failure.STALE_DUPLICATE:
             self._finish(call, error)
@@ -258,6 +264,6 @@ class Calls:
 def _deadline_ms(left: float) -> int:
     if left == inf:
         return 0
-    millis = int((left - min(left / 10, 0.25)) * 1000)
+    millis = int(min(left - min(left / 10, 0.25), _LONGEST_TRY) * 1000)
     # The replica batches consecutive commands that have the same deadline.
     return millis - millis % 100 if millis > 1000 else max(millis, 1)

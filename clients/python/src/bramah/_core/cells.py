@@ -67,6 +67,10 @@ class Cells:
     async def close(self) -> None:
         await asyncio.gather(*(link.session.close() for link in [self._local_link, *self._links.values()]))
 
+    @property
+    def has_handles(self) -> bool:
+        return any(link.session.handles for link in [self._local_link, *self._links.values()])
+
     def map_of(self, name: str) -> CellMap:
         return self._maps.get(name) or CellMap()
 

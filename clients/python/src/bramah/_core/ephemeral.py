@@ -20,6 +20,7 @@ from ..errors import (
     WrongKind,
 )
 from .addresses import backoff
+from .cells import Deadline
 from .handle import Handle
 from .inbox import Changes
 from .reads import read_file
@@ -35,8 +36,19 @@ _MAX_FILE_BYTES = 256 << 10
 class Keeper(Resource):
     """With `recreate`, a file that others removed or replaced comes back once its path is free."""
 
-    def __init__(self, router: Router, path: str, contents: bytes, *, recreate: bool) -> None:
+    def __init__(
+        self,
+        router: Router,
+        path: str,
+        contents: bytes,
+        timeout: float | None,
+        *,
+        recreate: bool,
+        take_over: bool = True,
+    ) -> None:
         self.path = path
+        self._timeout = timeout
+        self._take_over = take_over
         self.state = EphemeralState.AWAY
         self._router = router
         self._recreate = recreate
@@ -53,10 +65,11 @@ class Keeper(Resource):
         self._problem: Error | None = None
 
     async def start(self) -> None:
-        await self._ensure_watch()
+        deadline = self._router.deadline(self._timeout)
+        await self._ensure_watch(deadline.left)
         for retries_left in reversed(range(_TAKE_OVER_RETRIES + 1)):
             try:
-                await self._create(take_over=True)
+                await self._create(deadline)
                 break
             except (GenerationMismatch, NodeDeleted):
                 if not retries_left:
@@ -80,6 +93,9 @@ class Keeper(Resource):
             raise error
         if self._final_error:
             raise copy.copy(self._final_error)
+
+    async def wait_ended(self, timeout: float | None) -> bool:
+        return await self._changes.until(lambda: self._final_error, timeout)
 
     def _is_current(self) -> bool:
         return (
@@ -109,7 +125,7 @@ class Keeper(Resource):
             return
         handle = self._handle
         if handle is None or handle.error:
-            handle = await self._create(take_over=False)
+            handle = await self._create(None)
         resyncs = handle.resyncs
         self._claim(await self._read(handle))
         if self._written != self._desired or self._unconfirmed is not None:
@@ -126,26 +142,30 @@ class Keeper(Resource):
         )
         handle.check()
 
-    async def _ensure_watch(self) -> Watch:
+    async def _ensure_watch(self, timeout: float | None = None) -> Watch:
         if not self._watch or self._watch.inbox.error or self._watch.started_after is None:
             self._unwatch()
             self._watch = Watch(self.path, kinds=[EventKind.DELETED, EventKind.CONTENTS_MODIFIED], buffer=1)
             self._watch.inbox.changes = self._changes
-            await self._router.watch(self._watch)
+            await self._router.watch(self._watch, timeout)
         return self._watch
 
-    async def _create(self, *, take_over: bool) -> Handle:
+    async def _create(self, start: Deadline | None) -> Handle:
+        """Only the `start` has a deadline, and may take over the file of another process."""
         self._close_handle()
         contents = self._desired
         create = pb.Creation(kind=pb.KIND_FILE, ephemeral=True, parents=True, contents=contents)
+        create.must = bool(start) and not self._take_over
         request = pb.OpenNode(path=self.path, mode=pb.Mode(read=True, write=True), create=create)
         try:
-            self._handle = handle = await self._router.open(request, self._changes)
+            self._handle = handle = await self._router.open(
+                request, self._changes, start.left if start else None
+            )
         except Error:
             if self._unconfirmed is None:
                 self._unconfirmed = contents
             raise
-        file = await self._read(handle, None if take_over else inf)
+        file = await self._read(handle, start.left if start else inf)
         if handle.created:
             # The generation of a new file depends on the cell's past. Other contents are a successor's.
             self._confirm(handle, contents, file.stat.content_generation if file.contents == contents else 0)
@@ -153,9 +173,9 @@ class Keeper(Resource):
         if not file.stat.ephemeral:
             raise AlreadyExists(f"{self.path} is a permanent file: delete it first, or use another name")
         # A registration with equal contents describes this same instance.
-        if take_over or (not self._recreate and file.contents in (self._written, self._unconfirmed)):
+        if start or (not self._recreate and file.contents in (self._written, self._unconfirmed)):
             self._generation = file.stat.content_generation
-            await self._write(handle, None if take_over else inf)
+            await self._write(handle, start.left if start else inf)
         return handle
 
     def _claim(self, file: File) -> None:
@@ -225,10 +245,10 @@ class Keeper(Resource):
                 await handle.call(pb.Operation(on_handle=delete), inf)
         self._release()
 
-    async def stopped(self) -> None:
+    async def stopped(self, timeout: float | None) -> None:
         handle = self._handle
         if handle and not await self._changes.until(
-            lambda: handle.close_result, self._router.local.options.timeout
+            lambda: handle.close_result, self._router.patience(timeout)
         ):
             log.warning("the deletion of %s is not confirmed yet, and continues in the background", self.path)
 

@@ -28,6 +28,7 @@ class SessionFeed(Feed[SessionEvent]):
         super().__init__(router, Inbox(64))
 
     async def start(self) -> None:
+        await self._router.connect(None)
         self._router.local.check_open()
         self._router.local.listeners.add(self.inbox)
 
@@ -39,7 +40,7 @@ class SessionFeed(Feed[SessionEvent]):
 class EventFeed(Feed[Event | Gap]):
     def __init__(self, router: Router, watch: Watch, timeout: float | None) -> None:
         super().__init__(router, watch.inbox)
-        self.watch = watch
+        self.watch, self.path = watch, watch.path
         self._timeout = timeout
 
     async def start(self) -> None:
@@ -50,21 +51,32 @@ class EventFeed(Feed[Event | Gap]):
 
 
 class ValueFeed(Feed[T]):
-    """Reads a value again after each event. `read` gets the events, or None if some may be missing."""
+    """Reads a value again after each event, and publishes it if its `key` has changed.
+
+    `read` gets the events, or None if some may be missing, and a timeout.
+    """
 
     current: T
 
     def __init__(
-        self, router: Router, watch: Watch, read: Callable[[Sequence[Event] | None], Awaitable[T]]
+        self,
+        router: Router,
+        watch: Watch,
+        read: Callable[[Sequence[Event] | None, float | None], Awaitable[T]],
+        timeout: float | None,
+        key: Callable[[T], object] = lambda value: value,
     ) -> None:
         super().__init__(router, Inbox(1))
-        self._watch = watch
+        self._watch, self.path = watch, watch.path
         self._read = read
+        self._timeout = timeout
+        self._key = key
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        await self._router.watch(self._watch)
-        self._publish(await self._read(None))
+        deadline = self._router.deadline(self._timeout)
+        await self._router.watch(self._watch, deadline.left)
+        self._publish(await self._read(None, None if self._timeout is None else deadline.left))
         self._task = self._router.local.spawn(self._follow())
 
     def _publish(self, value: T) -> None:
@@ -79,7 +91,7 @@ class ValueFeed(Feed[T]):
                 has_gap = len(events) < len(pending.items)
                 pending.items.clear()
                 value = await self._read_patiently(None if has_gap else events)
-                if value != self.current:
+                if self._key(value) != self._key(self.current):
                     self._publish(value)
         except Error as error:
             self.inbox.end(error)
@@ -91,7 +103,7 @@ class ValueFeed(Feed[T]):
         tries = 0
         while True:
             try:
-                return await self._read(events)
+                return await self._read(events, None)
             except TransientError as error:
                 log.warning("cannot read %s, so its last value stays in use: %s", self._watch.path, error)
             tries += 1

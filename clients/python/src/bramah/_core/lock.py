@@ -19,31 +19,37 @@ from .runtime import log
 _FIRST_ASKS = 4
 
 
+def lock_request(
+    path: str, lock_delay: float = 0, *, create: bool = True, ephemeral: bool = False
+) -> pb.OpenNode:
+    return pb.OpenNode(
+        path=path,
+        mode=pb.Mode(write=True),
+        create=pb.Creation(kind=pb.KIND_FILE, parents=True, ephemeral=ephemeral) if create else None,
+        lock_delay_ms=round(check_seconds("lock_delay", lock_delay, 0, 60) * 1000),
+    )
+
+
 class Acquisition(Resource):
     sequencer: Sequencer
 
     def __init__(
         self,
         router: Router,
-        path: str,
+        request: pb.OpenNode,
         timeout: float | None,
-        lock_delay: float,
         *,
         shared: bool = False,
-        ephemeral: bool = False,
+        changes: Changes | None = None,
     ) -> None:
+        self.path = request.path
+        self.changes = changes or Changes()
         self._router = router
+        self._request = request
         self._timeout = check_wait(timeout)
         self._shared = shared
-        self._request = pb.OpenNode(
-            path=path,
-            mode=pb.Mode(write=True),
-            create=pb.Creation(kind=pb.KIND_FILE, parents=True, ephemeral=ephemeral),
-            lock_delay_ms=round(check_seconds("lock_delay", lock_delay, 0, 60) * 1000),
-        )
         self._handle: Handle | None = None
         self._last_status: LockStatus | None = None
-        self.changes = Changes()
 
     @property
     def status(self) -> LockStatus:
@@ -53,46 +59,57 @@ class Acquisition(Resource):
         cause = self._handle and self._last_status is not LockStatus.IN_JEOPARDY and self._handle.error
         return LockLost(f"another client may hold the lock {self.sequencer}: {cause or 'the lease ran out'}")
 
+    def check_handle(self) -> None:
+        assert self._handle
+        self._handle.check()
+
     async def start(self) -> None:
         while True:
-            self._handle = await self._open()
             try:
-                return await self._acquire(self._handle)
+                return await self._attempt()
             except Error as error:
                 if not is_refusal(error):
                     raise
-            self._handle.close()  # The directory was mounted just after it was opened.
+            self.close_handles()  # The directory was mounted just after it was opened.
 
-    async def _acquire(self, handle: Handle) -> None:
+    async def _attempt(self) -> None:
+        await self.open()
+        await self.acquire(self._timeout)
+
+    async def open(self) -> None:
+        try:
+            self._handle = await self._router.open(self._request, self.changes)
+        except WrongKind:
+            if self._request.create.kind != pb.KIND_FILE:
+                raise
+            self._request.ClearField("create")  # Directories and counters have locks too.
+            self._handle = await self._router.open(self._request, self.changes)
+
+    async def acquire(self, timeout: float | None) -> None:
+        handle, wait = self._handle, timeout != 0
+        assert handle
         # Without a wait for others, the limit covers only a reconnection or a jeopardy.
-        limit = asyncio.timeout(self._router.local.options.timeout if self._timeout == 0 else self._timeout)
+        limit = asyncio.timeout(timeout if wait else self._router.local.options.timeout)
+        request = pb.Acquire(handle=handle.number, shared=self._shared, wait=wait)
         # A reconnection must not use up a short limit, or a free lock would seem to be held.
         for _ in range(_FIRST_ASKS):
-            resyncs = await self._ask(handle, None)
+            resyncs = await self._ask(handle, request, None)
             if resyncs == handle.resyncs:
                 break
         try:
             async with limit:
-                await self._wait(handle, resyncs)
+                await self._wait(handle, request, resyncs)
         except TimeoutError:
             raise LockHeld(
-                f"the lock {handle.path} was not granted within {self._timeout} s: see `bramah lock ls`"
+                f"the lock {handle.path} was not granted within {timeout} s: see `bramah lock ls`"
             ) from None
         assert handle.lock_generation is not None
-        path = self._router.sequencer_path(handle)
+        path = self._router.sequencer_path(handle.cell, handle.path)
         self.sequencer = Sequencer(path, handle.instance, handle.lock_generation, self._shared)
 
-    async def _open(self) -> Handle:
-        try:
-            return await self._router.open(self._request, self.changes)
-        except WrongKind:  # Directories and counters have locks too.
-            self._request.ClearField("create")
-            return await self._router.open(self._request, self.changes)
-
-    async def _ask(self, handle: Handle, timeout: float | None) -> int:
+    async def _ask(self, handle: Handle, request: pb.Acquire, timeout: float | None) -> int:
         """Returns the value of `handle.resyncs` for which the answer is valid."""
         resyncs = handle.resyncs
-        request = pb.Acquire(handle=handle.number, shared=self._shared, wait=self._timeout != 0)
         try:
             outcome = await handle.call(pb.Operation(acquire=request), timeout)
         except Error as error:
@@ -103,27 +120,35 @@ class Acquisition(Resource):
             handle.reported(outcome.lock.state)
         return resyncs
 
-    async def _wait(self, handle: Handle, resyncs: int) -> None:
+    async def _wait(self, handle: Handle, request: pb.Acquire, resyncs: int) -> None:
         while handle.status is not LockStatus.HELD:
             handle.check()
             if handle.lock_generation is None and resyncs != handle.resyncs:
-                resyncs = await self._ask(handle, inf)
+                resyncs = await self._ask(handle, request, inf)
             else:
                 await self.changes.next()
 
+    async def while_held(self, ops: list[Op], timeout: float | None) -> None:
+        outcome = await self._router.call(to_operation([Guard.held(self.sequencer)], ops), timeout)
+        if not outcome.txn.held:
+            raise LockLost(f"the lock {self.sequencer} is no longer held: acquire it again")
+
     def stop(self) -> None:
         self._last_status = self._last_status or self.status
+        self.close_handles()
+
+    def close_handles(self) -> None:
         if self._handle:
             self._handle.close()
 
-    async def stopped(self) -> None:
+    async def stopped(self, timeout: float | None) -> None:
         handle = self._handle
         assert handle
         if self._last_status is LockStatus.LOST:
             if isinstance(handle.error, Closed):
                 return
             raise self.lost_error()
-        if not await self.changes.until(lambda: handle.close_result, self._router.local.options.timeout):
+        if not await self.changes.until(lambda: handle.close_result, self._router.patience(timeout)):
             log.warning(
                 "the release of %s is not confirmed yet, and continues in the background", handle.path
             )
@@ -138,7 +163,7 @@ class Campaign(Acquisition):
     def __init__(
         self, router: Router, path: str, timeout: float | None, lock_delay: float, value: bytes
     ) -> None:
-        super().__init__(router, path, timeout, lock_delay)
+        super().__init__(router, lock_request(path, lock_delay), timeout)
         self._value = value
 
     async def start(self) -> None:
@@ -147,6 +172,4 @@ class Campaign(Acquisition):
 
     async def proclaim(self, value: bytes, timeout: float | None) -> None:
         write = Op.set(self.sequencer.path, b"term %d\n%b" % (self.sequencer.generation, value))
-        outcome = await self._router.call(to_operation([Guard.held(self.sequencer)], [write]), timeout)
-        if not outcome.txn.held:
-            raise LockLost(f"{self.sequencer} no longer leads: campaign again")
+        await self.while_held([write], timeout)

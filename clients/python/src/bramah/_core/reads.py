@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from .._instance import Instance, decode, is_name, service_path
 from .._proto import bramah_pb2 as pb
-from .._values import DirectoryEntry, Elected, Event, File, canonical, to_file, to_stat
+from .._sequencer import Elected, Sequencer
+from .._values import DirectoryEntry, Event, File, Listing, canonical, split_cell, to_file, to_stat
 from ..errors import InvalidArgument, NotFound, PermissionDenied, RevisionGone, WrongKind
 from .router import Router
 from .runtime import log
@@ -23,28 +24,29 @@ async def read_file(router: Router, path: str, timeout: float | None = None) -> 
         return None
 
 
-async def list_directory(router: Router, path: str, timeout: float | None) -> list[DirectoryEntry]:
+async def list_directory(router: Router, path: str, timeout: float | None) -> Listing:
     for _ in range(_LISTING_RETRIES):
         with contextlib.suppress(RevisionGone):
             return await _read_pages(router, path, timeout)
     return await _read_pages(router, path, timeout)
 
 
-async def _read_pages(router: Router, path: str, timeout: float | None) -> list[DirectoryEntry]:
+async def _read_pages(router: Router, path: str, timeout: float | None) -> Listing:
     request = pb.ReadDirectory(path=path)
     entries: list[DirectoryEntry] = []
     while True:
         page = (await router.call(pb.Operation(read_directory=request), timeout)).directory
         entries += (DirectoryEntry(entry.name, to_stat(entry.stat)) for entry in page.entries)
         if not page.more or not page.entries:
-            return entries
+            return Listing(entries, page.revision)
         request.after, request.at_revision = entries[-1].name, page.revision
 
 
 async def list_names(router: Router, path: str, timeout: float | None) -> list[str]:
     """Lists the children of a registry directory, which need not exist."""
     try:
-        return [entry.name for entry in await list_directory(router, path, timeout) if is_name(entry.name)]
+        listing = await list_directory(router, path, timeout)
+        return [entry.name for entry in listing.entries if is_name(entry.name)]
     except NotFound:
         return []
 
@@ -52,7 +54,7 @@ async def list_names(router: Router, path: str, timeout: float | None) -> list[s
 async def read_leader(router: Router, path: str, timeout: float | None = None) -> Elected | None:
     file = await read_file(router, path, timeout)
     found = re.fullmatch(rb"term (\d{1,20})\n(.*)", file.contents if file else b"", re.DOTALL)
-    if not found:
+    if not file or not found:
         return None
     outcome = await router.call(pb.Operation(list_locks=pb.ListLocks(below=path, limit=1)), timeout)
     for lock in outcome.locks.locks:
@@ -61,34 +63,37 @@ async def read_leader(router: Router, path: str, timeout: float | None = None) -
             and lock.generation == int(found[1])
             and lock.holders
         ):
-            return Elected(lock.generation, found[2], lock.holders[0].session)
+            owner = await router.session_for(path, timeout)
+            named = router.sequencer_path(owner.cell, split_cell(lock.path)[1])
+            sequencer = Sequencer(named, file.stat.instance, lock.generation)
+            return Elected(lock.generation, found[2], lock.holders[0].session, sequencer=sequencer)
     return None
 
 
 class ServiceReader:
-    def __init__(self, router: Router, service: str, timeout: float | None = None) -> None:
+    def __init__(self, router: Router, service: str) -> None:
         self.path = service_path(service)
         self._router = router
-        self._timeout = timeout
         self._known: dict[str, Instance] = {}
 
-    async def read(self, events: Sequence[Event] | None = None) -> dict[str, Instance]:
+    async def read(self, events: Sequence[Event] | None, timeout: float | None) -> dict[str, Instance]:
         """Reads the instances that the events name, or all of them."""
         found: dict[str, Instance | None] = {}
         if events is None or any(event.path == self.path for event in events):
-            names = await list_names(self._router, self.path, self._timeout)
+            names = await list_names(self._router, self.path, timeout)
         else:
             found.update(self._known)
             names = list(filter(is_name, {event.path.removeprefix(f"{self.path}/") for event in events}))
         for start in range(0, len(names), _PARALLEL_READS):
             batch = names[start : start + _PARALLEL_READS]
-            found.update(zip(batch, await asyncio.gather(*map(self._read_one, batch)), strict=True))
+            instances = await asyncio.gather(*(self._read_one(name, timeout) for name in batch))
+            found.update(zip(batch, instances, strict=True))
         self._known = {name: instance for name in sorted(found) if (instance := found[name])}
         return self._known
 
-    async def _read_one(self, name: str) -> Instance | None:
+    async def _read_one(self, name: str, timeout: float | None) -> Instance | None:
         try:
-            file = await read_file(self._router, f"{self.path}/{name}", self._timeout)
+            file = await read_file(self._router, f"{self.path}/{name}", timeout)
             return decode(file.contents) if file else None
         except (InvalidArgument, WrongKind, PermissionDenied) as error:
             log.warning("ignoring the instance %s/%s: %s", self.path, name, error)

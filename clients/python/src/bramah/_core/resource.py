@@ -6,6 +6,8 @@ from abc import ABC, abstractmethod
 class Resource(ABC):
     """The caller has the object before it starts, so it can stop it wherever a cancellation strikes."""
 
+    path = ""
+
     @abstractmethod
     async def start(self) -> None: ...
 
@@ -13,6 +15,6 @@ class Resource(ABC):
     def stop(self) -> None:
         """Begins to clean up, however far `start` got. It may be called repeatedly."""
 
-    async def stopped(self) -> None:
+    async def stopped(self, timeout: float | None) -> None:
         """Waits until the cell has confirmed the cleanup, if that matters to others."""
         return

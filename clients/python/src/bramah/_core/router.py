@@ -3,14 +3,14 @@
 import asyncio
 import copy
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Coroutine, Iterator, Sequence
 from typing import Any
 
 from .._proto import bramah_pb2 as pb
 from .._values import canonical, in_cell, split_cell
 from ..errors import InvalidArgument
 from .cell_map import KnownCell
-from .cells import Cells, is_refusal
+from .cells import Cells, Deadline, is_refusal
 from .handle import Handle, open_handle
 from .inbox import Changes
 from .merger import Merger
@@ -18,17 +18,48 @@ from .routing import Place, Route
 from .session import Session
 from .watches import Watch
 
+_FINISH_TIMEOUT = 2.0
+
 
 class Router:
     def __init__(self, local: Session) -> None:
         self.local = local
         self._cells = Cells(local)
         self._mergers: dict[Watch, Merger] = {}
+        self._unfinished: set[asyncio.Task[None]] = set()
+
+    @property
+    def keeps_something(self) -> bool:
+        """Whether there is a lock, an ephemeral file or a watch."""
+        return bool(self._mergers) or self._cells.has_handles
+
+    def finish(self, work: Coroutine[None, None, None]) -> None:
+        """Runs work in the background that `close` waits for."""
+        self._unfinished.add(task := self.local.spawn(work))
+        task.add_done_callback(self._unfinished.discard)
 
     async def close(self) -> None:
+        if self._unfinished:
+            await asyncio.wait(self._unfinished, timeout=_FINISH_TIMEOUT)
         await self._cells.close()
 
+    def deadline(self, timeout: float | None) -> Deadline:
+        return Deadline(self.local.timeout(timeout))
+
+    def patience(self, timeout: float | None) -> float:
+        """Returns how long to wait for work that goes on anyway."""
+        return self.local.options.timeout if timeout is None else timeout
+
+    async def connect(self, timeout: float | None) -> float | None:
+        """Opens the first session of a lazy client. Returns the rest of the timeout."""
+        if self.local.cell:
+            return timeout
+        deadline = self.deadline(timeout)
+        await self.local.open(timeout)
+        return deadline.left
+
     async def call(self, operation: pb.Operation, timeout: float | None = None) -> pb.Outcome:
+        timeout = await self.connect(timeout)
         if self._cells.has_others:
             route = Route(self._cells, timeout)
         else:
@@ -46,8 +77,8 @@ class Router:
             lock.path = in_cell(prefix, lock.path)
         return outcome
 
-    async def open(self, request: pb.OpenNode, changes: Changes) -> Handle:
-        route = Route(self._cells, None)
+    async def open(self, request: pb.OpenNode, changes: Changes, timeout: float | None = None) -> Handle:
+        route = Route(self._cells, await self.connect(timeout))
 
         async def attempt() -> Handle:
             sent = copy.deepcopy(request)
@@ -59,16 +90,17 @@ class Router:
 
         return await route.run(attempt)
 
-    def sequencer_path(self, handle: Handle) -> str:
+    def sequencer_path(self, cell: str, path: str) -> str:
         is_named = self._cells.has_others or self.local.knows_other_cells
-        return in_cell(handle.cell, handle.path) if is_named else handle.path
+        return in_cell(cell, path) if is_named else path
 
     async def session_for(self, path: str, timeout: float | None) -> Session:
-        route = Route(self._cells, timeout)
+        route = Route(self._cells, await self.connect(timeout))
         return (await route.run(lambda: self._cells.link(route.locate(path).cell, route.deadline))).session
 
     async def watch(self, watch: Watch, timeout: float | None = None) -> None:
         """Waits until the watch has started in all its cells. Call `unwatch` whatever the outcome."""
+        timeout = await self.connect(timeout)
         self._mergers[watch] = Merger(self._cells, watch)
         await self._mergers[watch].start(timeout)
 

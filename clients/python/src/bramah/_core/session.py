@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import copy
 import secrets
 from collections.abc import Callable, Coroutine
@@ -28,8 +29,9 @@ from .addresses import Addresses
 from .calls import Call, Calls, Result
 from .inbox import Changes, Inbox
 from .lease import Action, Lease
-from .runtime import log
+from .runtime import log, notify, traceparent
 from .stream import Stream, TlsRefused, dial
+from .threads import call_application
 from .watches import Watch, Watches
 
 _END_TIMEOUT = 2.0
@@ -87,6 +89,11 @@ class Session:
         return self._stream is not None
 
     @property
+    def is_closed(self) -> bool:
+        """Any thread may ask."""
+        return self._closed is not None
+
+    @property
     def is_idle(self) -> bool:
         return not self.handles and self._calls.is_empty
 
@@ -102,15 +109,15 @@ class Session:
         is_served = self._addresses.knows_leader and self.state is SessionState.HEALTHY
         return DeadlineExceeded(message) if is_served else Outage(message)
 
-    async def open(self) -> None:
+    async def open(self, timeout: float | None = None) -> None:
+        addresses, timeout = self._addresses, self.timeout(timeout)
         self._wake()
-        addresses, timeout = self._addresses, self.options.timeout
         await self._changes.until(lambda: self.id or addresses.all_refuse or self._closed, timeout)
         self.check_open()
         if self.id:
             return
         if isinstance(addresses.refusal, InvalidArgument):
-            raise addresses.refusal
+            raise copy.copy(addresses.refusal)
         if addresses.refusal:
             raise type(addresses.refusal)(f"cannot connect to {addresses.describe()}")
         raise Unavailable(f"cannot connect within {timeout:g} s: {addresses.describe()}")
@@ -135,7 +142,11 @@ class Session:
             raise copy.copy(self._closed)
 
     def timeout(self, given: float | None) -> float:
-        return self.options.timeout if given is None else check_timeout(given)
+        if given is None:
+            return self.options.timeout
+        if not (seconds := check_timeout(given)):
+            raise DeadlineExceeded(f"the timeout is {given:g} s, so the call was not made")
+        return seconds
 
     def submit(self, call: Call) -> None:
         self.check_open()
@@ -163,7 +174,9 @@ class Session:
                 adopt(result)
             results.put_nowait(result)
 
-        call = Call(operation, deliver, clock.now() + seconds, bound=bound, undo=undo)
+        call = Call(
+            operation, deliver, clock.now() + seconds, bound=bound, undo=undo, traceparent=traceparent.get()
+        )
         self.submit(call)
         timer = asyncio.get_running_loop().call_later(seconds, self._time_out, call, seconds)
         try:
@@ -216,7 +229,7 @@ class Session:
         self._wake()
 
     def spawn(self, work: Coroutine[None, None, None]) -> "asyncio.Task[None]":
-        task = asyncio.create_task(work)
+        task = asyncio.create_task(work, context=contextvars.Context())  # It outlives the caller's trace.
         self._tasks.add(task)
         task.add_done_callback(self._task_done)
         return task
@@ -464,8 +477,11 @@ class Session:
             return
         if state is SessionState.JEOPARDY:
             reason = f"its lease ran out; this process was paused, or {self._addresses.describe()}"
+        event = SessionEvent(state, self.id, reason)
         for inbox in self.listeners:
-            inbox.put(SessionEvent(state, self.id, reason))
+            inbox.put(event)
+        if observer := self.options.observer:
+            call_application(lambda: notify(observer.session_changed, self.cell, event))
         for handle in self.handles.values():
             handle.changes.notify()
         if state is SessionState.HEALTHY:

@@ -4,6 +4,7 @@ This uses h2 rather than grpcio, whose global threads do not survive a fork, and
 most TLS failures.
 """
 
+import _socket
 import asyncio
 import contextlib
 import os
@@ -26,6 +27,7 @@ from .._proto import bramah_pb2 as pb
 from ..errors import Error, PermissionDenied, Unauthenticated, Unavailable
 from .inbox import Changes
 from .runtime import in_thread
+from .threads import native
 from .uplink import PING_EVERY, Uplink
 
 _STREAM_ID = 1
@@ -191,10 +193,17 @@ async def dial(address: str, options: Options, timeout: float) -> Stream:
 async def _connect(
     stream: Stream, ip: str, port: int, context: ssl.SSLContext | None, name: str | None
 ) -> Stream:
+    loop = asyncio.get_running_loop()
+    family = socket.AF_INET6 if ":" in ip else socket.AF_INET
+    end: socket.socket = native("socket", "socket")(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
-        await asyncio.get_running_loop().create_connection(
-            lambda: stream, ip, port, ssl=context, server_hostname=name
-        )
+        end.setblocking(False)
+        await loop.sock_connect(end, (ip, port))
+    except BaseException:
+        end.close()
+        raise
+    try:
+        await loop.create_connection(lambda: stream, sock=end, ssl=context, server_hostname=name)
     except asyncio.CancelledError:
         stream.close()  # asyncio would begin a graceful TLS shutdown, which may outlast the loop.
         raise
@@ -203,7 +212,8 @@ async def _connect(
 
 def _resolve(host: str) -> list[str]:
     try:
-        return [str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+        entries = _socket.getaddrinfo(host, None, 0, socket.SOCK_STREAM)  # No library patches this one.
+        return [str(entry[4][0]) for entry in entries]
     except (OSError, UnicodeError) as error:
         raise Unavailable(f"cannot resolve {host}: {error}") from None
 

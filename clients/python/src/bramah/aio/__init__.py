@@ -6,6 +6,7 @@ The coroutines here only wait for the client's thread, which lets the blocking A
 from ._client import Client, Counter, connect
 from ._discovery import EphemeralFile, Registration, Registry
 from ._locks import Election, Leadership, Lock
+from ._recipes import Queue, Semaphore
 from ._resource import Opening
 from ._streams import Follower, Stream, Watch
 
@@ -18,8 +19,10 @@ __all__ = [
     "Leadership",
     "Lock",
     "Opening",
+    "Queue",
     "Registration",
     "Registry",
+    "Semaphore",
     "Stream",
     "Watch",
     "connect",

@@ -4,29 +4,32 @@ import builtins
 import os
 import socket
 import sys
-from collections.abc import Iterable
-from dataclasses import asdict
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import NoReturn, Self
+from typing import NoReturn, Self, TypeVar
 
 from .._core import watches
 from .._core.ephemeral import Keeper
 from .._core.feeds import EventFeed, SessionFeed, ValueFeed
-from .._core.lock import Acquisition
+from .._core.lock import Acquisition, lock_request
 from .._core.reads import list_directory, read_file
 from .._core.router import Router
 from .._core.runtime import Runtime
 from .._core.session import Session
+from .._observer import Observer
 from .._options import DEV_ADDRESSES, FilePath, Options, Tls, parse_addresses, tls_from_environment
 from .._proto import bramah_pb2 as pb
 from .._sequencer import Sequencer, to_message
 from .._txn import Guard, Op, TxnResult, to_operation, to_result
 from .._values import (
     AclNames,
+    CounterValue,
     Deleted,
     DirectoryEntry,
     EventKind,
     File,
+    Listing,
     SessionEvent,
     SessionState,
     Stat,
@@ -36,11 +39,22 @@ from .._values import (
     to_stat,
     to_written,
 )
-from ..errors import NotFound
+from ..errors import Closed, NotFound
 from ._discovery import EphemeralFile, Registry
 from ._locks import Election, Lock
+from ._recipes import Queue, Semaphore
 from ._resource import opens
 from ._streams import Follower, Stream, Watch
+
+T = TypeVar("T")
+
+
+class _Connection:
+    """What a client has in one process."""
+
+    def __init__(self, options: Options) -> None:
+        self.router = router = Router(Session(replace(options, name=options.name or _default_name())))
+        self.runtime = Runtime(router.close, lambda: router.keeps_something, options.observer)
 
 
 class Client:
@@ -53,39 +67,79 @@ class Client:
     def __init__(self, options: Options) -> None:
         if not isinstance(options, Options):
             raise TypeError("create a client with bramah.aio.connect()")
-        self._session = Session(options)
-        self._router = Router(self._session)
-        self._runtime = Runtime(self._router.close)
+        self._options = options
+        self._is_closed = False
+        # A lazy client has one for each process ID, and any other has a single one.
+        self._connections = {} if options.lazy else {0: _Connection(options)}
+
+    @property
+    def _existing(self) -> _Connection | None:
+        return self._connections.get(os.getpid() if self._options.lazy else 0)
+
+    @property
+    def _connection(self) -> _Connection:
+        if existing := self._existing:
+            return existing
+        if self._is_closed:
+            raise Closed("the client is closed: connect again")
+        # Threads may race here. A mutex could be held at the time of a fork.
+        new = _Connection(self._options)
+        if (first := self._connections.setdefault(os.getpid(), new)) is not new or self._is_closed:
+            new.runtime.stop()
+        return first
+
+    @property
+    def _runtime(self) -> Runtime:
+        return self._connection.runtime
+
+    @property
+    def _router(self) -> Router:
+        return self._connection.router
+
+    @property
+    def _session(self) -> Session:
+        return self._router.local
+
+    @property
+    def _is_here(self) -> bool:
+        return self._existing is not None and not self._runtime.is_forked
 
     @property
     def cell(self) -> str:
-        """The name of the cell."""
-        return self._session.cell
+        """The name of the cell. A lazy client knows it after its first call."""
+        return self._session.cell if self._existing else ""
 
     @property
     def session(self) -> int:
         """The number of the current session, or 0 between two sessions."""
-        return 0 if self._runtime.is_forked else self._session.id
+        return self._session.id if self._is_here else 0
 
     @property
     def state(self) -> SessionState:
         """The state of the session, computed from the clock. It is `EXPIRED` until a new one is open."""
-        return SessionState.EXPIRED if self._runtime.is_forked else self._session.state
+        return self._session.state if self._is_here else SessionState.EXPIRED
 
     async def session_for(self, path: str, *, timeout: float | None = None) -> SessionEvent:
         """Returns the state and the number of the session in the cell that owns `path`.
 
         A client learns of a mount when it first uses it, so call this after another call on the path.
         """
-        session = await self._runtime.run(lambda: self._router.session_for(path, timeout))
+        session = await self._run("session_for", path, lambda router: router.session_for(path, timeout))
         return SessionEvent(session.state, session.id)
 
-    async def _call(self, operation: pb.Operation, timeout: float | None) -> pb.Outcome:
-        return await self._runtime.run(lambda: self._router.call(operation, timeout))
+    async def _run(self, name: str, path: str, work: Callable[[Router], Awaitable[T]]) -> T:
+        router = self._router
+        return await self._runtime.call(name, path, lambda: work(router))
+
+    async def _call(
+        self, operation: pb.Operation, timeout: float | None, name: str = "", path: str = ""
+    ) -> pb.Outcome:
+        return await self._run(name, path, lambda router: router.call(operation, timeout))
 
     async def get(self, path: str, *, timeout: float | None = None) -> File:
         """Reads a file. Raises `NotFound` if it does not exist."""
-        return to_file(await self._call(pb.Operation(get_contents=pb.GetContents(path=path)), timeout))
+        read = pb.Operation(get_contents=pb.GetContents(path=path))
+        return to_file(await self._call(read, timeout, "get", path))
 
     async def set(
         self,
@@ -104,42 +158,53 @@ class Client:
         write = pb.SetContents(
             path=path, contents=to_bytes(contents), if_generation=if_generation, parents=parents
         )
-        return to_written(await self._call(pb.Operation(set_contents=write), timeout))
+        return to_written(await self._call(pb.Operation(set_contents=write), timeout, "set", path))
 
     async def stat(self, path: str, *, timeout: float | None = None) -> Stat:
         """Reads the metadata of a node."""
-        return to_stat((await self._call(pb.Operation(get_stat=pb.GetStat(path=path)), timeout)).stat)
+        read = pb.Operation(get_stat=pb.GetStat(path=path))
+        return to_stat((await self._call(read, timeout, "stat", path)).stat)
 
     async def exists(self, path: str, *, timeout: float | None = None) -> bool:
         """Returns whether the node exists."""
-        try:
-            await self.stat(path, timeout=timeout)
-        except NotFound:
-            return False
-        return True
+
+        async def ask(router: Router) -> bool:
+            try:
+                await router.call(pb.Operation(get_stat=pb.GetStat(path=path)), timeout)
+            except NotFound:
+                return False
+            return True
+
+        return await self._run("exists", path, ask)
 
     async def mkdir(self, path: str, *, parents: bool = False, timeout: float | None = None) -> Written:
         """Creates a directory. With `parents`, creates its ancestors too, and accepts an existing one."""
         create = pb.CreateDirectory(path=path, parents=parents)
-        return to_written(await self._call(pb.Operation(create_directory=create), timeout))
+        return to_written(await self._call(pb.Operation(create_directory=create), timeout, "mkdir", path))
 
     async def list(self, path: str, *, timeout: float | None = None) -> builtins.list[DirectoryEntry]:
         """Lists a directory at one revision, by name. `timeout` applies to each page of 1,000 children.
 
         A directory that is spread over several cells has no common revision.
         """
-        return await self._runtime.run(lambda: list_directory(self._router, path, timeout))
+        return (await self.listing(path, timeout=timeout)).entries
+
+    async def listing(self, path: str, *, timeout: float | None = None) -> Listing:
+        """Like `list`, but also returns the revision, which you can pass to `watch` as `after`."""
+        return await self._run("list", path, lambda router: list_directory(router, path, timeout))
 
     async def delete(
         self, path: str, *, if_generation: int | None = None, timeout: float | None = None
     ) -> Deleted:
         """Deletes a file, a counter or an empty directory."""
         delete = pb.Delete(path=path, if_generation=if_generation)
-        return Deleted((await self._call(pb.Operation(delete=delete), timeout)).deleted.revision)
+        outcome = await self._call(pb.Operation(delete=delete), timeout, "delete", path)
+        return Deleted(outcome.deleted.revision)
 
     async def delete_tree(self, path: str, *, timeout: float | None = None) -> Deleted:
         """Deletes a node and everything below it, atomically."""
-        outcome = await self._call(pb.Operation(delete_tree=pb.DeleteTree(path=path)), timeout)
+        delete = pb.DeleteTree(path=path)
+        outcome = await self._call(pb.Operation(delete_tree=delete), timeout, "delete_tree", path)
         return Deleted(outcome.deleted.revision)
 
     async def set_acl(
@@ -147,7 +212,7 @@ class Client:
     ) -> int:
         """Sets the ACL names of a node, and returns its new ACL generation."""
         change = pb.SetAcl(path=path, names=pb.AclNames(**asdict(names)), if_generation=if_generation)
-        return (await self._call(pb.Operation(set_acl=change), timeout)).acl_set.generation
+        return (await self._call(pb.Operation(set_acl=change), timeout, "set_acl", path)).acl_set.generation
 
     async def txn(
         self,
@@ -160,8 +225,9 @@ class Client:
         """Atomically runs `then` if all guards hold, and `otherwise` if not. Each list holds up to 128.
 
         If an operation fails, none takes effect, and the exception has its index in `part`.
+        A guard that does not hold raises nothing, so test the result, or call its `check`.
         """
-        return to_result(await self._call(to_operation(when, then, otherwise), timeout))
+        return to_result(await self._call(to_operation(when, then, otherwise), timeout, "txn"))
 
     def counter(self, path: str) -> "Counter":
         """Returns the counter at `path`, which need not exist yet."""
@@ -176,25 +242,36 @@ class Client:
         timeout: float | None = None,
         lock_delay: float = 0,
         ephemeral: bool = False,
+        create: bool = True,
     ) -> Lock:
         """Acquires a lock, creating its file and parents if needed. Locks are fair, and not reentrant.
 
         Raises `LockHeld` after waiting `timeout` seconds for other holders; 0 does not wait, and None has
         no limit. The calls that join the queue have the client's timeout. If the session expires, a waiter
         gets `SessionExpired`, and a holder's lock stays unavailable for `lock_delay` seconds.
-        An `ephemeral` lock file disappears when nobody uses it.
+        An `ephemeral` lock file disappears when nobody uses it. With `create=False`, a missing node raises
+        `NotFound`.
         """
-        core = Acquisition(self._router, path, timeout, lock_delay, shared=shared, ephemeral=ephemeral)
-        return await Lock(self._runtime, core)._start()
+        request = lock_request(path, lock_delay, create=create, ephemeral=ephemeral)
+        core = Acquisition(self._router, request, timeout, shared=shared)
+        return await Lock(self._runtime, core)._start("lock")
 
     async def check_sequencer(self, sequencer: Sequencer, *, timeout: float | None = None) -> None:
         """Raises `SequencerInvalid` unless the lock is still held under this sequencer."""
         check = pb.CheckSequencer(sequencer=to_message(sequencer))
-        await self._call(pb.Operation(check_sequencer=check), timeout)
+        await self._call(pb.Operation(check_sequencer=check), timeout, "check_sequencer", sequencer.path)
 
     def election(self, path: str, *, lock_delay: float = 0) -> Election:
         """Returns the election on the file at `path`, which need not exist yet."""
         return Election(self._runtime, self._router, path, lock_delay)
+
+    def semaphore(self, path: str, permits: int, *, lock_delay: float = 0) -> Semaphore:
+        """Returns the semaphore in the directory at `path`. All users must give the same 1 to 64 permits."""
+        return Semaphore(self, path, permits, lock_delay)
+
+    def queue(self, path: str) -> Queue:
+        """Returns the queue in the directory at `path`, which need not exist yet."""
+        return Queue(self, path)
 
     @opens
     async def watch(
@@ -215,19 +292,25 @@ class Client:
         `Gap`.
         """
         watch = watches.Watch(path, subtree=subtree, kinds=kinds, after=after, buffer=buffer, lossless=True)
-        return await Watch(self._runtime, EventFeed(self._router, watch, timeout))._start()
+        return await Watch(self._runtime, EventFeed(self._router, watch, timeout))._start("watch")
 
     @opens
-    async def watch_file(self, path: str) -> Follower[File | None]:
+    async def watch_file(self, path: str, *, timeout: float | None = None) -> Follower[File | None]:
         """Follows a file, such as a configuration. The value is None while the file does not exist."""
-        core = ValueFeed(self._router, watches.Watch(path), lambda _: read_file(self._router, path))
-        return await Follower(self._runtime, core)._start()
+        router = self._router
+        core = ValueFeed(router, watches.Watch(path), lambda _, left: read_file(router, path, left), timeout)
+        return await Follower(self._runtime, core)._start("watch_file")
 
     @opens
-    async def ephemeral(self, path: str, contents: bytes | str = b"") -> EphemeralFile:
-        """Creates an ephemeral file and its parents, or takes over that of an earlier process."""
-        core = Keeper(self._router, path, to_bytes(contents), recreate=True)
-        return await EphemeralFile(self._runtime, core)._start()
+    async def ephemeral(
+        self, path: str, contents: bytes | str = b"", *, take_over: bool = True, timeout: float | None = None
+    ) -> EphemeralFile:
+        """Creates an ephemeral file and its parents, or takes over that of another process, dead or alive.
+
+        With `take_over=False`, an existing file raises `AlreadyExists`.
+        """
+        core = Keeper(self._router, path, to_bytes(contents), timeout, recreate=True, take_over=take_over)
+        return await EphemeralFile(self._runtime, core)._start("ephemeral")
 
     def registry(self) -> Registry:
         """Returns the service registry."""
@@ -236,14 +319,16 @@ class Client:
     @opens
     async def session_events(self) -> Stream[SessionEvent]:
         """Reports each later change of `state`. A slow reader gets the newest 64."""
-        return await Stream(self._runtime, SessionFeed(self._router))._start()
+        return await Stream(self._runtime, SessionFeed(self._router))._start("session_events")
 
     async def close(self) -> None:
         """Ends all sessions with their locks and ephemeral files. Calls in flight raise `Closed`.
 
         This waits up to 2 s for the cell. A client that is still open at exit is closed then.
         """
-        await self._runtime.close()
+        self._is_closed = True
+        if self._existing:
+            await self._runtime.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -274,18 +359,37 @@ class Counter:
 
         Raises `OutOfRange`, and changes nothing, if the result would pass `floor` or `ceiling`.
         """
+        return (await self.add(delta, floor=floor, ceiling=ceiling, timeout=timeout)).value
+
+    async def add(
+        self,
+        delta: int = 1,
+        *,
+        floor: int | None = None,
+        ceiling: int | None = None,
+        timeout: float | None = None,
+    ) -> CounterValue:
+        """Like `increment`, but also returns the revision."""
         add = pb.Increment(path=self._path, delta=delta, create=True, floor=floor, ceiling=ceiling)
-        return (await self._client._call(pb.Operation(increment=add), timeout)).counter.value
+        return await self._call(pb.Operation(increment=add), timeout, "increment")
 
     async def get(self, *, timeout: float | None = None) -> int:
         """Returns the value. Raises `NotFound` if the counter does not exist."""
+        return (await self.read(timeout=timeout)).value
+
+    async def read(self, *, timeout: float | None = None) -> CounterValue:
+        """Like `get`, but also returns the revision."""
         read = pb.GetCounter(path=self._path)
-        return (await self._client._call(pb.Operation(get_counter=read), timeout)).counter.value
+        return await self._call(pb.Operation(get_counter=read), timeout, "get_counter")
 
     async def set(self, value: int, *, if_value: int | None = None, timeout: float | None = None) -> None:
         """Sets the value. With `if_value`, raises `ValueMismatch` unless the counter has that value."""
         reset = pb.ResetCounter(path=self._path, value=value, expect=if_value, create=if_value is None)
-        await self._client._call(pb.Operation(reset_counter=reset), timeout)
+        await self._call(pb.Operation(reset_counter=reset), timeout, "set_counter")
+
+    async def _call(self, operation: pb.Operation, timeout: float | None, name: str) -> CounterValue:
+        counter = (await self._client._call(operation, timeout, name, self._path)).counter
+        return CounterValue(counter.value, counter.revision)
 
 
 @opens
@@ -301,6 +405,8 @@ async def connect(
     name: str | None = None,
     expect_cell: str | None = None,
     fixed_addresses: bool = False,
+    lazy: bool = False,
+    observer: Observer | None = None,
 ) -> Client:
     """Opens a session. Raises `Unavailable` or `Unauthenticated` with the problem at each address.
 
@@ -308,12 +414,15 @@ async def connect(
       enables TLS. Without them, the addresses, and the credentials and cell name that you omit, come from the
       command line's environment variables, such as `BRAMAH_ADDRESSES`. The default is `bramah dev`.
     - `token`, `token_file`: identify the client. The file is read for each connection.
-    - `timeout`: the limit for connecting, and the default for each call; at most 60 s.
+    - `timeout`: the limit for connecting, and the default for each call.
     - `lease`: how long the session outlives a dead client; 1 to 60 s.
     - `grace`: how long the session may be in jeopardy before the client gives it up.
     - `name`: shown by `bramah session ls`. The default has the program, host and process ID.
     - `expect_cell`: the cell's name, as in `BRAMAH_EXPECT_CELL`. Another cell counts as a failed address.
     - `fixed_addresses`: ignores the addresses that the cell reports, as you need behind a tunnel.
+    - `lazy`: returns at once. Each process opens its own session with its first call, so a server can create
+      the client before it forks. Of its objects, only counters, queues and semaphores survive a fork.
+    - `observer`: is told of each call and each change of a session, for metrics and tracing.
     """
     if addresses is None:
         addresses = os.environ.get("BRAMAH_ADDRESSES") or DEV_ADDRESSES
@@ -325,7 +434,7 @@ async def connect(
     tls = tls or (Tls() if wants_tls else None)
     options = Options(
         addresses=hosts,
-        name=name or _default_name(),
+        name=name or "",
         timeout=timeout,
         lease=lease,
         grace=grace,
@@ -334,8 +443,12 @@ async def connect(
         token_file=token_file,
         expect_cell=expect_cell or "",
         fixed_addresses=fixed_addresses,
+        lazy=lazy,
+        observer=observer,
     )
     client = Client(options)
+    if lazy:
+        return client
     try:
         await client._runtime.run(client._session.open)
     except BaseException:

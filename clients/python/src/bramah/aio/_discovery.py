@@ -7,7 +7,9 @@ from .._core.reads import ServiceReader, list_names
 from .._core.router import Router
 from .._core.runtime import Runtime
 from .._instance import ROOT, Instance, encode, instance_path
+from .._options import check_wait
 from .._values import EphemeralState, to_bytes
+from ..errors import Closed, Forked
 from ._resource import Managed, opens
 from ._streams import Follower
 
@@ -21,9 +23,18 @@ class _Kept(Managed):
         self._runtime.check_process()
         return self._core.state
 
-    async def close(self) -> None:
-        """Deletes the file, unless another process has taken it over."""
-        await self._close()
+    async def wait_ended(self, *, timeout: float | None = None) -> bool:
+        """Waits until the client gives up the file; `state` says why. Returns False after `timeout`."""
+        try:
+            return await self._runtime.run(lambda: self._core.wait_ended(check_wait(timeout)))
+        except Forked:
+            raise
+        except Closed:
+            return True
+
+    async def close(self, *, timeout: float | None = None) -> None:
+        """Deletes the file, unless another process has taken it over. After `timeout`, that goes on alone."""
+        await self._close(timeout)
 
 
 class EphemeralFile(_Kept):
@@ -34,7 +45,9 @@ class EphemeralFile(_Kept):
 
     async def set(self, contents: bytes | str, *, timeout: float | None = None) -> None:
         """Changes the contents. After `DeadlineExceeded`, the client keeps trying in the background."""
-        await self._runtime.run(lambda: self._core.set(to_bytes(contents), timeout))
+        await self._runtime.call(
+            "update", self._core.path, lambda: self._core.set(to_bytes(contents), timeout)
+        )
 
 
 class Registration(_Kept):
@@ -46,7 +59,7 @@ class Registration(_Kept):
 
     async def update(self, instance: Instance, *, timeout: float | None = None) -> None:
         """Changes the description, such as the health or weight, like `EphemeralFile.set`."""
-        await self._runtime.run(lambda: self._core.set(encode(instance), timeout))
+        await self._runtime.call("update", self._core.path, lambda: self._core.set(encode(instance), timeout))
 
 
 class Registry:
@@ -57,22 +70,26 @@ class Registry:
         self._router = router
 
     @opens
-    async def register(self, service: str, instance_id: str, instance: Instance) -> Registration:
+    async def register(
+        self, service: str, instance_id: str, instance: Instance, *, timeout: float | None = None
+    ) -> Registration:
         """Registers an instance. It replaces that of an earlier process with the same ID."""
-        core = Keeper(self._router, instance_path(service, instance_id), encode(instance), recreate=False)
-        return await Registration(self._runtime, core)._start()
+        path = instance_path(service, instance_id)
+        core = Keeper(self._router, path, encode(instance), timeout, recreate=False)
+        return await Registration(self._runtime, core)._start("register")
 
     async def services(self, *, timeout: float | None = None) -> list[str]:
         """Returns the names of the services, including those that have no instance now."""
-        return await self._runtime.run(lambda: list_names(self._router, ROOT, timeout))
+        return await self._runtime.call("services", ROOT, lambda: list_names(self._router, ROOT, timeout))
 
     async def lookup(self, service: str, *, timeout: float | None = None) -> dict[str, Instance]:
         """Returns the instances by ID, whatever their health. Invalid files are logged and left out."""
-        return await self._runtime.run(ServiceReader(self._router, service, timeout).read)
+        reader = ServiceReader(self._router, service)
+        return await self._runtime.call("lookup", reader.path, lambda: reader.read(None, timeout))
 
     @opens
-    async def follow(self, service: str) -> Follower[dict[str, Instance]]:
+    async def follow(self, service: str, *, timeout: float | None = None) -> Follower[dict[str, Instance]]:
         """Follows the instances. A change costs one read, however many instances there are."""
         reader = ServiceReader(self._router, service)
-        core = ValueFeed(self._router, watches.Watch(reader.path, subtree=True), reader.read)
-        return await Follower(self._runtime, core)._start()
+        core = ValueFeed(self._router, watches.Watch(reader.path, subtree=True), reader.read, timeout)
+        return await Follower(self._runtime, core)._start("follow")

@@ -1,24 +1,29 @@
 """Locks and elections."""
 
 import asyncio
+import functools
+import itertools
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Self, TypeVar
 
 from .._core import watches
+from .._core.addresses import backoff
 from .._core.feeds import ValueFeed
 from .._core.lock import Acquisition, Campaign
 from .._core.reads import read_leader
 from .._core.router import Router
-from .._core.runtime import Runtime
+from .._core.runtime import Runtime, is_blocking, log
 from .._options import check_wait
-from .._sequencer import Sequencer
-from .._values import Elected, EventKind, LockStatus, to_bytes
-from ..errors import Closed
+from .._sequencer import Elected, Sequencer
+from .._txn import Op
+from .._values import EventKind, LockStatus, to_bytes
+from ..errors import Closed, Forked, InvalidArgument, LockLost, NodeDeleted, TransientError
 from ._resource import Managed, opens
 from ._streams import Follower
 
 T = TypeVar("T")
+_LONGEST_PAUSE = 1.0
 _ELECTION_EVENTS = (
     EventKind.CREATED,
     EventKind.CONTENTS_MODIFIED,
@@ -29,13 +34,33 @@ _ELECTION_EVENTS = (
 
 
 class Lock(Managed):
-    """One acquisition of a lock. As a context manager, it calls `release` at the end of the block."""
+    """One acquisition of a lock. As a context manager, it calls `release` at the end of the block.
+
+    A lock that you drop without a `with` block or a `release` stays held until its client is closed.
+    """
 
     _core: Acquisition
+    # The application has got the lock, and no `with` statement is responsible for it.
+    _is_loose = False
+    _was_untrusted = False
 
     def __init__(self, runtime: Runtime, core: Acquisition) -> None:
         super().__init__(runtime, core)
         self._entered = threading.Lock()
+        self._alarms: list[asyncio.Task[None]] = []
+
+    async def _start(self, operation: str) -> Self:
+        await super()._start(operation)
+        self._is_loose = not is_blocking()  # The blocking API has further to go.
+        return self
+
+    def __del__(self) -> None:
+        """An exception from a signal handler can strike where no `try` statement covers the lock."""
+        if not self._is_loose:
+            self._runtime.post(self._core.stop)
+        elif self.status is not LockStatus.LOST:
+            message = f"the lock {self.sequencer} was dropped, and stays held until its client is closed"
+            self._runtime.post(lambda: log.warning("%s", message))
 
     @property
     def sequencer(self) -> Sequencer:
@@ -45,7 +70,12 @@ class Lock(Managed):
     @property
     def status(self) -> LockStatus:
         """The status, computed from the clock without a call. It is right even just after a pause."""
-        return LockStatus.LOST if self._closed or self._runtime.is_forked else self._core.status
+        status = self._core.status  # It comes first, so that a release is never taken for a loss.
+        if self._closed or self._runtime.is_forked:
+            return LockStatus.LOST
+        if status is not LockStatus.HELD:
+            self._was_untrusted = True
+        return status
 
     @property
     def held(self) -> bool:
@@ -62,6 +92,21 @@ class Lock(Managed):
         """Waits until the lock is in jeopardy, lost or released. Returns False after `timeout` seconds."""
         return await self._wait(lambda: not self.held, timeout) or not self.held
 
+    def on_untrusted(self, callback: Callable[[], object]) -> None:
+        """Calls `callback` once when the lock is in jeopardy or lost, but not when you release it.
+
+        It runs on the current event loop, or in the blocking API on a thread of its own.
+        """
+        self._alarms.append(asyncio.create_task(self._alarm(callback)))
+
+    async def _alarm(self, callback: Callable[[], object]) -> None:
+        await self.wait_untrusted()
+        self._raise_alarm(callback)
+
+    def _raise_alarm(self, callback: Callable[[], object]) -> None:
+        if self._was_untrusted or not self._closed:
+            callback()
+
     async def revalidate(self, *, timeout: float | None = None) -> bool:
         """Waits while the lock is in jeopardy. Returns True if it is held, and so was never lost."""
         await self._wait(lambda: self.status is not LockStatus.IN_JEOPARDY, timeout)
@@ -76,7 +121,7 @@ class Lock(Managed):
     async def protect(self, work: Coroutine[Any, Any, T]) -> T:
         """Runs `work` as a task. If the lock becomes untrusted, cancels it and raises `LockLost`.
 
-        Only the asyncio API has this method.
+        It ends only after the task has, however often it is cancelled. Only the asyncio API has this method.
         """
         if not self.held:
             work.close()
@@ -87,24 +132,49 @@ class Lock(Managed):
         finally:
             task.cancel()
             alarm.cancel()
-            await asyncio.wait([task, alarm])
+            await _outwait(task, alarm)
         if task not in done:
             raise self._core.lost_error() from (None if task.cancelled() else task.exception())
         return task.result()
 
-    async def release(self) -> None:
+    async def release(self, *, delete: bool = False, timeout: float | None = None) -> None:
         """Releases the lock. Raises `LockLost` if another client may have held it in the meantime.
 
-        If the cell does not answer within the client's timeout, the release continues in the background.
+        If the cell does not answer in time, the release continues in the background. `delete` deletes the
+        node of an exclusive lock in the same step, so that its waiters get `NodeDeleted`.
         """
-        await self._close()
+        if not delete or self._closed:
+            return await self._close(timeout)
+        if self.sequencer.shared:
+            raise InvalidArgument(f"{self.sequencer} is shared: only an exclusive holder may delete its node")
+        try:
+            self._closed = True
+            await self._stopped(lambda: self._core.while_held([Op.delete(self.sequencer.path)], timeout))
+        finally:
+            self._abandon()
+
+    async def _stopped(self, wait: Callable[[], Awaitable[None]]) -> None:
+        await self._runtime.call("release", self._core.path, wait)
 
     async def __aenter__(self) -> Self:
+        self._is_loose = False
         self._runtime.check_process()
         # Code that treats this like a `threading.Lock` would otherwise run unprotected.
         if self._closed or not self._entered.acquire(blocking=False):
             raise RuntimeError("a Lock is one acquisition: call client.lock() for each `with` block")
         return self
+
+
+async def _outwait(*tasks: "asyncio.Task[Any]") -> None:
+    """Waits for the tasks, and puts off any cancellation until they are done."""
+    cancellation = None
+    while not all(task.done() for task in tasks):
+        try:
+            await asyncio.wait(tasks)
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation:
+        raise cancellation
 
 
 class Leadership(Lock):
@@ -114,16 +184,18 @@ class Leadership(Lock):
 
     @property
     def term(self) -> int:
-        """The term, which is greater than those of all earlier leaders."""
+        """The term. It grows with each leader, but unlike `sequencer` it restarts if the file is deleted."""
         return self.sequencer.generation
 
     async def proclaim(self, value: bytes | str, *, timeout: float | None = None) -> None:
         """Publishes a new value. Raises `LockLost` if this client no longer leads."""
-        await self._runtime.run(lambda: self._core.proclaim(to_bytes(value), timeout))
+        await self._runtime.call(
+            "proclaim", self._core.path, lambda: self._core.proclaim(to_bytes(value), timeout)
+        )
 
-    async def resign(self) -> None:
+    async def resign(self, *, timeout: float | None = None) -> None:
         """Lets the next candidate lead. It is the same as `release`."""
-        await self.release()
+        await self.release(timeout=timeout)
 
 
 class Election:
@@ -139,15 +211,59 @@ class Election:
     async def campaign(self, value: bytes | str, *, timeout: float | None = None) -> Leadership:
         """Waits until this client leads, and publishes `value`. `timeout` is as for `Client.lock`."""
         core = Campaign(self._router, self._path, timeout, self._lock_delay, to_bytes(value))
-        return await Leadership(self._runtime, core)._start()
+        return await Leadership(self._runtime, core)._start("campaign")
+
+    async def run(
+        self, value: bytes | str, work: Callable[[Leadership], Coroutine[Any, Any, object]]
+    ) -> None:
+        """Runs `work` whenever this client leads, and campaigns again after an outage or a lost leadership.
+
+        With asyncio, `work` is cancelled as soon as the leadership is in doubt. In the blocking API it is a
+        plain function, which must then return: let it loop `while not leadership.wait_untrusted(...)`.
+        If it raises `LockLost` or a `TransientError`, the client resigns and campaigns again too.
+
+        This resigns and ends when `work` returns as the leader or raises another exception, when the caller
+        is cancelled or interrupted, or when the client is closed.
+        """
+        await self._run(value, lambda leadership: leadership.protect(work(leadership)))
+
+    async def _run(self, value: bytes | str, lead: Callable[[Leadership], Awaitable[object]]) -> None:
+        try:
+            for failures in itertools.count(1):
+                if await self._lead_once(value, lead):
+                    return
+                await self._runtime.run(functools.partial(asyncio.sleep, backoff(failures, _LONGEST_PAUSE)))
+        except Closed as error:
+            if isinstance(error, Forked) or not self._router.local.is_closed:
+                raise
+
+    async def _lead_once(self, value: bytes | str, lead: Callable[[Leadership], Awaitable[object]]) -> bool:
+        """Returns whether the work is done."""
+        try:
+            async with self.campaign(value) as leadership:
+                await lead(leadership)
+                # The work may have returned because of a jeopardy that is over by now.
+                return leadership.held and not leadership._was_untrusted
+        except (LockLost, NodeDeleted, TransientError) as error:
+            if not self._router.local.is_closed:
+                log.warning("campaigning for %s again: %s", self._path, error)
+            return False
 
     async def leader(self, *, timeout: float | None = None) -> Elected | None:
         """Returns the leader, or None if there is none or it has not published its value yet."""
-        return await self._runtime.run(lambda: read_leader(self._router, self._path, timeout))
+        return await self._runtime.call(
+            "leader", self._path, lambda: read_leader(self._router, self._path, timeout)
+        )
 
     @opens
-    async def observe(self) -> Follower[Elected | None]:
-        """Follows the leader."""
-        watch = watches.Watch(self._path, kinds=_ELECTION_EVENTS)
-        core = ValueFeed(self._router, watch, lambda _: read_leader(self._router, self._path))
-        return await Follower(self._runtime, core)._start()
+    async def observe(self, *, timeout: float | None = None) -> Follower[Elected | None]:
+        """Follows the leader. `timeout` limits only the start."""
+        router, path = self._router, self._path
+        core = ValueFeed(
+            router,
+            watches.Watch(path, kinds=_ELECTION_EVENTS),
+            lambda _, left: read_leader(router, path, left),
+            timeout,
+            key=lambda leader: leader and (leader, leader.sequencer.instance),
+        )
+        return await Follower(self._runtime, core)._start("observe")

@@ -2,11 +2,12 @@
 
 import contextlib
 import functools
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from .._core.resource import Resource
 from .._core.runtime import Runtime
+from .._options import check_wait
 from ..errors import Closed, Error
 
 
@@ -60,9 +61,9 @@ class Managed:
         self._core = core
         self._closed = False
 
-    async def _start(self) -> Self:
+    async def _start(self, operation: str) -> Self:
         try:
-            await self._runtime.run(self._core.start)
+            await self._runtime.call(operation, self._core.path, self._core.start)
         except BaseException:
             self._abandon()
             raise
@@ -72,11 +73,14 @@ class Managed:
         self._closed = True
         self._runtime.post(self._core.stop)
 
-    async def _close(self) -> None:
+    async def _close(self, timeout: float | None = None) -> None:
         if not self._closed:
             self._abandon()
             with contextlib.suppress(Closed):
-                await self._runtime.run(self._core.stopped)
+                await self._stopped(lambda: self._core.stopped(check_wait(timeout)))
+
+    async def _stopped(self, wait: Callable[[], Awaitable[None]]) -> None:
+        await self._runtime.run(wait)
 
     async def __aenter__(self) -> Self:
         return self

@@ -31,7 +31,7 @@ class Stream(Managed, Generic[T]):
         A timeout or a cancellation loses no item.
         """
         self._runtime.check_process()
-        check_wait(timeout)
+        timeout = check_wait(timeout)
         started = time.monotonic()
 
         async def wait() -> bool:

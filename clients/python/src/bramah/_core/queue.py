@@ -1,0 +1,158 @@
+"""Puts items into a queue and takes them, as in "Queues" of `docs/protocol.md`."""
+
+import asyncio
+import re
+import time
+
+from .._options import check_wait
+from .._proto import bramah_pb2 as pb
+from .._txn import Guard, Op, to_operation
+from .._values import EventKind, Item, to_file
+from ..errors import Closed, Error, InvalidArgument, LockHeld, NotFound, QueueEmpty
+from .addresses import backoff
+from .cells import Deadline
+from .lock import Acquisition, lock_request
+from .reads import read_file
+from .resource import Resource
+from .router import Router
+from .runtime import log
+from .watches import Watch
+
+_CHECK_AGAIN = 0.1
+_PUT_BACK_FOR = 60.0
+
+
+async def put(router: Router, path: str, contents: bytes, timeout: float | None) -> int:
+    deadline = router.deadline(timeout)
+    add = pb.Increment(path=f"{path}/last", delta=1, create=True)
+    try:
+        number = (await router.call(pb.Operation(increment=add), deadline.left)).counter.value
+    except Error as error:
+        error.may_have_been_done = False  # An unused number does no harm.
+        raise
+    write = pb.SetContents(
+        path=f"{path}/items/{number:019}", contents=contents, if_generation=0, parents=True
+    )
+    await router.call(pb.Operation(set_contents=write), deadline.left)
+    return number
+
+
+class Taking(Resource):
+    """Takes one item for a caller who may give up at any moment. It goes back unless `is_delivered`."""
+
+    item: Item
+
+    def __init__(self, router: Router, path: str, timeout: float | None) -> None:
+        self.is_delivered = False
+        self._router = router
+        self._path = path
+        self._timeout = check_wait(timeout)
+        self._began = time.monotonic()
+        self._lock = Acquisition(router, lock_request(f"{path}/lock"), None)
+        self._watch = Watch(f"{path}/items", subtree=True, kinds=[EventKind.CREATED], buffer=1)
+        self._watch.inbox.changes = self._lock.changes
+        self._deletion: asyncio.Task[None] | None = None
+        self._is_stopped = False
+
+    @property
+    def _left(self) -> float | None:
+        return None if self._timeout is None else max(self._began + self._timeout - time.monotonic(), 0)
+
+    async def start(self) -> None:
+        await self._acquire()
+        name = await self._first() or await self._wait_for_first()
+        self._item_path = path = f"{self._watch.path}/{name}"
+        if not re.fullmatch(r"[0-9]{1,20}", name):
+            raise InvalidArgument(f"{path} is not a queue item: delete it")
+        file = to_file(await self._router.call(pb.Operation(get_contents=pb.GetContents(path=path))))
+        self.item = Item(int(name), file.contents)
+        # Its outcome is needed even if the caller leaves.
+        self._deletion = asyncio.create_task(self._lock.while_held([Op.delete(path)], None))
+        await asyncio.wait([self._deletion])
+        self._deletion.result()
+
+    async def _acquire(self) -> None:
+        """A consumer keeps the lock of an empty queue. With an item, it is about to let go."""
+        wait, patience = self._left, None
+        while True:
+            self._lock = Acquisition(
+                self._router, lock_request(self._lock.path), wait, changes=self._lock.changes
+            )
+            try:
+                return await self._lock.start()
+            except LockHeld:
+                self._lock.stop()
+                patience = patience or self._router.deadline(None)
+                if not await self._first():
+                    raise self._empty() from None
+                if patience.left < _CHECK_AGAIN:
+                    raise
+            wait = _CHECK_AGAIN
+
+    async def _first(self) -> str | None:
+        read = pb.ReadDirectory(path=self._watch.path, limit=1)
+        try:
+            entries = (await self._router.call(pb.Operation(read_directory=read))).directory.entries
+        except NotFound:
+            return None
+        return entries[0].name if entries else None
+
+    async def _wait_for_first(self) -> str:
+        if self._left == 0:
+            raise self._empty()
+        await self._router.watch(self._watch)
+        events = self._watch.inbox
+
+        def has_news() -> object:
+            self._lock.check_handle()
+            return events.items or events.error
+
+        while not (name := await self._first()):
+            if not await events.changes.until(has_news, self._left):
+                raise self._empty()
+            await events.wait()
+            events.items.clear()
+        return name
+
+    def _empty(self) -> QueueEmpty:
+        return QueueEmpty(f"the queue {self._path} had no item within {self._timeout} s")
+
+    def stop(self) -> None:
+        if self._is_stopped:
+            return
+        self._is_stopped = True
+        self._router.unwatch(self._watch)
+        if self._deletion and not self.is_delivered:
+            self._router.finish(self._undo(self._deletion))
+        else:
+            self._lock.stop()
+
+    async def _undo(self, deletion: "asyncio.Task[None]") -> None:
+        """Keeps the lock meanwhile, so that nobody takes a later item first."""
+        try:
+            await deletion
+        except Error as error:
+            if error.may_have_been_done:
+                await self._put_back(is_certain=False)
+        else:
+            await self._put_back(is_certain=True)
+        finally:
+            self._lock.stop()
+
+    async def _put_back(self, *, is_certain: bool) -> None:
+        """Unless this client certainly has the item, another may have taken it after a lost lock."""
+        path, deadline, tries = self._item_path, Deadline(_PUT_BACK_FOR), 0
+        while True:
+            guards = [Guard.absent(path)] + ([] if is_certain else [Guard.held(self._lock.sequencer)])
+            write = to_operation(guards, [Op.set(path, self.item.contents, parents=True)])
+            try:
+                if not (await self._router.call(write)).txn.held and not await read_file(self._router, path):
+                    log.warning("the queue item %s is gone: another client has taken it, or it is lost", path)
+                return
+            except Error as error:
+                if isinstance(error, Closed) or deadline.left < _CHECK_AGAIN:
+                    log.error("cannot return the unclaimed item %s to its queue: %s", path, error)
+                    return
+                is_certain &= not error.may_have_been_done
+            tries += 1
+            await asyncio.sleep(backoff(tries, 1))
