@@ -9,7 +9,7 @@ import sys
 import textwrap
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from math import inf
 from pathlib import Path
 
@@ -29,9 +29,17 @@ def eventually(condition: Callable[[], object]) -> None:
         time.sleep(0.02)
 
 
-def waiters(client: bramah.Client, path: str) -> int:
+def _locks(client: bramah.Client, path: str) -> Sequence[pb.LockInfo]:
     listing = pb.Operation(list_locks=pb.ListLocks(below=path))
-    return sum(lock.waiter_count for lock in block_on(client._inner._call(listing, None)).locks.locks)
+    return block_on(client._inner._call(listing, None)).locks.locks
+
+
+def waiters(client: bramah.Client, path: str) -> int:
+    return sum(lock.waiter_count for lock in _locks(client, path))
+
+
+def holders(client: bramah.Client, path: str) -> int:
+    return sum(lock.holder_count for lock in _locks(client, path))
 
 
 @contextlib.contextmanager

@@ -17,7 +17,7 @@ TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 class Recorder(bramah.Observer):
     def __init__(self) -> None:
         self.calls: list[Call] = []
-        self.states: list[tuple[str, SessionState]] = []
+        self.states: dict[str, list[SessionState]] = {}
 
     def call_started(self, call: Call) -> None:
         call.data = threading.current_thread()
@@ -27,7 +27,7 @@ class Recorder(bramah.Observer):
         self.calls.append(call)
 
     def session_changed(self, cell: str, event: SessionEvent) -> None:
-        self.states.append((cell, event.state))
+        self.states.setdefault(cell, []).append(event.state)
 
 
 def test_calls_and_sessions_are_reported(cell: Cell, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,9 +50,8 @@ def test_calls_and_sessions_are_reported(cell: Cell, path: str, monkeypatch: pyt
         assert all(call.duration > 0 and call.data is threading.current_thread() for call in recorder.calls)
         assert [traces[name] for name in ("get_contents", "open_node", "acquire")] == ["", TRACE, TRACE]
         client._inner._runtime.post(lambda: client._inner._session._expire("a test ended it"))
-        eventually(lambda: len(recorder.states) == 3)
-    states = (SessionState.HEALTHY, SessionState.EXPIRED, SessionState.HEALTHY)
-    assert recorder.states == [(cell.name, state) for state in states]
+        eventually(lambda: len(recorder.states[cell.name]) == 3)
+    assert recorder.states[cell.name] == [SessionState.HEALTHY, SessionState.EXPIRED, SessionState.HEALTHY]
 
 
 def test_a_failing_observer_harms_nothing(cell: Cell, caplog: pytest.LogCaptureFixture) -> None:

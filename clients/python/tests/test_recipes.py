@@ -6,7 +6,7 @@ import pytest
 
 import bramah
 from bramah import Client, Item
-from support import PATIENCE, eventually, waiters
+from support import PATIENCE, eventually, holders, waiters
 
 
 def test_a_semaphore_grants_only_its_permits(client: Client, path: str, pool: ThreadPoolExecutor) -> None:
@@ -26,7 +26,7 @@ def test_a_semaphore_grants_only_its_permits(client: Client, path: str, pool: Th
     with waiting.result(PATIENCE) as third, first:
         assert third.sequencer.path == second.sequencer.path
         eventually(lambda: not waiters(client, path))
-    eventually(lambda: not client.exists(f"{path}/permits") and not client._inner._session.handles)
+    eventually(lambda: not client.exists(f"{path}/permits") and not client._inner._router.keeps_something)
 
 
 def test_the_lock_of_the_directory_excludes_all_permits(client: Client, path: str) -> None:
@@ -60,7 +60,7 @@ def test_each_item_is_taken_once_and_in_order(client: Client, path: str, pool: T
 def test_consumers_wait_in_line(client: Client, path: str, pool: ThreadPoolExecutor) -> None:
     queue = client.queue(path)
     first = pool.submit(queue.take)
-    eventually(lambda: client._inner._session._watches._running)
+    eventually(lambda: holders(client, path))
     second = pool.submit(queue.take)
     eventually(lambda: waiters(client, path))
     with pytest.raises(bramah.QueueEmpty):
@@ -73,7 +73,7 @@ def test_a_consumer_that_has_lost_the_lock_takes_nothing(
     client: Client, path: str, pool: ThreadPoolExecutor
 ) -> None:
     waiting = pool.submit(client.queue(path).take)
-    eventually(lambda: client._inner._session._watches._running)
+    eventually(lambda: holders(client, path))
     client.delete(f"{path}/lock")
     assert isinstance(waiting.exception(PATIENCE), bramah.NodeDeleted)
 
