@@ -31,7 +31,7 @@ def eventually(condition: Callable[[], object]) -> None:
 
 def _locks(client: bramah.Client, path: str) -> Sequence[pb.LockInfo]:
     listing = pb.Operation(list_locks=pb.ListLocks(below=path))
-    return block_on(client._inner._call(listing, None)).locks.locks
+    return list(block_on(client._inner._call(listing, None)).locks.locks)
 
 
 def waiters(client: bramah.Client, path: str) -> int:

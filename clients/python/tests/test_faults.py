@@ -13,7 +13,7 @@ from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
 from bramah._core.stream import Stream
 from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
-from support import PATIENCE, Relay, eventually, waiters
+from support import PATIENCE, Relay, eventually, holders, waiters
 
 SkipTime = Callable[[float], None]
 
@@ -162,7 +162,7 @@ def test_jeopardy_is_seen_at_once_and_may_pass(
 
 @pytest.mark.parametrize("survives", [True, False])
 def test_a_release_in_jeopardy_asks_the_cell(
-    cell: Cell,
+    client: Client,
     remote: Client,
     relay: Relay,
     path: str,
@@ -175,8 +175,12 @@ def test_a_release_in_jeopardy_asks_the_cell(
     skip_time(60)
     release = pool.submit(lock.release)
     eventually(lambda: not remote._inner._session.handles)
-    if not survives:
-        cell.expire(remote.session)
+    if not survives:  # An operator would have to wait for the lease of a client that hears nothing.
+        session = remote._inner._session
+        remote._inner._runtime.post(
+            lambda: session.spawn(session._give_up(relay.address, session._open_request()))
+        )
+        eventually(lambda: not holders(client, path))
     relay.heal()
     with contextlib.nullcontext() if survives else pytest.raises(bramah.LockLost):
         release.result(PATIENCE)
