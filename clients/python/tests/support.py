@@ -9,7 +9,8 @@ import sys
 import textwrap
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from math import inf
 from pathlib import Path
 
 import bramah
@@ -28,9 +29,17 @@ def eventually(condition: Callable[[], object]) -> None:
         time.sleep(0.02)
 
 
-def waiters(client: bramah.Client, path: str) -> int:
+def _locks(client: bramah.Client, path: str) -> Sequence[pb.LockInfo]:
     listing = pb.Operation(list_locks=pb.ListLocks(below=path))
-    return sum(lock.waiter_count for lock in block_on(client._inner._call(listing, None)).locks.locks)
+    return list(block_on(client._inner._call(listing, None)).locks.locks)
+
+
+def waiters(client: bramah.Client, path: str) -> int:
+    return sum(lock.waiter_count for lock in _locks(client, path))
+
+
+def holders(client: bramah.Client, path: str) -> int:
+    return sum(lock.holder_count for lock in _locks(client, path))
 
 
 @contextlib.contextmanager
@@ -80,6 +89,7 @@ class Relay:
     def __init__(self, target: str) -> None:
         self.address = ""
         self._port = int(target.rpartition(":")[2])
+        self.upload_rate = inf  # In bytes per second.
         self._trigger: bytes | None = None
         self._losing = False
         self._generation = 0
@@ -102,12 +112,16 @@ class Relay:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while generation == self._generation:
                 for source in select.select([client, server], [], [], 0.02)[0]:
-                    if not (data := source.recv(65536)) or generation != self._generation:
+                    if (
+                        not (data := source.recv(int(min(self.upload_rate / 20, 65536))))
+                        or generation != self._generation
+                    ):
                         return
                     if self._trigger and self._trigger in data:
                         self._losing = True
                     mute = mute or self._losing
                     if source is client:
                         server.sendall(data)
+                        time.sleep(len(data) / self.upload_rate)
                     elif not mute:
                         client.sendall(data)
