@@ -396,6 +396,7 @@ const (
 	Failure_WRONG_CELL         Failure_Reason = 1
 	Failure_TOKEN_REVOKED      Failure_Reason = 2
 	Failure_MIRROR_OVERTAKEN   Failure_Reason = 3
+	Failure_SESSION_REVOKED    Failure_Reason = 4
 )
 
 // Enum value maps for Failure_Reason.
@@ -405,12 +406,14 @@ var (
 		1: "WRONG_CELL",
 		2: "TOKEN_REVOKED",
 		3: "MIRROR_OVERTAKEN",
+		4: "SESSION_REVOKED",
 	}
 	Failure_Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED": 0,
 		"WRONG_CELL":         1,
 		"TOKEN_REVOKED":      2,
 		"MIRROR_OVERTAKEN":   3,
+		"SESSION_REVOKED":    4,
 	}
 )
 
@@ -923,6 +926,7 @@ type WatchState struct {
 	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Gap           bool                   `protobuf:"varint,3,opt,name=gap,proto3" json:"gap,omitempty"`
 	Failure       *Failure               `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`
+	WentBack      bool                   `protobuf:"varint,5,opt,name=went_back,json=wentBack,proto3" json:"went_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -983,6 +987,13 @@ func (x *WatchState) GetFailure() *Failure {
 		return x.Failure
 	}
 	return nil
+}
+
+func (x *WatchState) GetWentBack() bool {
+	if x != nil {
+		return x.WentBack
+	}
+	return false
 }
 
 type HandleState struct {
@@ -1068,6 +1079,7 @@ type OpenSession struct {
 	LeaseMs       uint32                 `protobuf:"varint,3,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	Client        string                 `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
 	Cell          string                 `protobuf:"bytes,5,opt,name=cell,proto3" json:"cell,omitempty"`
+	GiveUp        bool                   `protobuf:"varint,6,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1135,6 +1147,13 @@ func (x *OpenSession) GetCell() string {
 		return x.Cell
 	}
 	return ""
+}
+
+func (x *OpenSession) GetGiveUp() bool {
+	if x != nil {
+		return x.GiveUp
+	}
+	return false
 }
 
 type SessionCall struct {
@@ -7408,13 +7427,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\rLOCK_ACQUIRED\x10\x06\x12\x0f\n" +
 	"\vLOCK_WANTED\x10\a\x12\x11\n" +
 	"\rLOCK_RELEASED\x10\b\x12\r\n" +
-	"\tLOCK_LOST\x10\t\"\x80\x01\n" +
+	"\tLOCK_LOST\x10\t\"\x9d\x01\n" +
 	"\n" +
 	"WatchState\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03gap\x18\x03 \x01(\bR\x03gap\x12,\n" +
-	"\afailure\x18\x04 \x01(\v2\x12.bramah.v1.FailureR\afailure\"\x94\x02\n" +
+	"\afailure\x18\x04 \x01(\v2\x12.bramah.v1.FailureR\afailure\x12\x1b\n" +
+	"\twent_back\x18\x05 \x01(\bR\bwentBack\"\x94\x02\n" +
 	"\vHandleState\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x122\n" +
 	"\x05place\x18\x02 \x01(\x0e2\x1c.bramah.v1.HandleState.PlaceR\x05place\x12'\n" +
@@ -7429,13 +7449,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aHOLDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06CLOSED\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"\x84\x01\n" +
+	"\x04LOST\x10\x05\"\x9d\x01\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
 	"\blease_ms\x18\x03 \x01(\rR\aleaseMs\x12\x16\n" +
 	"\x06client\x18\x04 \x01(\tR\x06client\x12\x12\n" +
-	"\x04cell\x18\x05 \x01(\tR\x04cell\"\x9c\x01\n" +
+	"\x04cell\x18\x05 \x01(\tR\x04cell\x12\x17\n" +
+	"\agive_up\x18\x06 \x01(\bR\x06giveUp\"\x9c\x01\n" +
 	"\vSessionCall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\rR\n" +
@@ -7805,7 +7826,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\"I\n" +
 	"\x0eDirectoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\x86\b\n" +
+	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\x9b\b\n" +
 	"\aFailure\x12+\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x17.bramah.v1.Failure.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12+\n" +
@@ -7847,13 +7868,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x11SEQUENCER_INVALID\x10\x19\x12\f\n" +
 	"\bTOO_MANY\x10\x1a\x12\x12\n" +
 	"\x0eQUOTA_EXCEEDED\x10\x1b\x12\x11\n" +
-	"\rREVISION_GONE\x10\x1c\"Y\n" +
+	"\rREVISION_GONE\x10\x1c\"n\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"WRONG_CELL\x10\x01\x12\x11\n" +
 	"\rTOKEN_REVOKED\x10\x02\x12\x14\n" +
-	"\x10MIRROR_OVERTAKEN\x10\x03B\x15\n" +
+	"\x10MIRROR_OVERTAKEN\x10\x03\x12\x13\n" +
+	"\x0fSESSION_REVOKED\x10\x04B\x15\n" +
 	"\x13_current_generationB\x10\n" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
