@@ -21,9 +21,11 @@ type Cache struct {
 	cell, top string                         // The two halves of root: the cell that it names, if any, and the path there.
 	keeper    atomic.Pointer[session.Keeper] // Of the cell that owns root.
 	misses    atomic.Uint64
+	closed    atomic.Bool
 }
 
-// Cache returns a cache for a node and everything below it. A session can cache up to 16 subtrees.
+// Cache returns a cache for a node and everything below it. A session can cache up to 16 subtrees, which count
+// until it ends. Those within an earlier one do not count, so cache the parent first if you need many of its children.
 // Nodes that a mount puts into another cell than path are read without the cache.
 func (c *Client) Cache(ctx context.Context, path string) (*Cache, error) {
 	cache := &Cache{client: c, root: c.canonical(path)}
@@ -36,6 +38,18 @@ func (c *Client) Cache(ctx context.Context, path string) (*Cache, error) {
 		return nil, wrap("cache", path, err)
 	}
 	return cache, nil
+}
+
+// Close drops the cached nodes, so that they use no memory and writes no longer wait for this client. Later reads fail
+// with [ErrClosed]. Other caches of the same nodes read them from the cell again.
+func (c *Cache) Close() {
+	if !c.closed.Swap(true) {
+		c.evict()
+	}
+}
+
+func (c *Cache) evict() {
+	c.keeper.Load().Evict(func(path string) bool { return cells.Within(c.top, path) })
 }
 
 // Get is like [Client.Get].
@@ -88,6 +102,9 @@ func (c *Cache) read(ctx context.Context, path string, view session.View) (*pb.O
 	if cell != c.cell || !cells.Within(c.top, key) {
 		return nil, wrap("read", path, invalid("this cache covers only %s; give a full path in that subtree", c.root))
 	}
+	if c.closed.Load() {
+		return nil, wrap("read", path, ErrClosed)
+	}
 	if hit := c.keeper.Load().Cached(key, view); hit != nil {
 		return hit.Outcome, hit.Err
 	}
@@ -118,5 +135,8 @@ func (c *Cache) miss(ctx context.Context, path, key string, view session.View) (
 		result = k.Fill(ctx, c.top, key, view, read)
 		return result.Err
 	})
+	if c.closed.Load() { // Close has overtaken this read.
+		c.evict()
+	}
 	return result.Outcome, wrap("read", path, err)
 }

@@ -28,6 +28,10 @@ func TestCachedReadsHitAndAreNeverStale(t *testing.T) {
 		})
 	}
 	Is(t, Err(cache.Get(ctx, dir+"0/f")), bramah.ErrInvalidArgument)
+
+	cache.Close()
+	Equal(t, cache.Usage().Paths, 0)
+	Is(t, Err(cache.Get(ctx, dir+"/f")), bramah.ErrClosed)
 }
 
 func BenchmarkCachedGet(b *testing.B) {

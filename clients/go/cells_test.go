@@ -65,6 +65,7 @@ func TestCellsAreReachedByName(t *testing.T) {
 
 	Must(client.Election(path).Campaign(ctx, "me"))
 	Equal(t, Must(client.Election(path).Leader(ctx)).Value, "me")
+	OK(t, client.CheckSequencer(ctx, Must(client.Election(path).LeaderInfo(ctx)).Sequencer))
 	watch := Must(client.Watch(ctx, path))
 	OK(t, client.Close())
 	Is(t, finalError(watch.Events()), bramah.ErrClosed)
@@ -186,7 +187,7 @@ func TestCellsAreToldFromTheirNamesakes(t *testing.T) {
 	introduce(t, third, p.west)
 	Must(client.TryLock(ctx, in(p.east, "/d/b")))
 	next := pull(t, watch.Events())
-	Equal(t, next().Kind, bramah.EventGap)
+	Equal(t, next().Reason, bramah.GapMountChanged)
 	Must(p.west.Client(t).Set(ctx, "/f", nil))
 	Equal(t, next().Path, in(p.west, "/f"))
 }

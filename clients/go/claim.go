@@ -23,6 +23,7 @@ type claim struct {
 	router       *cells.Router
 	path         string
 	registration bool
+	mustCreate   bool // The first file must be a new one.
 
 	handle               *session.Handle // It is nil while the client does not have the file.
 	instance, generation uint64          // Of the last own write. They are 0 before the first.
@@ -80,6 +81,7 @@ func (c *claim) wroteLast(file File) bool {
 
 func (c *claim) create(ctx context.Context) (err error) {
 	creation := &pb.Creation{Kind: pb.Kind_KIND_FILE, Ephemeral: true, Parents: true, Contents: c.contents}
+	creation.Must = c.mustCreate && c.generation == 0
 	c.handle, err = c.router.Open(ctx, &pb.OpenNode{Path: c.path, Mode: &pb.Mode{Read: true, Write: true}, Create: creation})
 	if err != nil {
 		return err

@@ -38,7 +38,8 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 	}
 	lifetime, end := context.WithCancelCause(context.Background())
 	c := &Client{keeper: keeper, cell: keeper.Status().Cell, logger: resolved.Logger, lifetime: lifetime}
-	config.TLS, config.Addresses = config.TLS.Clone(), slices.Clone(config.Addresses) // The caller may change its own.
+	// The caller may change its own.
+	config.TLS, config.Addresses, config.DialOptions = config.TLS.Clone(), slices.Clone(config.Addresses), slices.Clone(config.DialOptions)
 	c.router = cells.New(keeper, resolved, config.resolveOther)
 	c.close = sync.OnceValue(func() error {
 		end(ErrClosed)

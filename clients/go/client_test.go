@@ -49,6 +49,20 @@ func TestADeadAddressIsReportedOrSkipped(t *testing.T) {
 	Equal(t, client.Session().Leader, cell.Addresses()[0])
 }
 
+func TestAnotherCellThanTheExpectedOneIsAFailedAddress(t *testing.T) {
+	t.Setenv("BRAMAH_EXPECT_CELL", "elsewhere")
+	config := cell.Config()
+	config.ExpectCell, config.Timeout = bramah.ConfigFromEnv().ExpectCell, 200*time.Millisecond
+	Eventually(t, func() bool { // A stalled or distant replica may need longer to answer.
+		err := Err(bramah.Connect(t.Context(), config))
+		Is(t, err, bramah.ErrUnavailable)
+		config.Timeout *= 2
+		return strings.Contains(err.Error(), "elsewhere") && strings.Contains(err.Error(), cell.Name())
+	})
+	config.ExpectCell = cell.Name()
+	Must(bramah.Connect(Context(t), config)).Close()
+}
+
 func TestCloseEndsEverything(t *testing.T) {
 	ctx, before := Context(t), runtime.NumGoroutine()
 	client := cell.Client(t)

@@ -15,6 +15,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"google.golang.org/grpc"
+
 	"bramah.example/bramah/internal/session"
 	"bramah.example/bramah/internal/transport"
 )
@@ -33,6 +35,9 @@ type Config struct {
 	// FixedAddresses restricts the client to Addresses. Set it if the members' own addresses are unreachable, as
 	// behind a tunnel.
 	FixedAddresses bool
+	// ExpectCell is the name of the cell. A replica of another cell counts as a failed address. By default, the client
+	// stays with the first cell that it reaches.
+	ExpectCell string
 
 	// CAFile has the cell's certificate authority in PEM. The default is the system's trust store. This field and
 	// each of the next four enable TLS. The files are read for each connection, so renewing them needs no restart.
@@ -63,14 +68,22 @@ type Config struct {
 	CacheBytes int
 	// Logger receives changes of the connection and the session, and background failures. The default is [slog.Default].
 	Logger *slog.Logger
+	// Hooks report calls and the state of the session, for metrics and tracing.
+	Hooks Hooks
+	// DialOptions apply to each gRPC connection, for example to add a stats handler or a stream interceptor. All calls
+	// share one stream, so use Hooks to observe single calls. The client opens the connections and does TLS itself, so a
+	// dialer or transport credentials have no effect.
+	DialOptions []grpc.DialOption
 }
 
-// ConfigFromEnv reads the variables that the command line uses: BRAMAH_ADDRESSES, BRAMAH_CA_FILE, BRAMAH_CERT_FILE,
-// BRAMAH_CERT_KEY_FILE, BRAMAH_SERVER_NAME and BRAMAH_TOKEN_FILE. The addresses default to those of "bramah dev".
+// ConfigFromEnv reads the variables that the command line uses: BRAMAH_ADDRESSES, BRAMAH_EXPECT_CELL, BRAMAH_CA_FILE,
+// BRAMAH_CERT_FILE, BRAMAH_CERT_KEY_FILE, BRAMAH_SERVER_NAME and BRAMAH_TOKEN_FILE.
+// The addresses default to those of "bramah dev".
 func ConfigFromEnv() Config {
 	separator := func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }
 	return Config{
 		Addresses:  strings.FieldsFunc(cmp.Or(os.Getenv("BRAMAH_ADDRESSES"), devAddresses), separator),
+		ExpectCell: os.Getenv("BRAMAH_EXPECT_CELL"),
 		CAFile:     os.Getenv("BRAMAH_CA_FILE"),
 		CertFile:   os.Getenv("BRAMAH_CERT_FILE"),
 		KeyFile:    os.Getenv("BRAMAH_CERT_KEY_FILE"),
@@ -89,6 +102,8 @@ func (c Config) validate() error {
 		return invalid("Grace, Timeout and CacheBytes must not be negative")
 	case len(c.Name) > maxNameBytes || !utf8.ValidString(c.Name):
 		return invalid("Name must be UTF-8 of at most %d bytes", maxNameBytes)
+	case len(c.ExpectCell) > maxNameBytes || !isText(c.ExpectCell) || strings.Contains(c.ExpectCell, "/"):
+		return invalid("ExpectCell is %.100q, but must be the name of a cell, such as east", c.ExpectCell)
 	case c.Token != "" && c.TokenFile != "":
 		return invalid("set either Token or TokenFile, not both")
 	case c.KeyFile != "" && c.CertFile == "":
@@ -100,10 +115,11 @@ func (c Config) validate() error {
 // resolve checks the settings and fills in the defaults.
 func (c Config) resolve() (session.Config, error) {
 	resolved := session.Config{
-		FixedAddresses: c.FixedAddresses, Name: cmp.Or(c.Name, processName()), Lease: c.Lease,
+		FixedAddresses: c.FixedAddresses, Cell: c.ExpectCell, Name: cmp.Or(c.Name, processName()), Lease: c.Lease,
 		Grace: cmp.Or(c.Grace, 45*time.Second), Timeout: cmp.Or(c.Timeout, 10*time.Second),
 		CacheBytes: cmp.Or(c.CacheBytes, 64<<20), Logger: cmp.Or(c.Logger, slog.Default()),
 	}
+	c.Hooks.install(&resolved)
 	if err := c.validate(); err != nil {
 		return resolved, err
 	}
@@ -135,7 +151,7 @@ func (c Config) resolveOther(addresses []string) (session.Config, error) {
 func (c Config) dialer(schemes map[string]bool) (*transport.Dialer, error) {
 	dialer := &transport.Dialer{
 		TLS: c.TLS.Clone(), CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, ServerName: c.ServerName,
-		Token: c.Token, TokenFile: c.TokenFile,
+		Token: c.Token, TokenFile: c.TokenFile, Options: slices.Clone(c.DialOptions),
 	}
 	if c.TLS == nil && (schemes["https"] || cmp.Or(c.CAFile, c.CertFile, c.ServerName) != "") {
 		dialer.TLS = new(tls.Config)

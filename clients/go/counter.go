@@ -46,6 +46,12 @@ func (c Counter) Get(ctx context.Context) (int64, error) {
 	return outcome.GetCounter().GetValue(), err
 }
 
+// GetWithRevision is like Get, and also returns the revision of the counter's last change.
+func (c Counter) GetWithRevision(ctx context.Context) (value int64, revision uint64, err error) {
+	outcome, err := c.client.readCounter(ctx, c.path)
+	return outcome.GetCounter().GetValue(), outcome.GetCounter().GetRevision(), err
+}
+
 func (c *Client) readCounter(ctx context.Context, path string) (*pb.Outcome, error) {
 	return c.do(ctx, "get counter", path, &pb.GetCounter{Path: path})
 }

@@ -5,16 +5,16 @@
 // replicas, fails over between them, and keeps its session alive. It resends a call whose answer was lost, and the
 // call still takes effect only once.
 //
-//   - Data: [Client.Get], [Client.Set], [Client.Counter], [Client.Txn] and [Client.Cache].
-//   - Mutual exclusion: [Client.Lock], [Client.Election] and [Sequencer].
+//   - Data: [Client.Get], [Client.Set], [Client.Counter], [Client.Txn], [Client.Queue] and [Client.Cache].
+//   - Mutual exclusion: [Client.Lock], [Election.Run], [Client.Semaphore] and [Sequencer].
 //   - Notifications: [Client.WatchFile], [Client.Watch] and [Client.WatchSession].
 //   - Presence: [Client.Ephemeral], [Client.Register] and [Client.WatchService].
 //
 // # Contexts
 //
-// A call whose context has no deadline gets the Timeout of the [Config]. The wait for a lock or an election is the
-// exception: only its context limits it. A context governs only the call that it is passed to, so a client, lock,
-// cache or registration outlives it. A watch lasts as long as its context.
+// A call whose context has no deadline gets the Timeout of the [Config]. The wait for a lock, an election, a permit or
+// an item is the exception: only its context limits it, also in an outage. A context governs only the call that it is
+// passed to, so a client, lock, cache or registration outlives it. A watch lasts as long as its context.
 //
 // # Errors
 //

@@ -2,12 +2,15 @@ package bramah
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"strconv"
 	"strings"
+	"time"
 
 	"bramah.example/bramah/internal/pb"
+	"bramah.example/bramah/internal/session"
 )
 
 // Election chooses one leader among candidates, in the order in which they campaign. Candidates and observers can use
@@ -22,44 +25,117 @@ func (c *Client) Election(path string) Election { return Election{c, path} }
 
 // Leader describes the leader of an election. The zero value means that there is none.
 type Leader struct {
-	Term  uint64 // Increases with each new leader.
+	Term  uint64 // Increases with each new leader, but starts again if somebody deletes the election's file.
 	Value string // What the leader has proclaimed, typically its name or address.
 }
 
+// LeaderInfo is a [Leader] with the details of its lock. The zero value means that there is none.
+type LeaderInfo struct {
+	Leader
+	// Sequencer equals that of the leader's [Leadership]. Unlike the term, it orders all leaders, so use it with a [Fence].
+	Sequencer Sequencer
+	Session   uint64
+}
+
+// Run campaigns, and runs lead whenever this candidate leads. The context of lead ends when ctx does, or as soon as
+// the leadership cannot be trusted. Run then waits for lead to return.
+//
+// After jeopardy, or if lead fails with [ErrUnavailable], Run calls lead again once the same term is certain. After a
+// lost term, it campaigns again. Otherwise it resigns, and returns the result of lead. If ctx ends, it returns nil,
+// unless lead fails for another reason.
+func (e Election) Run(ctx context.Context, value string, lead func(context.Context, *Leadership) error, options ...LockOption) error {
+	for failures := 0; ; failures++ {
+		leadership, err := e.Campaign(ctx, value, options...)
+		again := errors.Is(err, ErrSessionExpired) || errors.Is(err, ErrLost)
+		if err == nil {
+			failures = 0
+			again, err = leadership.serve(ctx, lead)
+		}
+		if ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))) {
+			return nil
+		}
+		if !again {
+			return err
+		}
+		if !session.Sleep(ctx, backgroundPause(failures)) {
+			return nil
+		}
+		e.client.logger.WarnContext(ctx, "bramah: campaigning again", "path", e.path, "reason", err)
+	}
+}
+
+// serve runs lead until it has finished or the term is lost, and then resigns.
+func (l *Leadership) serve(ctx context.Context, lead func(context.Context, *Leadership) error) (lost bool, err error) {
+	defer func() {
+		// A shutdown must not hang in an outage. The release continues in the background.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+		defer cancel()
+		_ = l.Resign(ctx)
+	}()
+	for failures := 0; ; failures++ {
+		distrust, err := l.lock.do(ctx, func(ctx context.Context) error { return lead(ctx, l) })
+		if distrust == nil && (l.lock.released.Load() || !errors.Is(err, ErrUnavailable)) {
+			return false, err
+		}
+		if !session.Sleep(ctx, backgroundPause(failures)) {
+			return false, nil
+		}
+		if err := l.Revalidate(ctx); err != nil {
+			return true, err
+		}
+	}
+}
+
 // Campaign waits, as [Client.Lock] does, until this candidate leads. It then publishes value to the observers.
-// The only valid option is [WithLockDelay].
+// The valid options are [WithLockDelay] and [MustExist].
 func (e Election) Campaign(ctx context.Context, value string, options ...LockOption) (*Leadership, error) {
 	settings := lockSettingsOf(true, options)
-	if settings.shared {
-		return nil, wrap("campaign in", e.path, invalid("leadership cannot be shared"))
+	if settings.shared || settings.ephemeral {
+		return nil, wrap("campaign in", e.path, invalid("leadership cannot be shared, and its file must be permanent"))
 	}
 	lock, err := e.client.lock(ctx, e.path, settings)
 	if err != nil {
 		return nil, wrap("campaign in", e.path, err)
 	}
 	leadership := &Leadership{e, lock}
-	if err := leadership.Proclaim(ctx, value); err != nil {
+	_, err = outlastOutage(ctx, e.client, e.path, func() (any, error) { return nil, leadership.Proclaim(ctx, value) })
+	if err != nil {
 		lock.handle.Discard()
-		return nil, err
+		return nil, wrap("campaign in", e.path, err)
 	}
 	return leadership, nil
 }
 
 // Leader returns the current leader, or the zero Leader if there is none.
 func (e Election) Leader(ctx context.Context) (Leader, error) {
-	file, err := e.client.Get(ctx, e.path)
+	info, err := e.LeaderInfo(ctx)
+	return info.Leader, err
+}
+
+// LeaderInfo is like [Election.Leader], and also returns the leader's sequencer and session.
+func (e Election) LeaderInfo(ctx context.Context) (info LeaderInfo, err error) {
+	c := e.client
+	file, err := c.Get(ctx, e.path)
 	if err != nil {
-		return Leader{}, ignore(err, ErrNotFound)
+		return info, ignore(err, ErrNotFound)
 	}
 	// The file outlives its writer's leadership, so only the lock tells whether it is current.
-	outcome, err := e.client.do(ctx, "find leader of", e.path, &pb.ListLocks{Below: e.path, Limit: 1})
+	outcome, err := c.do(ctx, "find leader of", e.path, &pb.ListLocks{Below: e.path, Limit: 1})
 	for _, lock := range outcome.GetLocks().GetLocks() {
 		value, current := strings.CutPrefix(string(file.Contents), termLine(lock.Generation))
-		if current && lock.HolderCount > 0 && lock.Path == e.client.canonical(e.path) {
-			return Leader{lock.Generation, value}, nil
+		if !current || lock.HolderCount == 0 || lock.Path != c.canonical(e.path) {
+			continue
 		}
+		err = c.router.At(ctx, e.path, func(_ context.Context, k *session.Keeper, _ string) error {
+			info.Leader = Leader{lock.Generation, value}
+			info.Sequencer = Sequencer{Path: c.router.SequencerPath(k, e.path), Instance: file.Instance, Generation: lock.Generation}
+			for _, holder := range lock.Holders {
+				info.Session = holder.Session
+			}
+			return nil
+		})
 	}
-	return Leader{}, ignore(err, ErrNotFound)
+	return info, wrap("find leader of", e.path, ignore(err, ErrNotFound))
 }
 
 func termLine(term uint64) string { return "term " + strconv.FormatUint(term, 10) + "\n" }
@@ -67,19 +143,33 @@ func termLine(term uint64) string { return "term " + strconv.FormatUint(term, 10
 // Observe yields the current leader and then each change, with the zero Leader while there is none.
 // It may skip a leader that is replaced quickly.
 func (e Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
-	return follow(ctx, e.client, e.path,
-		WithKinds(EventCreated, EventWritten, EventDeleted, EventLockReleased, EventLockLost),
-		func(Leader, []*pb.Event) (Leader, error) { return e.Leader(ctx) },
-		func(a, b Leader) bool { return a == b })
+	return observe(ctx, e, e.Leader)
 }
 
-// Leadership is one term as the leader. Lead under [Leadership.Context], and always call [Leadership.Resign].
+// ObserveInfo is like [Election.Observe], and also yields each leader's sequencer and session.
+func (e Election) ObserveInfo(ctx context.Context) iter.Seq2[LeaderInfo, error] {
+	return observe(ctx, e, e.LeaderInfo)
+}
+
+func observe[T comparable](ctx context.Context, e Election, read func(context.Context) (T, error)) iter.Seq2[T, error] {
+	return follow(ctx, e.client, e.path,
+		WithKinds(EventCreated, EventWritten, EventDeleted, EventLockReleased, EventLockLost),
+		func(T, []*pb.Event) (T, error) { return read(ctx) },
+		func(a, b T) bool { return a == b })
+}
+
+// Leadership is one term as the leader. Lead in [Leadership.Do], and always call [Leadership.Resign].
 type Leadership struct {
 	election Election
 	lock     *Lock
 }
 
-// Term returns the number of this term.
+// Do runs work for as long as ctx lasts and the leadership can be trusted. See [Lock.Do].
+func (l *Leadership) Do(ctx context.Context, work func(context.Context) error) error {
+	return l.lock.Do(ctx, work)
+}
+
+// Term returns the number of this term. For fencing, use [Leadership.Sequencer].
 func (l *Leadership) Term() uint64 { return l.lock.sequencer.Generation }
 
 // Context is cancelled as soon as the leadership cannot be trusted. See [Lock.Context].

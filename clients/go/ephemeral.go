@@ -43,6 +43,12 @@ func (c *Client) Ephemeral(ctx context.Context, path string, contents []byte) (*
 	return c.startEphemeral(ctx, claim{router: c.router, path: path, contents: bytes.Clone(contents)})
 }
 
+// CreateEphemeral is like [Client.Ephemeral], but never takes over a file: if the name is in use, it fails with
+// [ErrAlreadyExists].
+func (c *Client) CreateEphemeral(ctx context.Context, path string, contents []byte) (*Ephemeral, error) {
+	return c.startEphemeral(ctx, claim{router: c.router, path: path, contents: bytes.Clone(contents), mustCreate: true})
+}
+
 func (c *Client) startEphemeral(ctx context.Context, claim claim) (*Ephemeral, error) {
 	e := &Ephemeral{client: c, claim: claim, updates: make(chan update), removed: make(chan struct{})}
 	e.lifetime, e.end = context.WithCancelCause(c.lifetime)

@@ -37,3 +37,10 @@ func TestTheLaterOwnerGetsAnEphemeralFile(t *testing.T) {
 	OK(t, later.Close(ctx))
 	awaitContents(t, client, dir+"/f", "earlier")
 }
+
+func TestCreateEphemeralLeavesALiveOwnersFile(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	owner := Must(client.CreateEphemeral(ctx, dir+"/f", []byte("owner")))
+	Is(t, Err(cell.Client(t).CreateEphemeral(ctx, dir+"/f", nil)), bramah.ErrAlreadyExists)
+	OK(t, owner.Update(ctx, nil))
+}

@@ -42,6 +42,9 @@ var (
 	ErrTLS = session.ErrTLS
 	// ErrJeopardy means that the lease ran out without an answer from the cell. The session may or may not be alive.
 	ErrJeopardy = session.ErrJeopardy
+	// ErrSessionRevoked means that an operator ended the session with "bramah session end". Such an error also matches
+	// ErrSessionExpired.
+	ErrSessionRevoked = session.ErrRevoked
 	// ErrLost means that the node of a lock or an ephemeral file was deleted, or that an ACL no longer allows its use.
 	ErrLost = session.ErrLost
 	// ErrClosed means that the application has closed the client, or closed or released the object in question.

@@ -192,6 +192,13 @@ func (c *Client) List(ctx context.Context, path string) ([]Entry, error) {
 	return entriesOf(outcome), err
 }
 
+// ListWithRevision is like [Client.List], and also returns the revision of the listing. A watch with [AfterRevision]
+// reports exactly the changes since then. The revision is 0 for a directory that is spread over several cells.
+func (c *Client) ListWithRevision(ctx context.Context, path string) ([]Entry, uint64, error) {
+	outcome, err := c.readDirectory(ctx, path)
+	return entriesOf(outcome), outcome.GetDirectory().GetRevision(), err
+}
+
 // readDirectory joins all pages into one. It starts again if the replica that kept their revision is gone.
 func (c *Client) readDirectory(ctx context.Context, path string) (*pb.Outcome, error) {
 	const maxRestarts = 3

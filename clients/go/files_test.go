@@ -102,3 +102,13 @@ func TestBadInputFailsOnlyItsOwnCall(t *testing.T) {
 	Equal(t, client.Session().ID, session)
 	OK(t, client.DeleteTree(ctx, dir))
 }
+
+func TestApplyAndCountersReportRevisions(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	added := Must(client.Apply(ctx, bramah.OpAdd(dir+"/n", 2)))
+	value, revision, err := client.Counter(dir + "/n").GetWithRevision(ctx)
+	OK(t, err)
+	Equal(t, added, bramah.Result{Value: value, Revision: revision})
+	Equal(t, revision, Must(client.Stat(ctx, dir+"/n")).ModifiedRevision)
+	Is(t, Err(client.Apply(ctx, bramah.Op{})), bramah.ErrInvalidArgument)
+}

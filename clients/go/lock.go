@@ -2,6 +2,7 @@ package bramah
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 	"bramah.example/bramah/internal/session"
 )
 
-// Lock is one acquisition of a node's lock. Do the protected work under [Lock.Context], and always call [Lock.Unlock].
+// Lock is one acquisition of a node's lock. Do the protected work in [Lock.Do], and always call [Lock.Unlock].
 //
 // A process can be paused between checking its lock and acting on it. Where that matters, pass [Lock.Sequencer] to
 // the protected resource.
@@ -18,11 +19,13 @@ type Lock struct {
 	handle    *session.Handle
 	sequencer Sequencer
 	trusted   atomic.Pointer[context.Context]
+	released  atomic.Bool // By the application.
 }
 
 type lockSettings struct {
-	shared, wait bool
-	delay        time.Duration
+	shared, wait         bool
+	mustExist, ephemeral bool
+	delay                time.Duration
 }
 
 // LockOption changes how a lock is acquired.
@@ -35,6 +38,13 @@ func Shared() LockOption { return func(s *lockSettings) { s.shared = true } }
 // last requests can arrive before a new holder starts. Unlock is never delayed.
 func WithLockDelay(delay time.Duration) LockOption { return func(s *lockSettings) { s.delay = delay } }
 
+// MustExist fails with [ErrNotFound] instead of creating a missing node.
+func MustExist() LockOption { return func(s *lockSettings) { s.mustExist = true } }
+
+// WithEphemeralFile creates a missing node as an ephemeral file, which the cell deletes once nobody holds the lock or
+// waits for it. Use it for locks on many different names, such as one for each user.
+func WithEphemeralFile() LockOption { return func(s *lockSettings) { s.ephemeral = true } }
+
 func lockSettingsOf(wait bool, options []LockOption) lockSettings {
 	settings := lockSettings{wait: wait}
 	for _, option := range options {
@@ -46,8 +56,8 @@ func lockSettingsOf(wait bool, options []LockOption) lockSettings {
 // Lock waits for the lock of a node. Waiters get it in the order of their requests. The lock is not reentrant, so it
 // also excludes other goroutines of the same client. A missing node is created as an empty file, with its parents.
 //
-// The wait survives lost connections and leader changes, and fails if the session expires. After any error, the client
-// leaves the queue and releases the lock by itself; only the file may remain.
+// The wait survives outages, also one in which it begins. It fails if the session expires while the client is in the
+// queue. After any error, the client leaves the queue and releases the lock by itself; only the file may remain.
 func (c *Client) Lock(ctx context.Context, path string, options ...LockOption) (*Lock, error) {
 	lock, err := c.lock(ctx, path, lockSettingsOf(true, options))
 	return lock, wrap("lock", path, err)
@@ -62,52 +72,104 @@ func (c *Client) TryLock(ctx context.Context, path string, options ...LockOption
 }
 
 func (c *Client) lock(ctx context.Context, path string, settings lockSettings) (*Lock, error) {
-	handle, err := c.openForLocking(ctx, path, settings.delay)
+	handle, err := c.openForLocking(ctx, path, settings)
 	if err != nil {
 		return nil, err
 	}
-	generation, err := handle.Acquire(ctx, settings.shared, settings.wait)
-	if cells.Refused(err) { // The directory was mounted just after it was opened.
-		handle.Discard()
-		return c.lock(ctx, path, settings)
-	}
-	path = c.router.SequencerPath(handle, path)
-	lock := &Lock{handle: handle, sequencer: Sequencer{path, handle.Instance, generation, settings.shared}}
-	if err == nil {
-		err = lock.Revalidate(ctx)
-	}
+	lock, err := c.acquire(ctx, handle, path, settings)
 	if err != nil {
 		handle.Discard()
+	}
+	if cells.Refused(err) { // The directory was mounted just after it was opened.
+		return c.lock(ctx, path, settings)
+	}
+	return lock, err
+}
+
+// acquire leaves the handle open if it fails.
+func (c *Client) acquire(ctx context.Context, handle *session.Handle, path string, settings lockSettings) (*Lock, error) {
+	generation, err := handle.Acquire(ctx, settings.shared, settings.wait)
+	if err != nil {
+		return nil, err
+	}
+	path = c.router.SequencerPath(handle.Keeper(), path)
+	lock := &Lock{handle: handle, sequencer: Sequencer{path, handle.Instance, generation, settings.shared}}
+	if err := lock.Revalidate(ctx); err != nil {
 		return nil, err
 	}
 	return lock, nil
 }
 
-func (c *Client) openForLocking(ctx context.Context, path string, delay time.Duration) (*session.Handle, error) {
-	if delay < 0 || delay > time.Minute {
-		return nil, invalid("the lock-delay is %v, but must be from 0s to 60s", delay)
+func (c *Client) openForLocking(ctx context.Context, path string, settings lockSettings) (*session.Handle, error) {
+	if settings.delay < 0 || settings.delay > time.Minute {
+		return nil, invalid("the lock-delay is %v, but must be from 0s to 60s", settings.delay)
 	}
 	open := func(create *pb.Creation) (*session.Handle, error) {
-		return c.router.Open(ctx, &pb.OpenNode{
-			Path: path, Mode: &pb.Mode{Write: true}, Create: create, LockDelayMs: uint32(delay.Milliseconds()),
+		return c.open(ctx, settings.wait, &pb.OpenNode{
+			Path: path, Mode: &pb.Mode{Write: true}, Create: create, LockDelayMs: uint32(settings.delay.Milliseconds()),
 		})
 	}
-	handle, err := open(&pb.Creation{Kind: pb.Kind_KIND_FILE, Parents: true})
+	if settings.mustExist {
+		return open(nil)
+	}
+	handle, err := open(&pb.Creation{Kind: pb.Kind_KIND_FILE, Parents: true, Ephemeral: settings.ephemeral})
 	if session.Code(err) == pb.Failure_WRONG_KIND {
 		return open(nil)
 	}
 	return handle, err
 }
 
+// open opens a node for a caller that may be willing to wait through an outage.
+func (c *Client) open(ctx context.Context, wait bool, request *pb.OpenNode) (*session.Handle, error) {
+	attempt := func() (*session.Handle, error) { return c.router.Open(ctx, request) }
+	if !wait {
+		return attempt()
+	}
+	return outlastOutage(ctx, c, request.Path, attempt)
+}
+
+// Do runs work with a context that ends when ctx does, or as soon as the lock cannot be trusted. It returns the error
+// of work. If the trust has ended meanwhile, the error also matches the reason, even if work returned nil.
+// It does not release the lock.
+//
+// If an operator ends the session, the lock passes on only when work has returned or the lease has run out.
+func (l *Lock) Do(ctx context.Context, work func(context.Context) error) error {
+	distrust, err := l.do(ctx, work)
+	if distrust == nil || errors.Is(err, distrust) {
+		return err
+	}
+	return errors.Join(distrust, err)
+}
+
+// do also returns why the lock can no longer be trusted, unless work has released it.
+func (l *Lock) do(ctx context.Context, work func(context.Context) error) (distrust, err error) {
+	defer l.handle.BeginWork()()
+	bound, cancel := bind(ctx, l.Context())
+	defer cancel()
+	if bound.trusted.Err() != nil {
+		return context.Cause(bound.trusted), nil
+	}
+	err = work(bound)
+	if bound.trusted.Err() == nil || l.released.Load() {
+		return nil, err
+	}
+	return context.Cause(bound.trusted), err
+}
+
+// Bind returns a copy of ctx that also ends as soon as the lock cannot be trusted, like [Lock.Context].
+func (l *Lock) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
+	return bind(ctx, l.Context())
+}
+
 // Context returns a context that is cancelled as soon as the lock cannot be trusted. If the client is cut off from
 // the cell, that happens before anybody else can get the lock. [context.Cause] then matches [ErrJeopardy],
 // [ErrSessionExpired], [ErrLost], or [ErrClosed] after Unlock.
 //
-// If somebody deletes the node or runs "bramah session end", the cell does not wait for this context to end.
+// If somebody deletes the node, the cell does not wait for this context to end.
 //
 // Its Err and Done methods check the lease against the clock, so they are right even just after the process was
 // paused. Contexts derived from it follow a moment later. It has the values of the context that acquired the lock,
-// but not its deadline or cancellation.
+// but not its deadline or cancellation. [Lock.Do] and [Lock.Bind] combine it with those.
 func (l *Lock) Context() context.Context { return *l.trusted.Load() }
 
 // Revalidate waits until jeopardy is over. If it returns nil, the lock was held throughout, and [Lock.Context] returns
@@ -130,16 +192,39 @@ func (l *Lock) Sequencer() Sequencer { return l.sequencer }
 // The context limits only the wait for the cell's confirmation. The release continues in the background, so
 // "defer lock.Unlock(ctx)" works even if ctx has been cancelled.
 func (l *Lock) Unlock(ctx context.Context) error {
-	live := ctx.Err() == nil
-	l.handle.Discard()
-	if live && ctx.Err() == context.Canceled {
-		// The context derives from the lock's own, so the release has cancelled it. That must not cut the wait short.
-		deadline, limited := ctx.Deadline()
-		if ctx = context.WithoutCancel(ctx); limited {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithDeadline(ctx, deadline)
-			defer cancel()
-		}
-	}
+	ctx, cancel, _ := l.distrust(ctx)
+	defer cancel()
 	return wrap("unlock", l.sequencer.Path, l.handle.Close(ctx))
+}
+
+// UnlockAndDelete is like Unlock, but deletes the node, so that nobody else gets the lock. Waiters fail with [ErrLost].
+// The lock must be exclusive. If the deletion fails, the lock is still released.
+func (l *Lock) UnlockAndDelete(ctx context.Context) error {
+	ctx, cancel, err := l.distrust(ctx)
+	defer cancel()
+	defer l.handle.Discard()
+	if err == nil && l.sequencer.Shared {
+		err = invalid("the lock is shared, so others may still use the node")
+	} else if err == nil {
+		_, err = l.handle.Do(ctx, &pb.OnHandle{Handle: l.handle.ID, Verb: &pb.OnHandle_Delete{Delete: &pb.Delete{}}})
+	}
+	return wrap("delete", l.sequencer.Path, err)
+}
+
+// distrust begins the release. It returns the context for the rest of it, and the reason if the lock was already gone.
+func (l *Lock) distrust(ctx context.Context) (_ context.Context, _ context.CancelFunc, lost error) {
+	live := ctx.Err() == nil
+	if lost = l.handle.Distrust(); lost == nil {
+		l.released.Store(true)
+	}
+	ctx.Value(checkKey{})
+	if !live || ctx.Err() != context.Canceled {
+		return ctx, func() {}, lost
+	}
+	// The context derives from the lock's own, so the release has cancelled it. That must not cut the release short.
+	if deadline, limited := ctx.Deadline(); limited {
+		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+		return ctx, cancel, lost
+	}
+	return context.WithoutCancel(ctx), func() {}, lost
 }

@@ -135,3 +135,45 @@ func TestFenceRejectsOlderSequencers(t *testing.T) {
 	Is(t, try("/b#x9.9"), bramah.ErrInvalidArgument)
 	Equal(t, actions, 3)
 }
+
+func TestWorkUnderALockEndsWithItsCallerOrItsLock(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	lock := Must(client.Lock(ctx, dir+"/f"))
+	Is(t, lock.Do(cancelled(), context.Context.Err), context.Canceled)
+	bound, cancel := lock.Bind(ctx)
+	defer cancel()
+	OK(t, bound.Err())
+	Is(t, lock.Do(ctx, func(working context.Context) error {
+		OK(t, client.Delete(ctx, dir+"/f"))
+		<-working.Done()
+		return nil
+	}), bramah.ErrLost)
+	Is(t, context.Cause(bound), bramah.ErrLost)
+	Is(t, lock.Do(ctx, func(context.Context) error { panic("the work ran without the lock") }), bramah.ErrLost)
+}
+
+func TestALockedItemIsDeletedAndNotCreatedAgain(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	item := dir + "/item"
+	Must(client.Set(ctx, item, nil))
+	Is(t, Must(client.Lock(ctx, dir+"/shared", bramah.Shared())).UnlockAndDelete(ctx), bramah.ErrInvalidArgument)
+	lock := Must(client.Lock(ctx, item, bramah.MustExist()))
+	waiter := queueUp(ctx, t, client, item)
+	OK(t, lock.Do(ctx, func(working context.Context) error {
+		derived, cancel := context.WithCancel(working)
+		defer cancel()
+		return lock.UnlockAndDelete(derived)
+	}))
+	Is(t, Err(waiter()), bramah.ErrLost)
+	OK(t, lock.Unlock(ctx))
+	Is(t, Err(client.Lock(ctx, item, bramah.MustExist())), bramah.ErrNotFound)
+}
+
+func TestAnEphemeralLockFileLastsWhileItIsUsed(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	first := Must(client.Lock(ctx, dir+"/user", bramah.WithEphemeralFile()))
+	second := queueUp(ctx, t, client, dir+"/user")
+	OK(t, first.Unlock(ctx))
+	OK(t, Must(second()).Unlock(ctx))
+	Equal(t, Must(client.Exists(ctx, dir+"/user")), false)
+}

@@ -109,6 +109,17 @@ func CounterIs(path string, comparison Comparison, value int64) Guard {
 // Op is an operation of a transaction.
 type Op struct{ message *pb.TxnOperation }
 
+// Apply runs one operation by itself. Unlike [Client.Delete], [Client.Mkdir] or [Counter.Add], it returns the whole
+// [Result], including the revision of the change.
+func (c *Client) Apply(ctx context.Context, op Op) (Result, error) {
+	message := op.message.Unwrap()
+	if message == nil {
+		return Result{}, wrap("apply", "", invalid("the Op is empty; use a function such as OpDelete"))
+	}
+	outcome, err := c.do(ctx, "change", message.GetPath(), message)
+	return resultOf(outcome), err
+}
+
 // OpSet is [Client.Set] in a transaction.
 func OpSet(path string, contents []byte, options ...SetOption) Op {
 	return Op{pb.NewTxnOperation(newSet(path, slices.Clone(contents), options))}

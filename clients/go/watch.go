@@ -4,7 +4,8 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"time"
+	"sync"
+	"sync/atomic"
 
 	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
@@ -17,8 +18,8 @@ type EventKind string
 // The kinds of events. A write that creates a node causes only EventCreated.
 // Lock events are reported only if [WithKinds] names them.
 const (
-	// EventGap means that events up to its revision may be missing, because the watch fell too far behind,
-	// or a mount changed. Read the data again. Events are complete from there on.
+	// EventGap means that events up to its revision may be missing, for the event's [GapReason].
+	// Read the data again. Events are complete from there on.
 	EventGap EventKind = "gap"
 
 	EventCreated        EventKind = "created"
@@ -45,32 +46,67 @@ var eventKinds = []EventKind{
 	pb.Event_LOCK_LOST:         EventLockLost,
 }
 
+// GapReason says why events may be missing.
+type GapReason string
+
+// The reasons for a gap. After GapNewHistory and GapWentBack, earlier revisions cannot be compared with later ones.
+const (
+	// GapTooOld means that the watch fell so far behind that the cell no longer has its events.
+	GapTooOld GapReason = "too_old"
+	// GapNewHistory means that the cell was founded again, restored or recovered.
+	GapNewHistory GapReason = "new_history"
+	// GapWentBack means that the cell's revision is below that of the watch, as after a rollback of its disks.
+	GapWentBack GapReason = "went_back"
+	// GapMountChanged means that a mount changed, or that a watch over several cells cannot start in the past.
+	GapMountChanged GapReason = "mount_changed"
+)
+
+var gapReasons = []GapReason{
+	session.GapTooOld:       GapTooOld,
+	session.GapNewHistory:   GapNewHistory,
+	session.GapWentBack:     GapWentBack,
+	session.GapMountChanged: GapMountChanged,
+}
+
 // Event is a change of a node. A read after the event sees this change or a later one.
 type Event struct {
 	Kind       EventKind
-	Path       string // Empty with EventGap.
-	Revision   uint64 // All events of one transaction have the same revision.
-	Generation uint64 // Of the contents, the ACL names or the lock, depending on the kind.
-	Value      int64  // With EventCounterChanged: the new value.
-	NodeKind   Kind   // With EventCreated.
-	Session    uint64 // With lock events: the holder or waiter.
-	Shared     bool   // With lock events.
+	Path       string    // Empty with EventGap.
+	Revision   uint64    // All events of one transaction have the same revision.
+	Generation uint64    // Of the contents, the ACL names or the lock, depending on the kind.
+	Value      int64     // With EventCounterChanged: the new value.
+	NodeKind   Kind      // With EventCreated.
+	Session    uint64    // With lock events: the holder or waiter.
+	Shared     bool      // With lock events.
+	Reason     GapReason // With EventGap.
+}
+
+func eventOf(e *pb.Event) Event {
+	if e.Kind == session.Gap {
+		return Event{Kind: EventGap, Revision: e.Revision, Reason: gapReasons[e.Value]}
+	}
+	return Event{eventKinds[e.Kind], e.Path, e.Revision, e.Generation, e.Value, kindOf(e.Node), e.Session, e.Shared, ""}
+}
+
+type watchSettings struct {
+	*pb.Watch
+	buffer int
 }
 
 // WatchOption selects the events of a watch.
-type WatchOption struct{ apply func(*pb.Watch) }
+type WatchOption struct{ apply func(*watchSettings) }
 
 // Subtree includes all nodes below the path.
-func Subtree() WatchOption { return WatchOption{func(w *pb.Watch) { w.Subtree = true }} }
+func Subtree() WatchOption { return WatchOption{func(w *watchSettings) { w.Subtree = true }} }
 
 // AfterRevision starts with the events after a past revision. If the cell no longer has them, a gap comes first.
 func AfterRevision(revision uint64) WatchOption {
-	return WatchOption{func(w *pb.Watch) { w.AfterRevision = &revision }}
+	return WatchOption{func(w *watchSettings) { w.AfterRevision = &revision }}
 }
 
 // WithKinds reports only these kinds of events, and gaps.
 func WithKinds(kinds ...EventKind) WatchOption {
-	return WatchOption{func(w *pb.Watch) {
+	return WatchOption{func(w *watchSettings) {
 		for _, kind := range kinds {
 			if number := pb.Event_Kind(slices.Index(eventKinds, kind)); kind != EventGap && !slices.Contains(w.Kinds, number) {
 				w.Kinds = append(w.Kinds, number)
@@ -79,13 +115,24 @@ func WithKinds(kinds ...EventKind) WatchOption {
 	}}
 }
 
-// Watch is a running watch. It buffers 16,384 events, and reports a gap if the application falls further behind.
+// WithBuffer sets how many events the client fetches ahead of the application. The default is 16,384. A larger buffer
+// lets the application fall further behind, and a small one makes catching up slower.
+func WithBuffer(events int) WatchOption {
+	return WatchOption{func(w *watchSettings) { w.buffer = events }}
+}
+
+// Watch is a running watch. While its buffer is full, further events wait in the cell. It reports a gap only if the
+// cell no longer has them. Take the events with Events, Next or Channel, from one goroutine at a time.
 type Watch struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	path   string
 	source *cells.Watch
 	taken  []*pb.Event
+
+	forward sync.Once
+	channel chan Event
+	failure atomic.Pointer[error]
 }
 
 // Watch starts to watch a node, which need not exist. It returns once the watch is in place, so every change after a
@@ -105,7 +152,7 @@ func (c *Client) Watch(ctx context.Context, path string, options ...WatchOption)
 }
 
 func (c *Client) startWatch(ctx context.Context, path string, options ...WatchOption) (*cells.Watch, error) {
-	spec := &pb.Watch{Path: path}
+	spec := &watchSettings{Watch: &pb.Watch{Path: path}}
 	for _, option := range options {
 		if option.apply != nil {
 			option.apply(spec)
@@ -114,38 +161,78 @@ func (c *Client) startWatch(ctx context.Context, path string, options ...WatchOp
 	if slices.Contains(spec.Kinds, -1) {
 		return nil, wrap("watch", path, invalid("unknown event kind; use the Event constants"))
 	}
+	if spec.buffer < 0 {
+		return nil, wrap("watch", path, invalid("the buffer must not be negative"))
+	}
 	if err := checkPath(c.canonical(path)); err != nil {
 		return nil, wrap("watch", path, err)
 	}
-	source, err := c.router.Watch(ctx, spec)
+	source, err := c.router.Watch(ctx, spec.Watch, spec.buffer)
 	return source, wrap("watch", path, err)
 }
 
 // Revision returns the revision after which the watch started.
 func (w *Watch) Revision() uint64 { return w.source.Start }
 
-// Events yields the events. Use it in one loop at a time. After a break, another loop continues with the next event.
+// Next waits for the next event. If ctx ends first, it returns that error, and the watch continues. Once the watch has
+// ended, it returns the reason, which matches [ErrClosed] after Close or the end of the watch's own context.
+func (w *Watch) Next(ctx context.Context) (Event, error) {
+	var err error
+	if len(w.taken) == 0 {
+		w.taken, err = w.source.Next(ctx)
+	}
+	switch {
+	case w.ctx.Err() != nil:
+		err = ErrClosed
+	case err == nil:
+		event := eventOf(w.taken[0])
+		w.taken = w.taken[1:]
+		return event, nil
+	case err != ctx.Err():
+		w.failure.Store(&err)
+	}
+	return Event{}, wrap("watch", w.path, err)
+}
+
+// Events yields the events. After a break, another loop continues with the next event.
 func (w *Watch) Events() iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for {
-			var err error
-			if len(w.taken) == 0 {
-				w.taken, err = w.source.Next(w.ctx)
-			}
-			if w.ctx.Err() != nil {
-				return
-			}
-			if err != nil {
-				yield(Event{}, wrap("watch", w.path, err))
-				return
-			}
-			e := w.taken[0]
-			w.taken = w.taken[1:]
-			if !yield(Event{eventKinds[e.Kind], e.Path, e.Revision, e.Generation, e.Value, kindOf(e.Node), e.Session, e.Shared}, nil) {
+			event, err := w.Next(w.ctx)
+			if err != nil && w.ctx.Err() != nil || !yield(event, err) || err != nil {
 				return
 			}
 		}
 	}
+}
+
+// Channel returns the events for use in a select. The channel is closed when the watch ends; check [Watch.Err] then.
+// Once you have called it, do not use Next or Events.
+func (w *Watch) Channel() <-chan Event {
+	w.forward.Do(func() {
+		w.channel = make(chan Event)
+		go func() {
+			defer close(w.channel)
+			for event, err := range w.Events() {
+				if err != nil {
+					return
+				}
+				select {
+				case w.channel <- event:
+				case <-w.ctx.Done():
+				}
+			}
+		}()
+	})
+	return w.channel
+}
+
+// Err returns the failure that has ended the events. It is nil if Close or the watch's context ended them.
+func (w *Watch) Err() error {
+	if failure := w.failure.Load(); failure != nil {
+		return wrap("watch", w.path, *failure)
+	}
+	return nil
 }
 
 // Close ends the watch and any loop over its events. It may be called from any goroutine.
@@ -170,12 +257,12 @@ func follow[T any](ctx context.Context, c *Client, path string, option WatchOpti
 ) iter.Seq2[T, error] {
 	var zero T
 	run := func(yield func(T, error) bool) error {
-		source, err := c.startWatch(ctx, path, option)
+		source, err := outlastOutage(ctx, c, path, func() (*cells.Watch, error) { return c.startWatch(ctx, path, option) })
 		if err != nil {
 			return err
 		}
 		defer source.Close()
-		value, err := read(zero, []*pb.Event{{Kind: session.Gap}})
+		value, err := outlastOutage(ctx, c, path, func() (T, error) { return read(zero, []*pb.Event{{Kind: session.Gap}}) })
 		for changed := true; err == nil; {
 			if changed && !yield(value, nil) {
 				return nil
@@ -183,7 +270,7 @@ func follow[T any](ctx context.Context, c *Client, path string, option WatchOpti
 			var events []*pb.Event
 			if events, err = source.Next(ctx); err == nil {
 				previous := value
-				value, err = outlastOutage(ctx, c, func() (T, error) { return read(previous, events) })
+				value, err = outlastOutage(ctx, c, path, func() (T, error) { return read(previous, events) })
 				changed = !equal(previous, value)
 			}
 		}
@@ -194,19 +281,4 @@ func follow[T any](ctx context.Context, c *Client, path string, option WatchOpti
 			yield(zero, wrap("watch", path, err))
 		}
 	}
-}
-
-// outlastOutage repeats a read while it fails for a transient reason.
-func outlastOutage[T any](ctx context.Context, c *Client, read func() (T, error)) (T, error) {
-	for failures := 0; ; failures++ {
-		value, err := read()
-		if !session.Transient(err) || !session.Sleep(ctx, backgroundPause(failures)) {
-			return value, err
-		}
-		c.logger.WarnContext(ctx, "bramah: a watched value may be out of date", "reason", err)
-	}
-}
-
-func backgroundPause(failures int) time.Duration {
-	return session.Backoff(failures, 50*time.Millisecond, 2*time.Second)
 }

@@ -1,6 +1,8 @@
 package bramah_test
 
 import (
+	"context"
+	"fmt"
 	"iter"
 	"strings"
 	"testing"
@@ -46,4 +48,29 @@ func finalError[T any](values iter.Seq2[T, error]) (err error) {
 	for _, err = range values {
 	}
 	return err
+}
+
+func TestASmallBufferLosesNoEvent(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	_, revision, err := client.ListWithRevision(ctx, dir)
+	OK(t, err)
+	txn := client.Txn()
+	for i := range 10 {
+		txn = txn.Then(bramah.OpSet(fmt.Sprint(dir, "/", i), nil))
+	}
+	Must(txn.Commit(ctx))
+	watch := Must(client.Watch(ctx, dir, bramah.Subtree(), bramah.AfterRevision(revision), bramah.WithBuffer(3)))
+	for i := range 10 {
+		Equal(t, Must(watch.Next(ctx)).Path, fmt.Sprint(dir, "/", i))
+	}
+	Is(t, Err(watch.Next(cancelled())), context.Canceled)
+
+	deleted := Must(client.Apply(ctx, bramah.OpDelete(dir+"/0")))
+	Equal(t, <-watch.Channel(), bramah.Event{Kind: bramah.EventDeleted, Path: dir + "/0", Revision: deleted.Revision})
+	OK(t, watch.Err())
+	client.Close()
+	for event := range watch.Channel() {
+		t.Fatalf("unexpected %v", event)
+	}
+	Is(t, watch.Err(), bramah.ErrClosed)
 }

@@ -164,10 +164,10 @@ func (r *Router) Open(ctx context.Context, open *pb.OpenNode) (handle *session.H
 	return handle, err
 }
 
-// SequencerPath returns the path for the sequencers of a handle that was opened on path.
-func (r *Router) SequencerPath(handle *session.Handle, path string) string {
+// SequencerPath returns the path for the sequencers of a node in the cell of k.
+func (r *Router) SequencerPath(k *session.Keeper, path string) string {
 	_, path = Split(path)
-	if k := handle.Keeper(); k != r.local.keeper || r.hasOthers() || k.KnowsOtherCells() {
+	if k != r.local.keeper || r.hasOthers() || k.KnowsOtherCells() {
 		return join(k.Status().Cell, path)
 	}
 	return path

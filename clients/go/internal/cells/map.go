@@ -102,6 +102,17 @@ func Split(path string) (cell, rest string) {
 	return "", path
 }
 
+// Unrouted removes the prefix with which a path is sent to a cell, a mount or a part.
+func Unrouted(sent string) string {
+	for _, prefix := range []string{"/ls/_mount.", "/ls/_part."} {
+		if rest, ok := strings.CutPrefix(sent, prefix); ok {
+			sent = "/ls/" + rest
+		}
+	}
+	_, path := Split(sent)
+	return path
+}
+
 // join is the inverse of Split.
 func join(cell, path string) string {
 	switch {

@@ -147,7 +147,7 @@ func (r *Router) open(l *link) error {
 	if err != nil {
 		return err
 	}
-	config.Logger = config.Logger.With("cell", l.name)
+	config.Cell, config.Logger = l.name, config.Logger.With("cell", l.name)
 	if l.keeper, err = session.Connect(r.ctx, config); err != nil {
 		return err
 	}

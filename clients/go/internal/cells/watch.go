@@ -19,6 +19,7 @@ type Watch struct {
 
 	router *Router
 	spec   *pb.Watch
+	buffer int
 	ready  chan struct{}
 	ctx    context.Context // It ends when the watch or the client is closed.
 	cancel context.CancelFunc
@@ -30,8 +31,8 @@ type Watch struct {
 }
 
 // Watch starts a watch on a valid path, and returns once all its cells have confirmed it. The caller must close it.
-func (r *Router) Watch(ctx context.Context, spec *pb.Watch) (*Watch, error) {
-	w := &Watch{router: r, spec: spec, ready: make(chan struct{}, 1)}
+func (r *Router) Watch(ctx context.Context, spec *pb.Watch, buffer int) (*Watch, error) {
+	w := &Watch{router: r, spec: spec, buffer: buffer, ready: make(chan struct{}, 1)}
 	parts, err := w.startParts(ctx, spec.AfterRevision)
 	if err != nil {
 		return nil, err
@@ -59,7 +60,7 @@ func (w *Watch) startParts(ctx context.Context, after *uint64) (parts []*session
 				spec.AfterRevision = after
 			}
 			return w.router.in(ctx, t.cell, func(k *session.Keeper) (err error) {
-				parts[i], err = k.Watch(ctx, spec)
+				parts[i], err = k.Watch(ctx, spec, w.buffer)
 				return err
 			})
 		})
@@ -123,7 +124,7 @@ func (w *Watch) Take() (events []*pb.Event, err error) {
 	defer w.mu.Unlock()
 	for _, part := range w.parts {
 		if w.gap {
-			events, w.gap = []*pb.Event{{Kind: session.Gap, Revision: part.Start}}, false
+			events, w.gap = []*pb.Event{session.NewGap(part.Start, session.GapMountChanged)}, false
 		}
 		taken, ended := part.Take()
 		events, err = append(events, taken...), cmp.Or(err, ended)

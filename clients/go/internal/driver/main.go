@@ -17,7 +17,7 @@ const timeout = time.Minute
 
 type request struct {
 	Op, Bug, Path, Value, Until, Service, ID string
-	Workers, Each, Count                     int
+	Workers, Each, Count, Permits            int
 	Addresses                                []string
 	Instance                                 bramah.Instance
 

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 type driver struct {
 	client       *bramah.Client
 	lock         *bramah.Lock
+	permit       *bramah.Permit
 	watch        *bramah.Watch
 	cache        *bramah.Cache
 	leadership   *bramah.Leadership
@@ -43,6 +45,22 @@ func (d *driver) perform(ctx context.Context, r request) (_ reply, err error) {
 		return reply{"held": result.Succeeded}, err
 	case "unlock":
 		err = d.lock.Unlock(ctx)
+	case "lost":
+		return d.lost(ctx)
+	case "acquire_permit":
+		if d.permit, err = d.client.Semaphore(r.Path, r.Permits).Acquire(ctx); err == nil {
+			return reply{"sequencer": d.permit.Sequencer()}, nil
+		}
+	case "try_permit":
+		return d.tryPermit(ctx, r)
+	case "release_permit":
+		err = d.permit.Release(ctx)
+	case "put":
+		number, err := d.client.Queue(r.Path).Put(ctx, []byte(r.Value))
+		return reply{"number": number}, err
+	case "take":
+		item, err := d.client.Queue(r.Path).Take(ctx)
+		return reply{"number": item.Number, "value": string(item.Contents)}, err
 	case "watch":
 		d.watch, err = d.client.Watch(context.Background(), r.Path, bramah.Subtree())
 	case "events":
@@ -91,6 +109,31 @@ func (d *driver) held() bool {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	return d.lock.Context().Err() == nil || d.lock.Revalidate(ended) == nil
+}
+
+// lost waits through jeopardy until the lock is lost for good.
+func (d *driver) lost(ctx context.Context) (reply, error) {
+	for ctx.Err() == nil {
+		if err := d.lock.Revalidate(ctx); err != nil && ctx.Err() == nil {
+			return reply{"reason": err.Error()}, nil
+		}
+		select {
+		case <-d.lock.Context().Done():
+		case <-ctx.Done():
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func (d *driver) tryPermit(ctx context.Context, r request) (reply, error) {
+	permit, err := d.client.Semaphore(r.Path, r.Permits).TryAcquire(ctx)
+	if errors.Is(err, bramah.ErrLockHeld) {
+		return reply{"acquired": false}, nil
+	}
+	if err == nil {
+		err = permit.Release(ctx)
+	}
+	return reply{"acquired": true}, err
 }
 
 func (d *driver) increment(ctx context.Context, r request) (reply, error) {

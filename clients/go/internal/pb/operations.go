@@ -74,6 +74,21 @@ func NewTxnOperation(message proto.Message) *TxnOperation {
 	panic(fmt.Sprintf("NewTxnOperation does not support %T", message))
 }
 
+// Change is a message that a TxnOperation can hold.
+type Change interface {
+	proto.Message
+	GetPath() string
+}
+
+// Unwrap is the inverse of NewTxnOperation. It returns nil for an empty operation.
+func (x *TxnOperation) Unwrap() Change {
+	wrapper := x.ProtoReflect()
+	if field := wrapper.WhichOneof(wrapper.Descriptor().Oneofs().Get(0)); field != nil {
+		return wrapper.Get(field).Message().Interface().(Change)
+	}
+	return nil
+}
+
 // IsRead reports whether the operation leaves the cell's state unchanged.
 func (x *Operation) IsRead() bool {
 	switch x.Operation.(type) {

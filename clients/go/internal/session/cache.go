@@ -106,6 +106,20 @@ func (k *Keeper) register(ctx context.Context, root, path string) *entry {
 	return e.entries.find(path)
 }
 
+// Evict drops the cached paths that match, and tells the leader at once, so that writes no longer wait for them.
+func (k *Keeper) Evict(match func(path string) bool) {
+	k.mu.Lock()
+	defer k.unlockAndStep()
+	if e := k.epoch.Load(); e != nil {
+		for path := range e.entries.byPath.Range {
+			if path := path.(string); match(path) {
+				e.entries.evict(path)
+				e.mustSend = true
+			}
+		}
+	}
+}
+
 // CacheUsage returns the number of cached paths, and their approximate size.
 func (k *Keeper) CacheUsage() (paths, bytes int) {
 	k.mu.Lock()

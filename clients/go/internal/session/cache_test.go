@@ -131,3 +131,11 @@ func TestANewSessionDeclaresItsSubtreeAgain(t *testing.T) {
 		Equal(t, s.sent().Cache.GetRegister(), []string{"/a"})
 	})
 }
+
+func TestEvictedPathsAreReportedAtOnce(t *testing.T) {
+	playCached(t, func(t *testing.T, s *script) {
+		s.Evict(func(path string) bool { return path == "/a" })
+		Equal(t, s.has("/a"), false)
+		Equal(t, s.sent().Cache.GetEvicted(), []string{"/a"})
+	})
+}

@@ -21,10 +21,11 @@ const (
 
 // call is an operation from its submission until it is finished.
 type call struct {
-	operation *pb.Operation
-	encoded   pb.Operation // The same as raw bytes, which share no memory with the caller.
-	deadline  time.Time
-	only      *session // If set, the call must not move to another session.
+	operation   *pb.Operation
+	encoded     pb.Operation // The same as raw bytes, which share no memory with the caller.
+	deadline    time.Time
+	traceparent string
+	only        *session // If set, the call must not move to another session.
 
 	queued    *list.Element // Its place in Keeper.waiting.
 	number    uint64        // It is 0 while the call is not in the window.
@@ -46,9 +47,16 @@ func (k *Keeper) Do(ctx context.Context, message proto.Message) (*pb.Outcome, er
 	return c.outcome, c.err
 }
 
-// call takes the mutex itself, and returns once the call has a result.
-func (k *Keeper) call(ctx context.Context, only *session, message proto.Message) *call {
-	c := &call{operation: pb.NewOperation(message), only: only, done: make(chan struct{})}
+// call takes the mutex itself, and returns once the call has a result. A call on a handle stays in its session.
+func (k *Keeper) call(ctx context.Context, on *Handle, message proto.Message) *call {
+	c := &call{operation: pb.NewOperation(message), done: make(chan struct{})}
+	if on != nil {
+		c.only = on.session
+	}
+	if k.config.OnCall != nil {
+		done := k.announce(ctx, c, on, message)
+		defer func() { done(c.err) }()
+	}
 	if err := ctx.Err(); err != nil {
 		c.err = Errorf(pb.Failure_CODE_UNSPECIFIED, "%w", err)
 		return c
@@ -170,9 +178,18 @@ func (k *Keeper) takeCalls(clock *clock) (calls []*pb.SessionCall) {
 		}
 		c.uncertain++
 		size += len(c.encoded.ProtoReflect().GetUnknown())
-		calls = append(calls, &pb.SessionCall{Number: c.number, DeadlineMs: c.deadlineMs(clock.now), Operation: &c.encoded})
+		calls = append(calls, &pb.SessionCall{
+			Number: c.number, DeadlineMs: c.deadlineMs(clock.now), Operation: &c.encoded, Traceparent: c.traceparent,
+		})
 	}
 	return calls
+}
+
+func callBytes(calls []*pb.SessionCall) (size int) {
+	for _, c := range calls {
+		size += len(c.Operation.ProtoReflect().GetUnknown())
+	}
+	return size
 }
 
 // deadlineMs leaves time for the cell's own error to arrive. It is rounded, so that the replica can batch commands.
@@ -189,7 +206,6 @@ func (c *call) deadlineMs(now time.Time) uint32 {
 }
 
 func (k *Keeper) onAnswer(answer *pb.Answer) {
-	k.router.silences = 0
 	c := k.session.window.find(answer.Number)
 	if c == nil {
 		return
@@ -205,7 +221,7 @@ func (k *Keeper) onAnswer(answer *pb.Answer) {
 	}
 	k.budget.earn()
 	if opened := answer.Outcome.GetNodeOpened(); opened != nil {
-		if handle := k.newHandle(opened); c.returned {
+		if handle := k.newHandle(c.operation.GetOpenNode().Path, opened); c.returned {
 			handle.close()
 		} else {
 			c.handle = handle
@@ -230,7 +246,7 @@ func (k *Keeper) onFailure(c *call, failure *Error) {
 	}
 	switch {
 	case code == pb.Failure_SESSION_EXPIRED:
-		k.endSession(failure.Message)
+		k.endedBy(k.stream.address, failure)
 	case !c.returned && (code == pb.Failure_OVERLOADED || code == pb.Failure_UNAVAILABLE) && k.budget.spend():
 		pause := max(Backoff(c.retries, 10*time.Millisecond, 250*time.Millisecond), millis(failure.RetryAfterMs))
 		c.retries, c.refusal = c.retries+1, failure

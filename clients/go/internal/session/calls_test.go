@@ -142,3 +142,14 @@ func TestTheHandleOfAnAbandonedOpenIsClosed(t *testing.T) {
 		Equal(t, s.answer("done {}").GetCloseHandles().Handles, []uint64{7})
 	})
 }
+
+func TestOnlyASendableTraceparentIsSent(t *testing.T) {
+	const valid = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
+	for given, want := range map[string]string{valid: valid, "\xff": ""} {
+		play(t, func(t *testing.T, s *script) {
+			s.config.OnCall = func(context.Context, string, string, string) (string, func(error)) { return given, func(error) {} }
+			s.start(&pb.Increment{})
+			Equal(t, s.sent().Calls[0].Traceparent, want)
+		})
+	}
+}

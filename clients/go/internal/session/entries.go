@@ -73,6 +73,11 @@ func (s *entries) remove(path string) {
 	}
 }
 
+func (s *entries) evict(path string) {
+	s.remove(path)
+	s.evicted[path] = true
+}
+
 // grow accounts for more memory, and evicts by the second-chance algorithm.
 func (s *entries) grow(e *entry, bytes int) {
 	e.bytes, s.bytes = e.bytes+bytes, s.bytes+bytes
@@ -82,7 +87,6 @@ func (s *entries) grow(e *entry, bytes int) {
 			s.order.MoveToBack(oldest.place)
 			continue
 		}
-		s.remove(oldest.path)
-		s.evicted[oldest.path] = true
+		s.evict(oldest.path)
 	}
 }

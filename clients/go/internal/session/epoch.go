@@ -74,7 +74,7 @@ func (e *epoch) nextRequest(clock *clock) *pb.CacheRequest {
 	if !renew && !e.mustSend && len(e.unsent) == 0 {
 		return nil
 	}
-	e.sent, e.mustSend = e.sent+1, false
+	e.sent++
 	request := &pb.CacheRequest{
 		Epoch: e.number, Number: e.sent, Leader: e.leader.Replica, Term: e.leader.Term, Acknowledged: e.received, Renew: renew,
 	}
@@ -84,6 +84,7 @@ func (e *epoch) nextRequest(clock *clock) *pb.CacheRequest {
 	if request.Evicted, request.Register = e.takePaths(); len(request.Register) > 0 {
 		e.unanswered = append(e.unanswered, registrations{request.Register, clock.now})
 	}
+	e.mustSend = e.mustSend && len(e.entries.evicted) > 0
 	return request
 }
 

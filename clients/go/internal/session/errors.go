@@ -14,6 +14,7 @@ var (
 	ErrTLS      = errors.New("TLS failed")
 	ErrJeopardy = errors.New("the session is in jeopardy: its lease ran out without an answer from the cell")
 	ErrLost     = errors.New("ownership was lost")
+	ErrRevoked  = errors.New("an operator ended the session")
 	ErrClosed   = errors.New("closed by the application")
 )
 
@@ -71,6 +72,18 @@ func reported(failure *pb.Failure) *Error {
 		return &Error{failure, context.DeadlineExceeded}
 	}
 	return &Error{Failure: failure}
+}
+
+// GaveUp returns the error of a caller whose context ended while it waited to repeat a failed attempt.
+func GaveUp(ctx context.Context, last error) error {
+	if errors.Is(last, ctx.Err()) {
+		return last
+	}
+	failure := Errorf(Code(last), "%w: %s", ctx.Err(), describe(last))
+	if cause, ok := errors.AsType[*Error](last); ok {
+		failure.MayHaveBeenDone = cause.MayHaveBeenDone
+	}
+	return failure
 }
 
 // Transient reports whether a later attempt may succeed without anybody's intervention.

@@ -18,6 +18,7 @@ type Handle struct {
 	ID, Instance uint64
 	Created      bool
 
+	path    string
 	keeper  *Keeper
 	session *session
 	changed chan struct{}
@@ -40,10 +41,10 @@ func (k *Keeper) Open(ctx context.Context, open *pb.OpenNode) (*Handle, error) {
 	return c.handle, c.err
 }
 
-func (k *Keeper) newHandle(opened *pb.NodeOpened) *Handle {
+func (k *Keeper) newHandle(path string, opened *pb.NodeOpened) *Handle {
 	h := &Handle{
 		ID: opened.Handle, Instance: opened.Instance, Created: opened.Created,
-		keeper: k, session: k.session, changed: make(chan struct{}), gone: make(chan struct{}),
+		path: path, keeper: k, session: k.session, changed: make(chan struct{}), gone: make(chan struct{}),
 	}
 	k.session.handles[h.ID] = h
 	if k.session.ended != nil {
@@ -54,7 +55,7 @@ func (k *Keeper) newHandle(opened *pb.NodeOpened) *Handle {
 
 // Do runs an operation in the handle's session, and in no later one.
 func (h *Handle) Do(ctx context.Context, message proto.Message) (*pb.Outcome, error) {
-	c := h.keeper.call(ctx, h.session, message)
+	c := h.keeper.call(ctx, h, message)
 	return c.outcome, c.err
 }
 
@@ -103,6 +104,16 @@ func (h *Handle) Close(ctx context.Context) error {
 	}
 }
 
+// Distrust ends the use of the handle and the trust in its lock, but leaves it open in the cell for a last call.
+// If the handle had already been lost or closed, it returns the reason.
+func (h *Handle) Distrust() error {
+	h.keeper.mu.Lock()
+	defer h.keeper.mu.Unlock()
+	lost := h.err
+	h.lose(ErrClosed)
+	return lost
+}
+
 // Unconfirmed is the error of a caller that stopped waiting for a clean-up.
 func Unconfirmed(cause error) error {
 	err := Errorf(pb.Failure_CODE_UNSPECIFIED, "%w; the client keeps trying in the background", cause)
@@ -123,7 +134,7 @@ func (h *Handle) close() {
 	}
 	k.tasks.Go(func() {
 		defer close(h.closed)
-		_, err := k.insist(h.session, &pb.CloseHandles{Handles: []uint64{h.ID}})
+		_, err := k.insist(h, &pb.CloseHandles{Handles: []uint64{h.ID}})
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if h.closeErr = err; err != nil && !k.closed && h.session.ended == nil {
@@ -133,9 +144,9 @@ func (h *Handle) close() {
 }
 
 // insist repeats an idempotent operation until it has an outcome or the session ends. It runs without the mutex.
-func (k *Keeper) insist(only *session, message proto.Message) (*pb.Outcome, error) {
+func (k *Keeper) insist(on *Handle, message proto.Message) (*pb.Outcome, error) {
 	for {
-		c := k.call(k.ctx, only, message)
+		c := k.call(k.ctx, on, message)
 		if !worthRepeating(c.err) || !Sleep(k.ctx, cleanupRetry) {
 			return c.outcome, c.err
 		}

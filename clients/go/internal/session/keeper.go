@@ -27,10 +27,15 @@ type Config struct {
 	Dialer                Dialer
 	Addresses             []string
 	FixedAddresses        bool
+	Cell                  string // If set, replicas of other cells are failed addresses.
 	Name                  string
 	Lease, Grace, Timeout time.Duration
 	CacheBytes            int
 	Logger                *slog.Logger
+
+	// OnCall and OnStatus are optional, and run without the mutex.
+	OnCall   func(ctx context.Context, cell, operation, path string) (traceparent string, done func(error))
+	OnStatus func(Status)
 }
 
 // Keeper keeps a session alive across connections, and opens a new one when it expires.
@@ -65,25 +70,33 @@ type session struct {
 	id      uint64 // It is 0 until the cell has opened the session.
 	nonce   []byte
 	leader  *pb.Leader
+	renewal renewal
 	window  window
 	handles map[uint64]*Handle
 	cache   cacheState
 
 	ended      error     // Why the session is over.
 	drainUntil time.Time // How long an ended session waits for its remaining answers.
+
+	working   int           // How many functions of the application run under the session's locks.
+	workEnded chan struct{} // It is closed and replaced when the last of them returns.
+	givingUp  bool
 }
 
 func newSession() *session {
 	nonce := make([]byte, 16)
 	rand.Read(nonce)
-	return &session{nonce: nonce, handles: map[uint64]*Handle{}, cache: cacheState{declared: map[string]bool{}}}
+	return &session{
+		nonce: nonce, handles: map[uint64]*Handle{}, cache: cacheState{declared: map[string]bool{}},
+		workEnded: make(chan struct{}),
+	}
 }
 
 // Connect returns a Keeper with an open session.
 func Connect(ctx context.Context, config Config) (*Keeper, error) {
 	k := &Keeper{
 		config: config, wake: make(chan struct{}, 1), logs: make(chan slog.Record, 256),
-		session: newSession(), router: newRouter(config.Addresses),
+		cell: config.Cell, session: newSession(), router: newRouter(config.Addresses),
 		watches: watchSet{all: map[uint64]*Watch{}}, history: history{changed: make(chan struct{})},
 	}
 	k.ctx, k.stop = context.WithCancel(context.Background())
@@ -101,6 +114,13 @@ func Connect(ctx context.Context, config Config) (*Keeper, error) {
 	if err = cmp.Or(refusal, err); err != nil {
 		_ = k.Close() // A session that has opened just now holds nothing.
 		return nil, err
+	}
+	if config.OnStatus != nil {
+		go func() {
+			for status := range k.Statuses(context.Background()) {
+				config.OnStatus(status)
+			}
+		}()
 	}
 	return k, nil
 }
@@ -206,6 +226,7 @@ func (k *Keeper) step(clock *clock) {
 	if s := k.stream; s != nil && !s.sending && !s.endSent && k.session.ended == nil {
 		if request := k.nextRequest(clock); request != nil {
 			s.sending, s.watchSent = true, s.watchSent || len(request.Watches) > 0
+			k.session.renewal.uploaded(clock.now, callBytes(request.Calls))
 			s.outbox <- request
 			k.checkStream(clock)
 		}
@@ -222,7 +243,9 @@ func (k *Keeper) nextRequest(clock *clock) *pb.SessionRequest {
 		r.End, k.stream.endSent = true, true
 		return r
 	}
-	r.KeepAlive = k.stream.keepAlives.sendIfDue(clock)
+	if r.KeepAlive = k.stream.keepAlivesDue > 0; r.KeepAlive {
+		k.stream.keepAlivesDue--
+	}
 	r.Watches, r.Unwatches = k.watches.takeChanges(clock)
 	if k.healthy() {
 		r.Calls = k.takeCalls(clock)
@@ -235,7 +258,7 @@ func (k *Keeper) nextRequest(clock *clock) *pb.SessionRequest {
 
 // onReply processes the fields in the order that the protocol prescribes.
 func (k *Keeper) onReply(reply *pb.SessionReply) {
-	k.stream.silentSince, k.stream.leaveAt, k.stream.watchSent = time.Time{}, time.Time{}, false
+	k.stream.watchSent, k.stream.received = false, k.stream.conn.Received()
 	k.onLeader(reply.Leader)
 	k.onMembers(reply.Members)
 	for _, message := range reply.Cache {
@@ -246,18 +269,25 @@ func (k *Keeper) onReply(reply *pb.SessionReply) {
 	}
 	k.onHandles(reply.Handles, reply.AllHandles || reply.Opened != nil)
 	k.watches.onReply(reply)
-	if lease := max(reply.LeaseMs, reply.Opened.GetLeaseMs()); lease > 0 {
-		k.extendLease(k.stream.keepAlives.granted(millis(lease)))
-	} else if reply.KeepAliveFailed {
-		k.stream.keepAlives.failed()
+	switch r := &k.session.renewal; {
+	case reply.Opened != nil:
+		r.opened(time.Now(), k.stream.openSent, millis(max(reply.LeaseMs, reply.Opened.LeaseMs)))
+	case reply.LeaseMs > 0:
+		r.granted(millis(reply.LeaseMs))
+	case reply.KeepAliveFailed:
+		r.failed()
+	default:
+		r.heard()
 	}
+	k.extendLease()
 	if reply.Ended == nil {
 		return
 	}
 	if failure := reported(reply.Ended); Transient(failure) {
 		k.loseStream(failure)
 	} else {
-		k.expire(failure.Message)
+		k.endedBy(k.stream.address, failure)
+		k.replaceSession()
 	}
 }
 

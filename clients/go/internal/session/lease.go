@@ -3,68 +3,15 @@ package session
 import (
 	"fmt"
 	"log/slog"
-	"math"
 	"time"
 
 	"bramah.example/bramah/internal/pb"
 )
 
-const (
-	keepAliveRetry = 250 * time.Millisecond
-	drainTimeout   = 500 * time.Millisecond
-)
+const drainTimeout = 500 * time.Millisecond
 
-// keepAlives tracks the KeepAlives of one stream. A reply does not say which one it answers, so each lease is counted
-// from the oldest that is unanswered, with the shortest length that this one can have got.
-type keepAlives struct {
-	unanswered   []keepAlive
-	lease        time.Duration // The latest length.
-	lastSent     time.Time
-	early        time.Time // If set, the next one is due at this time at the latest.
-	wantingSince time.Time // When the first one after the latest lease was sent.
-	failing      bool      // One of those has failed.
-}
-
-type keepAlive struct {
-	sent     time.Time
-	shortest time.Duration
-}
-
-func (q *keepAlives) sent(now time.Time) {
-	q.unanswered = append(q.unanswered, keepAlive{now, math.MaxInt64})
-	q.lastSent, q.early = now, time.Time{}
-	if q.wantingSince.IsZero() {
-		q.wantingSince = now
-	}
-}
-
-func (q *keepAlives) sendIfDue(clock *clock) bool {
-	due := clock.reached(q.lastSent.Add(q.lease/3)) || !q.early.IsZero() && clock.reached(q.early)
-	if due {
-		q.sent(clock.now)
-	}
-	return due
-}
-
-// granted returns the time before which the session is certainly alive, or the zero time for an unsolicited lease.
-func (q *keepAlives) granted(lease time.Duration) time.Time {
-	if len(q.unanswered) == 0 {
-		return time.Time{}
-	}
-	for i := range q.unanswered {
-		q.unanswered[i].shortest = min(q.unanswered[i].shortest, lease)
-	}
-	oldest := q.unanswered[0]
-	q.unanswered, q.lease, q.wantingSince, q.failing = q.unanswered[1:], oldest.shortest, time.Time{}, false
-	return oldest.sent.Add(oldest.shortest - oldest.shortest/50)
-}
-
-func (q *keepAlives) failed() {
-	q.unanswered = q.unanswered[:max(0, len(q.unanswered)-1)]
-	q.early, q.failing = q.lastSent.Add(keepAliveRetry), !q.wantingSince.IsZero()
-}
-
-func (k *Keeper) extendLease(until time.Time) {
+func (k *Keeper) extendLease() {
+	until := k.session.renewal.validUntil
 	if k.closed || k.session.ended != nil || !until.After(*k.validUntil.Load()) {
 		return
 	}
@@ -96,7 +43,7 @@ func (k *Keeper) checkLease(clock *clock) {
 		}
 	case s.id == 0 || !clock.reached(until):
 	case clock.reached(until.Add(k.config.Grace)):
-		k.expire(fmt.Sprintf("the cell did not answer within the grace period of %v", k.config.Grace))
+		k.expire(fmt.Errorf("the cell did not answer within the grace period of %v", k.config.Grace))
 	case k.healthy():
 		for _, h := range s.handles {
 			h.distrust(ErrJeopardy)
@@ -107,23 +54,26 @@ func (k *Keeper) checkLease(clock *clock) {
 	}
 }
 
-func (k *Keeper) expire(reason string) {
+func (k *Keeper) expire(reason error) {
 	k.endSession(reason)
 	k.replaceSession()
 }
 
 // endSession gives up everything that the session held. Its calls may still get their answers.
-func (k *Keeper) endSession(reason string) {
+func (k *Keeper) endSession(reason error) {
 	s := k.session
 	if s.ended != nil {
 		return
 	}
-	s.ended = Errorf(pb.Failure_SESSION_EXPIRED, "the session expired, and its locks are lost: %s", reason)
+	s.ended = Errorf(pb.Failure_SESSION_EXPIRED, "the session expired, and its locks are lost: %s", describe(reason))
+	if isRevocation(reason) {
+		s.ended = Errorf(pb.Failure_SESSION_EXPIRED, "%w, and its locks are lost", ErrRevoked)
+	}
 	s.drainUntil = time.Now().Add(drainTimeout)
 	k.loseHandles(s.ended)
 	k.endEpoch()
 	if s.id != 0 && !k.closed {
-		k.log(slog.LevelWarn, "the session expired", "reason", reason)
+		k.log(slog.LevelWarn, "the session expired", "reason", describe(reason))
 		k.publish(Expired, s.ended)
 	}
 }

@@ -9,18 +9,6 @@ import (
 	. "bramah.example/bramah/internal/check"
 )
 
-func TestALeaseCountsFromTheOldestKeepAliveWithTheShortestGrant(t *testing.T) {
-	var q keepAlives
-	start := time.Now()
-	for i := range 3 {
-		q.sent(start.Add(time.Duration(i) * time.Second))
-	}
-	q.failed()
-	Equal(t, q.granted(10*time.Second).Sub(start), 9800*time.Millisecond)
-	Equal(t, q.granted(time.Minute).Sub(start), 10800*time.Millisecond)
-	Equal(t, q.granted(time.Minute), time.Time{})
-}
-
 func TestKeepAlivesKeepAnIdleSessionHealthy(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		trusted := s.hold()

@@ -12,10 +12,13 @@ func (h *Handle) Acquire(ctx context.Context, shared, wait bool) (generation uin
 	for queued := false; generation == 0; queued = wait {
 		if err := h.ask(ctx, &pb.Acquire{Handle: h.ID, Shared: shared, Wait: wait}); err != nil {
 			// A waiter keeps its place through an outage, for as long as the session lasts.
-			if queued && worthRepeating(err) && Sleep(ctx, cleanupRetry) {
-				continue
+			if !(wait && Transient(err) || queued && worthRepeating(err)) {
+				return 0, err
 			}
-			return 0, err
+			if !Sleep(ctx, cleanupRetry) {
+				return 0, GaveUp(ctx, err)
+			}
+			continue
 		}
 		err := h.await(ctx, func() bool {
 			generation = h.generation
@@ -79,7 +82,7 @@ func (h *Handle) verify() {
 	for h.doubtful && h.err == nil {
 		h.doubtful = false
 		k.mu.Unlock()
-		_, err := k.insist(h.session, read)
+		_, err := k.insist(h, read)
 		k.mu.Lock()
 		if err != nil {
 			h.revoke(describe(err))

@@ -88,6 +88,16 @@ func TestAWaiterKeepsItsPlaceThroughAnOutage(t *testing.T) {
 	})
 }
 
+func TestAWaitSurvivesAnOutageBeforeItIsQueued(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		_, acquired := s.request()
+		s.answer("failure {code: DEADLINE_EXCEEDED}")
+		pass(cleanupRetry)
+		s.answer(holding)
+		Equal(t, Must(acquired()), 3)
+	})
+}
+
 func TestALockThatANewStreamOmitsIsVerified(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		trusted := s.hold()

@@ -34,7 +34,6 @@ type router struct {
 
 	dialing  bool
 	failures int // Consecutive failed attempts and short-lived streams.
-	silences int // Streams left for their silence since the last answer.
 	nextDial time.Time
 	nextMove time.Time
 	nextAsk  time.Time
@@ -107,8 +106,8 @@ func (k *Keeper) route(clock *clock) {
 		if clock.reached(r.nextDial) {
 			k.dial(r.next())
 		}
-	case !s.leaderlessSince.IsZero() || s.keepAlives.failing:
-		if len(r.addresses) > 1 && s.isUnserved(clock) && clock.reached(r.nextDial) {
+	case !s.leaderlessSince.IsZero() || !k.session.renewal.failingSince.IsZero():
+		if len(r.addresses) > 1 && k.isUnserved(clock) && clock.reached(r.nextDial) {
 			address := r.next()
 			if address == s.address {
 				address = r.next()
@@ -117,8 +116,8 @@ func (k *Keeper) route(clock *clock) {
 		}
 	case leader.GetReplica() == s.replica:
 		// The cell batches KeepAlives, so only a late answer to a call is suspicious this early.
-		waits := len(k.session.window.calls) > 0
-		if waits && clock.reached(s.silentSince.Add(suspicion+2*s.roundTrip)) && clock.reached(r.nextAsk) {
+		waits, roundTrip := len(k.session.window.calls) > 0, s.openedAt.Sub(s.openSent)
+		if waits && clock.reached(k.session.renewal.silentSince.Add(suspicion+2*roundTrip)) && clock.reached(r.nextAsk) {
 			r.nextAsk = clock.now.Add(moveInterval)
 			k.askForSuccessor()
 		}
@@ -131,9 +130,9 @@ func (k *Keeper) route(clock *clock) {
 }
 
 // isUnserved reports whether the replica has known no leader, or got no lease from it, for too long.
-func (s *stream) isUnserved(clock *clock) bool {
-	return !s.leaderlessSince.IsZero() && clock.reached(s.leaderlessSince.Add(leaderlessLimit)) ||
-		s.keepAlives.failing && clock.reached(s.keepAlives.wantingSince.Add(maxSilence))
+func (k *Keeper) isUnserved(clock *clock) bool {
+	since := k.stream.leaderlessSince
+	return !since.IsZero() && clock.reached(since.Add(leaderlessLimit)) || k.session.renewal.searching(clock.now)
 }
 
 // askForSuccessor moves away from a silent leader as soon as another replica knows a newer one.
@@ -164,7 +163,8 @@ func (k *Keeper) onDialFailure(address string, err error) {
 	r.failed(address, err)
 	switch {
 	case Code(err) == pb.Failure_SESSION_EXPIRED:
-		k.expire(describe(err))
+		k.endedBy(address, err)
+		k.replaceSession()
 	case k.stream != nil:
 		r.nextDial = time.Now().Add(leaderlessRetry)
 	case !slices.ContainsFunc(r.addresses, func(a string) bool { return !k.isRefusal(r.errors[a]) }):
@@ -175,7 +175,7 @@ func (k *Keeper) onDialFailure(address string, err error) {
 		if k.session.id == 0 {
 			k.failEverything(r.refusal)
 		}
-		k.expire(describe(r.refusal))
+		k.expire(r.refusal)
 		broadcast(&k.history.changed)
 	}
 }

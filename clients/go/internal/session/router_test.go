@@ -16,15 +16,32 @@ func TestASilentReplicaIsLeftButASlowCallIsNot(t *testing.T) {
 		pass(3 * time.Second)
 		OK(t, s.alive.Err())
 		s.fallSilent()
-		pass(time.Second)
+		pass(1200 * time.Millisecond)
 		Is(t, s.alive.Err(), context.Canceled)
 		s.accept(1, "")
 		Equal(t, s.address, "b")
+	})
+}
 
-		// The link may just be slow, so the second attempt gets more time.
+func TestASlowLinkIsNotASilentReplica(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
 		s.fallSilent()
-		pass(1500 * time.Millisecond)
+		s.start(&pb.GetContents{})
+		for range 10 {
+			pass(300 * time.Millisecond)
+			s.bytes.Add(1000)
+		}
 		OK(t, s.alive.Err())
+		pass(2 * time.Second)
+		Is(t, s.alive.Err(), context.Canceled)
+	})
+	play(t, func(t *testing.T, s *script) {
+		s.fallSilent()
+		s.start(&pb.SetContents{Contents: make([]byte, 250_000)})
+		pass(6 * time.Second)
+		OK(t, s.alive.Err())
+		pass(time.Second)
+		Is(t, s.alive.Err(), context.Canceled)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,6 +33,7 @@ type pipe struct {
 	cut     context.CancelFunc
 	address string
 	replies chan *pb.SessionReply
+	bytes   atomic.Uint64
 
 	guard  sync.Mutex
 	seen   *pb.SessionRequest // All requests since the last look, merged.
@@ -75,6 +77,8 @@ func (p *pipe) Recv() (*pb.SessionReply, error) {
 		return nil, io.EOF
 	}
 }
+
+func (p *pipe) Received() uint64 { return p.bytes.Load() }
 
 func (p *pipe) fallSilent() {
 	p.guard.Lock()

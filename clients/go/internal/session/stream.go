@@ -13,10 +13,6 @@ import (
 const (
 	connectTimeout = time.Second
 	openTimeout    = 3 * time.Second
-	minSilence     = 900 * time.Millisecond
-	maxSilence     = 2500 * time.Millisecond
-	// After a pause of this process, replies may be waiting unread. They get this long to be noticed.
-	silenceRecheck = 100 * time.Millisecond
 )
 
 // Dialer connects to replicas. It reports a refusal as an [*Error], and a TLS problem as [ErrTLS].
@@ -31,36 +27,33 @@ type Dialer interface {
 type Conn interface {
 	Send(*pb.SessionRequest) error
 	Recv() (*pb.SessionReply, error)
+	// Received counts the bytes that have arrived, including those of incomplete replies. It does not block.
+	Received() uint64
 }
 
 // stream is the state that ends with a connection.
 type stream struct {
-	conn      Conn
-	close     context.CancelFunc
-	address   string
-	replica   uint64
-	openedAt  time.Time
-	roundTrip time.Duration
+	conn     Conn
+	close    context.CancelFunc
+	address  string
+	replica  uint64
+	openSent time.Time
+	openedAt time.Time
 
-	outbox     chan *pb.SessionRequest
-	sending    bool // While a message is being sent, the next one fills up.
-	watchSent  bool // A watch was sent after the last reply.
-	endSent    bool
-	keepAlives keepAlives
+	outbox        chan *pb.SessionRequest
+	sending       bool // While a message is being sent, the next one fills up.
+	watchSent     bool // A watch was sent after the last reply.
+	endSent       bool
+	keepAlivesDue int // These wait for the message that is being sent.
 
-	silentSince     time.Time // Since when a reply has been due.
-	leaveAt         time.Time
+	received        uint64 // The count of bytes when the replica was last heard.
 	leaderlessSince time.Time
 }
 
 // dial starts an attempt to open or resume the session at an address. Any current stream stays until it succeeds.
 func (k *Keeper) dial(address string) {
 	k.router.dialing = true
-	session := k.session
-	open := &pb.OpenSession{
-		Session: session.id, Nonce: session.nonce, LeaseMs: uint32(k.config.Lease.Milliseconds()), Client: k.config.Name,
-		Cell: k.cell,
-	}
+	session, open := k.session, k.openRequest()
 	seen := k.watches.newestRevision // The current stream may still bring newer ones.
 	// A slow name server or link gets more time in later rounds.
 	patience := connectTimeout << min(k.router.failedRounds(), 3)
@@ -84,6 +77,13 @@ func (k *Keeper) dial(address string) {
 	})
 }
 
+func (k *Keeper) openRequest() *pb.OpenSession {
+	return &pb.OpenSession{
+		Session: k.session.id, Nonce: k.session.nonce, LeaseMs: uint32(k.config.Lease.Milliseconds()),
+		Client: k.config.Name, Cell: k.cell,
+	}
+}
+
 // open runs without the mutex, and returns the first reply.
 func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, patience time.Duration) (*pb.SessionReply, error) {
 	timeout := time.AfterFunc(patience, s.close)
@@ -95,7 +95,7 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 		return nil, err
 	}
 	timeout.Reset(openTimeout)
-	s.keepAlives.sent(time.Now())
+	s.openSent = time.Now()
 	_ = conn.Send(&pb.SessionRequest{Open: open}) // Recv reports the cause.
 	first, err := conn.Recv()
 	switch {
@@ -110,8 +110,7 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 	case open.Cell != "" && first.Opened.Cell != open.Cell: // Older replicas do not check this.
 		return nil, fmt.Errorf("this replica belongs to the cell %s, and not to %s", first.Opened.Cell, open.Cell)
 	}
-	s.conn, s.replica = conn, first.Opened.Replica
-	s.openedAt, s.roundTrip = time.Now(), time.Since(s.keepAlives.lastSent)
+	s.conn, s.replica, s.openedAt = conn, first.Opened.Replica, time.Now()
 	return first, nil
 }
 
@@ -164,6 +163,7 @@ func (k *Keeper) closeStream() {
 		s.close()
 		close(s.outbox)
 		k.stream = nil
+		k.session.renewal.closed()
 	}
 }
 
@@ -181,41 +181,26 @@ func (k *Keeper) loseStream(err error) {
 	k.router.failed(s.address, errors.New(describe(err)))
 }
 
-// checkStream leaves a replica that is paused or cut off while its connection stays open.
+// checkStream runs the renewal, which also leaves a replica that is paused or cut off while its connection stays open.
 func (k *Keeper) checkStream(clock *clock) {
-	s := k.stream
+	s, r := k.stream, &k.session.renewal
 	if s == nil {
 		return
 	}
-	since := s.keepAlives.wantingSince
-	if !since.IsZero() && clock.reached(since.Add(max(s.keepAlives.lease*2/3, maxSilence))) {
+	if received := s.conn.Received(); received != s.received {
+		s.received = received
+		r.heard()
+	}
+	r.busy = s.sending || s.endSent || s.watchSent || len(k.session.window.calls) > 0
+	switch silentSince := r.silentSince; r.decide(clock.now) {
+	case leaveOverdue:
 		k.loseStream(errors.New("the replica does not renew the lease"))
 		return
-	}
-	if !k.replyIsDue() {
-		s.silentSince, s.leaveAt = time.Time{}, time.Time{}
+	case leaveSilent:
+		k.loseStream(fmt.Errorf("the replica was silent for %v", clock.now.Sub(silentSince).Round(time.Millisecond)))
 		return
+	case sendKeepAlive:
+		s.keepAlivesDue++
 	}
-	if s.silentSince.IsZero() {
-		s.silentSince = clock.now
-	}
-	// The limit grows until a call is answered. Otherwise a large message on a slow link would never get through.
-	limit := min(max(10*s.roundTrip, minSilence), maxSilence) << min(k.router.silences, 3)
-	if clock.reached(s.silentSince.Add(limit*2/5)) && len(s.keepAlives.unanswered) == 0 {
-		s.keepAlives.early = clock.now
-	}
-	if clock.reached(s.silentSince.Add(limit)) && s.leaveAt.IsZero() {
-		s.leaveAt = clock.now.Add(silenceRecheck)
-	}
-	if !s.leaveAt.IsZero() && clock.reached(s.leaveAt) {
-		if len(k.session.window.calls) > 0 {
-			k.router.silences++
-		}
-		k.loseStream(fmt.Errorf("the replica was silent for %v", limit))
-	}
-}
-
-func (k *Keeper) replyIsDue() bool {
-	s := k.stream
-	return s.sending || s.endSent || s.watchSent || len(s.keepAlives.unanswered) > 0 || len(k.session.window.calls) > 0
+	clock.reached(r.wake(clock.now))
 }

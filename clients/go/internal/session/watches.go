@@ -14,13 +14,29 @@ import (
 )
 
 const (
-	watchBuffer       = 16384
+	defaultBuffer     = 16384
 	watchesPerMessage = 500
 	watchRetry        = 500 * time.Millisecond
 )
 
 // Gap is the kind of the event that stands for missing events up to its revision.
 const Gap = pb.Event_KIND_UNSPECIFIED
+
+// GapReason says why events are missing. Package bramah documents the values.
+type GapReason int64
+
+// The reasons. When two gaps merge, the greater one remains.
+const (
+	GapTooOld GapReason = iota + 1
+	GapMountChanged
+	GapWentBack
+	GapNewHistory
+)
+
+// NewGap returns the event for a gap. It carries the reason in the field that counters use for their value.
+func NewGap(revision uint64, reason GapReason) *pb.Event {
+	return &pb.Event{Kind: Gap, Revision: revision, Value: int64(reason)}
+}
 
 // Watch receives events across streams and sessions.
 type Watch struct {
@@ -33,10 +49,12 @@ type Watch struct {
 	sent     bool // On the current stream.
 	running  bool // On the current stream.
 	started  bool // On any stream.
+	paused   bool // The buffer is full, so the cell keeps the further events until the application has taken these.
 	retryAt  time.Time
 
 	ready  chan struct{}
 	events []*pb.Event
+	buffer int
 	err    error
 }
 
@@ -77,8 +95,9 @@ func (p *position) admit(revision uint64) bool {
 }
 
 // Watch starts a watch on a valid path, and returns once the cell has confirmed it. The caller must close it.
-func (k *Keeper) Watch(ctx context.Context, spec *pb.Watch) (*Watch, error) {
-	w := &Watch{keeper: k, spec: spec, ready: make(chan struct{}, 1)}
+// A buffer of 0 events means the default.
+func (k *Keeper) Watch(ctx context.Context, spec *pb.Watch, buffer int) (*Watch, error) {
+	w := &Watch{keeper: k, spec: spec, buffer: cmp.Or(buffer, defaultBuffer), ready: make(chan struct{}, 1)}
 	w.position = position{known: spec.AfterRevision != nil, complete: spec.GetAfterRevision()}
 	k.mu.Lock()
 	k.watches.add(w)
@@ -121,6 +140,10 @@ func (w *Watch) Take() ([]*pb.Event, error) {
 	w.events = nil
 	if w.err != nil {
 		signal(w.ready)
+	} else if w.paused {
+		w.paused = false
+		w.keeper.watches.sendAgain(w, 0)
+		signal(w.keeper.wake)
 	}
 	if len(events) > 0 {
 		return events, nil
@@ -161,13 +184,23 @@ func (k *Keeper) EndWatches(reason error) {
 	}
 }
 
-// deliver never waits for the application. In a full buffer, the last event becomes a gap.
-func (w *Watch) deliver(event *pb.Event) {
-	if len(w.events) < watchBuffer {
+// deliver never waits for the application. A watch whose buffer is full pauses, and later resumes from its position.
+func (s *watchSet) deliver(w *Watch, event *pb.Event) {
+	if len(w.events) >= w.buffer {
+		w.paused = true
+		s.renumber(w)
+	} else if w.position.admit(event.Revision) {
 		w.events = append(w.events, event)
-	} else {
-		w.events[watchBuffer-1] = &pb.Event{Kind: Gap, Revision: event.Revision}
+		signal(w.ready)
 	}
+}
+
+// deliverGap needs no room in the buffer. Gaps beyond its end merge into one.
+func (w *Watch) deliverGap(revision uint64, reason GapReason) {
+	if last := len(w.events) - 1; last >= w.buffer {
+		w.events, reason = w.events[:last], max(reason, GapReason(w.events[last].Value))
+	}
+	w.events = append(w.events, NewGap(revision, reason))
 	signal(w.ready)
 }
 
@@ -183,9 +216,18 @@ type watchSet struct {
 }
 
 func (s *watchSet) add(w *Watch) {
+	s.renumber(w)
+	s.sendAgain(w, 0)
+}
+
+// renumber stops the watch at the replica, and excludes the replies for it that are under way.
+func (s *watchSet) renumber(w *Watch) {
+	if w.sent {
+		s.unwatches = append(s.unwatches, w.spec.Number)
+	}
+	delete(s.all, w.spec.Number)
 	s.lastNumber++
-	w.spec.Number = s.lastNumber
-	s.all[s.lastNumber], s.unsent = w, append(s.unsent, w)
+	s.all[s.lastNumber], w.spec.Number, w.sent, w.running = w, s.lastNumber, false, false
 }
 
 func (s *watchSet) end(w *Watch, reason error) {
@@ -218,42 +260,42 @@ func (k *Keeper) checkHistory(opened *pb.Opened, seen uint64) {
 		if session.id == 0 && seen > 0 {
 			k.tasks.Go(func() { k.readRevision(session, seen) })
 		}
-	case *opened.Revision < seen || previous != 0 && opened.History != previous:
-		k.log(slog.LevelWarn, "the cell was founded again, restored or rolled back", "revision", *opened.Revision)
-		k.watches.rewind(*opened.Revision)
+	case previous != 0 && opened.History != previous:
+		k.log(slog.LevelWarn, "the cell was founded again, restored or recovered", "revision", *opened.Revision)
+		k.watches.rewind(*opened.Revision, GapNewHistory)
+	case *opened.Revision < seen:
+		k.log(slog.LevelWarn, "the cell has lost changes", "revision", *opened.Revision, "previous", seen)
+		k.watches.rewind(*opened.Revision, GapWentBack)
 	}
 }
 
 // readRevision is for older replicas, which do not report theirs. It takes the mutex itself. Only a linearizable read
 // tells a cell that was founded again from a replica that is behind.
 func (k *Keeper) readRevision(current *session, seen uint64) {
-	outcome, err := k.insist(current, &pb.ReadDirectory{Path: "/", Limit: 1})
+	outcome, err := k.insist(&Handle{session: current}, &pb.ReadDirectory{Path: "/", Limit: 1})
 	k.mu.Lock()
 	defer k.unlockAndStep()
 	if revision := outcome.GetDirectory().GetRevision(); err == nil && revision < seen && current.ended == nil {
 		k.log(slog.LevelWarn, "the cell has lost its data", "revision", revision, "previous", seen)
-		k.watches.rewind(revision)
+		k.watches.rewind(revision, GapWentBack)
 	}
 }
 
-// rewind starts all watches again after a gap. Their new numbers exclude replies that are under way.
-func (s *watchSet) rewind(revision uint64) {
-	watches := slices.Collect(maps.Values(s.all))
-	clear(s.all)
+// rewind starts all watches again after a gap.
+func (s *watchSet) rewind(revision uint64, reason GapReason) {
 	s.unsent, s.newestRevision = nil, revision
-	for _, w := range watches {
-		if w.sent {
-			s.unwatches = append(s.unwatches, w.spec.Number)
-		}
-		w.sent, w.running, w.position = false, false, position{known: true, complete: revision}
-		w.deliver(&pb.Event{Kind: Gap, Revision: revision})
+	for _, w := range slices.Collect(maps.Values(s.all)) {
+		w.position = position{known: true, complete: revision}
+		w.deliverGap(revision, reason)
 		s.add(w)
 	}
 }
 
 func (s *watchSet) sendAgain(w *Watch, pause time.Duration) {
 	w.sent, w.running, w.retryAt = false, false, time.Now().Add(pause)
-	s.unsent = append(s.unsent, w)
+	if !w.paused {
+		s.unsent = append(s.unsent, w)
+	}
 }
 
 func (s *watchSet) takeChanges(clock *clock) (watches []*pb.Watch, unwatches []uint64) {
@@ -282,8 +324,8 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 			continue
 		}
 		for _, number := range event.Watches {
-			if w := s.all[number]; w != nil && w.position.admit(event.Revision) {
-				w.deliver(event)
+			if w := s.all[number]; w != nil && w.sent {
+				s.deliver(w, event)
 			}
 		}
 	}
@@ -306,12 +348,16 @@ func (s *watchSet) onState(w *Watch, state *pb.WatchState) {
 		}
 		return
 	}
+	reason := GapTooOld
+	if state.WentBack {
+		reason, w.position = GapWentBack, position{}
+	}
 	if state.Gap || !w.position.known {
 		s.newestRevision = max(s.newestRevision, state.Revision)
 		w.position = position{known: true, complete: max(w.position.complete, state.Revision)}
 	}
 	if state.Gap {
-		w.deliver(&pb.Event{Kind: Gap, Revision: state.Revision})
+		w.deliverGap(state.Revision, reason)
 	}
 	if w.running = true; !w.started {
 		w.started, w.Start = true, w.position.complete

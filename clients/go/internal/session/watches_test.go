@@ -10,9 +10,9 @@ import (
 	"bramah.example/bramah/internal/pb"
 )
 
-// watch starts watch 1 at revision 10.
+// watch starts watch 1 at revision 10, with room for three events.
 func (s *script) watch() *Watch {
-	started := Async(func() (*Watch, error) { return s.Watch(s.t.Context(), &pb.Watch{Path: "/"}) })
+	started := Async(func() (*Watch, error) { return s.Watch(s.t.Context(), &pb.Watch{Path: "/"}, 3) })
 	s.reply("watches {number: 1 revision: 10}")
 	return Must(started())
 }
@@ -30,7 +30,8 @@ func (s *script) expectResumeAfter(revision uint64) {
 
 func taken(w *Watch) (events []string) {
 	for _, event := range Must(w.Take()) {
-		events = append(events, fmt.Sprint(event.Revision, event.Path))
+		reason := map[GapReason]string{GapTooOld: " too old", GapWentBack: " went back", GapNewHistory: " new history"}
+		events = append(events, fmt.Sprint(event.Revision, event.Path, reason[GapReason(event.Value)]))
 	}
 	return events
 }
@@ -61,30 +62,55 @@ func TestAQuietWatchAdvancesOnlyWhileItRuns(t *testing.T) {
 		s.accept(2, "")
 		s.expectResumeAfter(70)
 		s.reply("watches {number: 1 revision: 90 gap: true}")
-		Equal(t, taken(w), []string{"90"})
+		Equal(t, taken(w), []string{"90 too old"})
 		w.Close()
 		Equal(t, s.sent().Unwatches, []uint64{1})
 	})
 }
 
-func TestASlowReaderGetsAGap(t *testing.T) {
+func TestAFullWatchPausesAndResumesWithoutAGap(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
-		w, flood := s.watch(), new(pb.SessionReply)
-		for i := range uint64(watchBuffer + 5) {
-			flood.Events = append(flood.Events, &pb.Event{Revision: 11 + i, Kind: pb.Event_CREATED, Watches: []uint64{1}})
+		w := s.watch()
+		s.emit(11, "a")
+		s.emit(12, "b", "c", "d", "e")
+		s.reply("revision: 20")
+		Equal(t, s.sent().Unwatches, []uint64{1})
+		s.reconnect("")
+		Equal(t, len(s.sent().Watches), 0)
+		Equal(t, taken(w), []string{"11a", "12b", "12c"})
+		s.expectResumeAfter(11)
+		s.reply("watches {number: 2 revision: 11}")
+		for _, path := range []string{"b", "c", "d", "e"} {
+			s.reply("events {revision: 12 path: %q kind: CREATED watches: 2}", path)
 		}
-		s.replies <- flood
-		events := Must(w.Next(t.Context()))
-		Equal(t, len(events), watchBuffer)
-		Equal(t, events[watchBuffer-1].Kind, Gap)
-		Equal(t, events[watchBuffer-1].Revision, watchBuffer+15)
+		Equal(t, taken(w), []string{"12d", "12e"})
+	})
+}
+
+func TestAWatchFollowsARevisionThatWentBack(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		w := s.watch()
+		s.emit(12, "a")
+		s.reply("watches {number: 1 revision: 4 gap: true went_back: true}")
+		s.emit(5, "b")
+		Equal(t, taken(w), []string{"12a", "4 went back", "5b"})
+	})
+}
+
+func TestGapsInAFullBufferMergeAndKeepTheGravestReason(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		w := s.watch()
+		s.emit(12, "a", "b", "c")
+		s.reply("watches {number: 1 revision: 4 gap: true went_back: true}")
+		s.reply("watches {number: 1 revision: 9 gap: true}")
+		Equal(t, taken(w), []string{"12a", "12b", "12c", "9 went back"})
 	})
 }
 
 func TestAWatchThatCannotStartTimesOut(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		s.cut()
-		failedWith(t, Err(s.Watch(t.Context(), &pb.Watch{Path: "/"})), pb.Failure_UNAVAILABLE, false)
+		failedWith(t, Err(s.Watch(t.Context(), &pb.Watch{Path: "/"}, 3)), pb.Failure_UNAVAILABLE, false)
 		s.accept(1, "")
 		Equal(t, len(s.sent().Watches), 0)
 	})
@@ -93,8 +119,8 @@ func TestAWatchThatCannotStartTimesOut(t *testing.T) {
 func TestAWatchDoesNotWaitForASilentReplica(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		s.fallSilent()
-		go s.Watch(t.Context(), &pb.Watch{Path: "/"})
-		pass(time.Second)
+		go s.Watch(t.Context(), &pb.Watch{Path: "/"}, 3)
+		pass(1200 * time.Millisecond)
 		Is(t, s.alive.Err(), context.Canceled)
 	})
 }
@@ -113,7 +139,7 @@ func TestAWatchStartsAgainOnlyIfTheCellWasWiped(t *testing.T) {
 		Equal(t, restart.Watches[0].GetAfterRevision(), 3)
 		s.emit(11, "for the old watch")
 		s.reply(`watches {number: 2 revision: 3} events {revision: 4 path: "a" kind: CREATED watches: 2}`)
-		Equal(t, taken(w), []string{"3", "4a"})
+		Equal(t, taken(w), []string{"3 went back", "4a"})
 	})
 }
 
@@ -124,7 +150,7 @@ func TestANewHistoryOrALowerRevisionIsAGap(t *testing.T) {
 			history, revision int
 			resumes           uint64
 			gaps              []string
-		}{{7, 10, 10, nil}, {7, 20, 10, nil}, {7, 3, 3, []string{"3"}}, {8, 50, 50, []string{"50"}}} {
+		}{{7, 10, 10, nil}, {7, 20, 10, nil}, {7, 3, 3, []string{"3 went back"}}, {8, 50, 50, []string{"50 new history"}}} {
 			s.cut()
 			s.nextStream()
 			s.reply("opened {session: 1 lease_ms: 12000 history: %d revision: %d}", step.history, step.revision)

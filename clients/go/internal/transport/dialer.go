@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -34,6 +35,7 @@ type Dialer struct {
 	TLS                                   *tls.Config // It is nil for plain text.
 	CAFile, CertFile, KeyFile, ServerName string
 	Token, TokenFile                      string
+	Options                               []grpc.DialOption
 }
 
 // Dial implements [session.Dialer].
@@ -69,11 +71,16 @@ func (d *Dialer) open(ctx context.Context, address, method string) (*stream, err
 	if err != nil {
 		return nil, err
 	}
+	defaults := []grpc.DialOption{
+		grpc.WithAuthority(address), grpc.WithUserAgent("bramah-go"),
+		grpc.WithStaticStreamWindowSize(windowBytes), grpc.WithStaticConnWindowSize(windowBytes),
+	}
 	// TLS is below gRPC, because gRPC would reduce its errors to text.
-	channel, err := grpc.NewClient("passthrough:///replica", grpc.WithAuthority(address),
+	required := []grpc.DialOption{
 		grpc.WithContextDialer(socket.handOver), grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDisableRetry(), grpc.WithUserAgent("bramah-go"),
-		grpc.WithStaticStreamWindowSize(windowBytes), grpc.WithStaticConnWindowSize(windowBytes))
+		grpc.WithDisableRetry(),
+	}
+	channel, err := grpc.NewClient("passthrough:///replica", slices.Concat(defaults, d.Options, required)...)
 	if err != nil {
 		return nil, err
 	}
@@ -93,19 +100,32 @@ func (d *Dialer) connect(ctx context.Context, address string) (*socket, error) {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
+	wire := &countingConn{Conn: conn}
 	if d.TLS == nil {
-		return &socket{Conn: conn}, nil
+		return &socket{Conn: wire, wire: wire}, nil
 	}
 	host, _, _ := net.SplitHostPort(address) // Dialing has validated the address.
 	config, err := d.tlsConfig(host)
 	if err != nil {
 		return nil, err
 	}
-	secure := tls.Client(conn, config)
+	secure := tls.Client(wire, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return nil, cmp.Or(explainTLS(err), fmt.Errorf("the TLS handshake broke off: %w; check that this port speaks TLS", err))
 	}
-	return &socket{Conn: secure}, nil
+	return &socket{Conn: secure, wire: wire}, nil
+}
+
+// countingConn counts bytes below TLS, because a whole TLS record may take long on a slow link.
+type countingConn struct {
+	net.Conn
+	received atomic.Uint64
+}
+
+func (c *countingConn) Read(buffer []byte) (int, error) {
+	n, err := c.Conn.Read(buffer)
+	c.received.Add(uint64(n))
+	return n, err
 }
 
 // socket remembers a TLS error. In TLS 1.3, the refusal of a client certificate arrives only after the handshake.
@@ -113,6 +133,7 @@ type socket struct {
 	net.Conn
 	greeting []byte // The first bytes from the replica.
 	taken    atomic.Bool
+	wire     *countingConn
 	tlsError atomic.Pointer[error]
 }
 
@@ -166,6 +187,8 @@ type stream struct {
 }
 
 func (s *stream) Send(request *pb.SessionRequest) error { return s.SendMsg(request) }
+
+func (s *stream) Received() uint64 { return s.socket.wire.received.Load() }
 
 func (s *stream) Recv() (*pb.SessionReply, error) {
 	reply := new(pb.SessionReply)

@@ -1,0 +1,44 @@
+package bramah_test
+
+import (
+	"context"
+	"testing"
+
+	"bramah.example/bramah"
+	. "bramah.example/bramah/internal/check"
+)
+
+func TestASemaphoreGrantsOnlyItsPermits(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	semaphore := client.Semaphore(dir+"/s", 2)
+	first, second := Must(semaphore.Acquire(ctx)), Must(semaphore.TryAcquire(ctx))
+	Is(t, Err(semaphore.TryAcquire(ctx)), bramah.ErrLockHeld)
+	Is(t, Err(client.TryLock(ctx, dir+"/s")), bramah.ErrLockHeld)
+	Says(t, Err(client.Semaphore(dir+"/s", 3).Acquire(ctx)), "with 2 permits, not 3")
+	Is(t, Err(client.Semaphore(dir+"/s", 65).Acquire(ctx)), bramah.ErrInvalidArgument)
+	Is(t, Err(semaphore.Acquire(ctx, bramah.Shared())), bramah.ErrInvalidArgument)
+
+	wait := func(ctx context.Context) func() (*bramah.Permit, error) {
+		watch := Must(client.Watch(ctx, second.Sequencer().Path, bramah.WithKinds(bramah.EventLockWanted)))
+		defer watch.Close()
+		result := Async(func() (*bramah.Permit, error) { return semaphore.Acquire(ctx) })
+		Must(watch.Next(ctx))
+		return result
+	}
+	impatient, cancel := context.WithCancel(ctx)
+	gone := wait(impatient)
+	cancel()
+	Is(t, Err(gone()), context.Canceled)
+	waiter := wait(ctx)
+	OK(t, second.Release(ctx))
+	Is(t, context.Cause(second.Context()), bramah.ErrClosed)
+	third := Must(waiter())
+	Equal(t, third.Sequencer().Path, second.Sequencer().Path)
+
+	// The waiters have left the queue of the other permit, and the last user frees the number.
+	OK(t, first.Release(ctx))
+	OK(t, Must(semaphore.Acquire(ctx)).Release(ctx))
+	OK(t, third.Release(ctx))
+	Eventually(t, func() bool { return !Must(client.Exists(ctx, dir+"/s/permits")) })
+	Must(client.Lock(ctx, dir+"/s"))
+}
