@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"bramah.example/bramah"
 	. "bramah.example/bramah/internal/check"
+	"bramah.example/bramah/internal/pb"
 )
 
 func TestAQueueDeliversEachItemOnceAndInOrder(t *testing.T) {
@@ -76,4 +79,35 @@ func TestAConsumerThatIsCancelledDuringTheRemovalGetsItsItem(t *testing.T) {
 	defer consumer.Close()
 	Equal(t, Must(consumer.Queue(dir).Take(taking)).Number, 1)
 	Is(t, taking.Err(), context.Canceled)
+}
+
+// doubtfulStream turns the answer to each successful transaction into a timeout.
+type doubtfulStream struct{ grpc.ClientStream }
+
+func (s doubtfulStream) RecvMsg(message any) error {
+	err := s.ClientStream.RecvMsg(message)
+	reply, _ := message.(*pb.SessionReply)
+	for _, answer := range reply.GetAnswers() {
+		if answer.Outcome.GetTxn() != nil {
+			answer.Outcome.Outcome = &pb.Outcome_Failure{Failure: &pb.Failure{Code: pb.Failure_DEADLINE_EXCEEDED, MayHaveBeenDone: true}}
+		}
+	}
+	return err
+}
+
+func TestAConsumerSettlesAnUncertainRemoval(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	Must(client.Queue(dir).Put(ctx, nil))
+	Must(client.Queue(dir).Put(ctx, nil))
+	config := cell.Config()
+	config.DialOptions = []grpc.DialOption{grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+		conn *grpc.ClientConn, method string, next grpc.Streamer, options ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		stream, err := next(ctx, desc, conn, method, options...)
+		return doubtfulStream{stream}, err
+	})}
+	consumer := Must(bramah.Connect(ctx, config))
+	defer consumer.Close()
+	Equal(t, Must(consumer.Queue(dir).Take(ctx)).Number, 1)
+	Equal(t, len(Must(client.List(ctx, dir+"/items"))), 1)
 }
