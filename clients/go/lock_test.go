@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -176,4 +178,25 @@ func TestAnEphemeralLockFileLastsWhileItIsUsed(t *testing.T) {
 	OK(t, first.Unlock(ctx))
 	OK(t, Must(second()).Unlock(ctx))
 	Equal(t, Must(client.Exists(ctx, dir+"/user")), false)
+}
+
+func TestALockPassesOnWhenTheWorkOfARevokedSessionHasStopped(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	holder := cell.Client(t)
+	lock := Must(holder.Lock(ctx, dir))
+	// The lease of a minute would last beyond this.
+	soon, cancel := context.WithTimeout(ctx, 35*time.Second)
+	defer cancel()
+	waiter := queueUp(soon, t, client, dir)
+	var ended sync.WaitGroup
+	defer ended.Wait()
+	err := lock.Do(ctx, func(working context.Context) error {
+		ended.Go(func() { command(t, "session", "end", fmt.Sprint(holder.Session().ID)) })
+		<-working.Done()
+		OK(t, client.CheckSequencer(ctx, lock.Sequencer()))
+		return nil
+	})
+	Is(t, err, bramah.ErrSessionRevoked, bramah.ErrSessionExpired)
+	Says(t, err, "an operator ended the session")
+	OK(t, Err(waiter()))
 }
