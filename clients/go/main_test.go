@@ -2,11 +2,14 @@ package bramah_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"log"
+	"os"
 	"os/exec"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -18,9 +21,37 @@ import (
 // cell is shared by all tests, each of which works in a directory of its own.
 var cell *bramahtest.Cell
 
+// given describes the shared cell if "cargo xtask clients" has started it. clients/README.md explains the fields.
+var given struct {
+	Condition, Directory string
+	Addresses            []string
+
+	CAFile         string   `json:"ca_file"`
+	CertFile       string   `json:"cert_file"`
+	OwnerAddresses []string `json:"owner_addresses"`
+}
+
+func sharedCell() (*bramahtest.Cell, error) {
+	description := os.Getenv("BRAMAH_TEST_CELL")
+	if description == "" {
+		return bramahtest.New()
+	}
+	if err := json.Unmarshal([]byte(description), &given); err != nil {
+		return nil, err
+	}
+	return bramahtest.Attach(bramah.Config{Addresses: given.Addresses, CAFile: given.CAFile, CertFile: given.CertFile})
+}
+
+func skipIn(t *testing.T, condition, reason string) {
+	t.Helper()
+	if given.Condition == condition {
+		t.Skip(reason)
+	}
+}
+
 func TestMain(m *testing.M) {
 	var err error
-	if cell, err = bramahtest.New(); err != nil {
+	if cell, err = sharedCell(); err != nil {
 		log.Fatal(err)
 	}
 	defer cell.Close()
@@ -31,7 +62,7 @@ var directories atomic.Int64
 
 func setUp(t *testing.T) (ctx context.Context, client *bramah.Client, dir string) {
 	t.Parallel()
-	ctx, client, dir = Context(t), cell.Client(t), fmt.Sprint("/test-", directories.Add(1))
+	ctx, client, dir = Context(t), cell.Client(t), fmt.Sprint(given.Directory, "/test-", directories.Add(1))
 	OK(t, client.Mkdir(ctx, dir))
 	return ctx, client, dir
 }
@@ -46,6 +77,9 @@ func commandIn(t *testing.T, cell *bramahtest.Cell, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(Context(t), Must(bramahtest.Program()), append([]string{"--timeout", "60s"}, args...)...)
 	cmd.Env, cmd.Stderr = []string{"BRAMAH_ADDRESSES=" + cell.Addresses()[0]}, t.Output()
+	if config := cell.Config(); config.CAFile != "" {
+		cmd.Env = append(cmd.Env, "BRAMAH_CA_FILE="+config.CAFile, "BRAMAH_CERT_FILE="+config.CertFile)
+	}
 	output, err := cmd.Output()
 	OK(t, err)
 	return string(output)
@@ -54,6 +88,9 @@ func commandIn(t *testing.T, cell *bramahtest.Cell, args ...string) string {
 // expire ends the client's session from outside, and waits for the next one.
 func expire(t *testing.T, client *bramah.Client) {
 	t.Helper()
+	if len(given.OwnerAddresses) > 0 {
+		expireBehindMount(t, client)
+	}
 	old := client.Session().ID
 	command(t, "session", "end", fmt.Sprint(old))
 	client.Txn().Commit(t.Context()) // The client learns of it from its next command or KeepAlive.
@@ -63,6 +100,22 @@ func expire(t *testing.T, client *bramah.Client) {
 		}
 	}
 	t.Fatal("the client opened no new session")
+}
+
+// expireBehindMount does the same in the cell that has the test's directory.
+func expireBehindMount(t *testing.T, client *bramah.Client) {
+	t.Helper()
+	ctx := Context(t)
+	session := func() bramah.SessionStatus {
+		client.Txn().If(bramah.Exists(given.Directory)).Commit(ctx)
+		return Must(client.SessionFor(ctx, given.Directory))
+	}
+	old := session().ID
+	command(t, "session", "end", fmt.Sprint(old), "--addresses", strings.Join(given.OwnerAddresses, ","))
+	Eventually(t, func() bool {
+		status := session()
+		return status.ID != old && status.State == bramah.SessionHealthy
+	})
 }
 
 func awaitContents(t *testing.T, client *bramah.Client, path, want string) {

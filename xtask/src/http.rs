@@ -22,12 +22,24 @@ pub(crate) fn post(address: &str, path: &str, body: &Value) -> Result<Value> {
 }
 
 pub(crate) fn call(address: &str, method: &str, path: &str, body: &str) -> Result<String> {
+    call_as(None, address, method, path, body)
+}
+
+/// The same as the bearer of a token.
+pub(crate) fn call_as(
+    token: Option<&str>,
+    address: &str,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<String> {
+    let identity = token.map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
     let mut stream = TcpStream::connect(address).with_context(|| format!("cannot connect to {address}"))?;
     stream.set_read_timeout(Some(ANSWER_WITHIN))?;
     stream.set_write_timeout(Some(ANSWER_WITHIN))?;
     // In version 1.0 an answer has no chunks, and ends with the connection.
     let request = format!(
-        "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Type: application/json\r\n\
+        "{method} {path} HTTP/1.0\r\nHost: {address}\r\n{identity}Content-Type: application/json\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
@@ -44,7 +56,7 @@ fn parse(answer: &str) -> Result<String> {
     Ok(body.to_owned())
 }
 
-fn json(body: &str) -> Result<Value> {
+pub(crate) fn json(body: &str) -> Result<Value> {
     serde_json::from_str(body).with_context(|| format!("the answer is not JSON: {body:.300}"))
 }
 

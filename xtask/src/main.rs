@@ -18,6 +18,7 @@ mod suite;
 mod conformance;
 mod test_programs;
 mod upgrade;
+mod test_cell;
 mod clients;
 mod dependent;
 mod tidy;
@@ -36,7 +37,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
 
   test                 run the checks, and print a summary
                          --quick  only the format, tidy, the alerts, the chart, clippy and the tests in Rust
-                         --full   also all seeds that once failed, each feature of the client, installing the clients, `dependent`, and wider searches
+                         --full   also all seeds that once failed, each feature of the client, the clients in every condition and their
+                                  installation, `dependent`, and wider searches
   tidy                 check rules of this repository that no compiler knows
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
@@ -50,7 +52,11 @@ Usage: cargo xtask COMMAND [OPTIONS]
   clients              lint and test the Go and Python clients, and run the scenarios for all three clients
                          --only PREFIX   go, python, scenarios, or a name in the summary; may be repeated
                          --only install  install the committed clients from a git URL, and run their examples
+                         --only quiet    idle clients hold locks for a minute, while their sessions move between replicas
+                         --condition NAME  only the tests, on a cell that is new, restored (the default), upgraded, distant,
+                                         secured, proxied or mounted, or `all`; may be repeated
                          --program PATH  use an existing `bramah`, instead of building one
+                         --released PATH  an existing `bramah` of the last release to upgrade from, instead of building one
   dependent            check a new crate that gets the last commit from a git URL, without our lock file
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
                          --suite NAME files (the default), locks, http, go for the Go clients, or etcd for its protocol at both

@@ -104,6 +104,12 @@ impl Process {
         drop(self);
     }
 
+    /// Asks it to end with SIGTERM.
+    pub(crate) fn terminate(&self) -> Result<()> {
+        let pid = Pid::from_child(&lock(&self.child));
+        kill_process_group(pid, Signal::TERM).context("cannot terminate the process")
+    }
+
     /// Suspends it with SIGSTOP.
     pub(crate) fn suspend(&self) -> Result<()> {
         let pid = Pid::from_child(&lock(&self.child));

@@ -13,6 +13,8 @@ use anyhow::{Context, Result, bail};
 use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
+use crate::suite::condition::Condition;
+use crate::suite::setting::Setting;
 use crate::suite::stores::Store;
 use crate::suite::tally::Tally;
 use crate::test_output::TestOutput;
@@ -161,8 +163,14 @@ fn real_time_steps<'a>(
         }),
         slow_step("etcd3gw", extent, move || tallied("etcd3gw", &conformance::fixed_share(root, bramah))),
     ]);
-    let installs = clients::INSTALLS.iter().filter(|_| extent == Extent::Full);
-    steps.extend(clients::TESTS.iter().chain(installs).map(|suite| client_step(root, bramah, suite, extent)));
+    if extent == Extent::Full {
+        for condition in Condition::ALL {
+            let suites = clients::TESTS.iter().chain([&clients::QUIET]);
+            steps.extend(suites.map(|suite| client_step(root, bramah, suite, condition, extent)));
+        }
+    }
+    let suites = if extent == Extent::Full { clients::INSTALLS } else { clients::TESTS };
+    steps.extend(suites.iter().map(|suite| client_step(root, bramah, suite, Condition::USUAL, extent)));
     Ok(steps)
 }
 
@@ -176,7 +184,9 @@ fn computing_steps<'a>(
 ) -> Result<Vec<Pending<'a>>> {
     let mut steps = vec![slow_step("storm", extent, move || the_storm(root, simulator, extent))];
     // These come early, because they also compile and install what the clients' tests need.
-    steps.extend(clients::LINTS.iter().map(|suite| client_step(root, bramah, suite, extent)));
+    steps.extend(
+        clients::LINTS.iter().map(|suite| client_step(root, bramah, suite, Condition::USUAL, extent)),
+    );
     for (name, module) in COMPUTING {
         let title = format!("{name} {}", module.trim_end_matches(':'));
         steps.push(tests(title.trim_end().to_owned(), build.program(name)?, vec![module], extent));
@@ -195,9 +205,10 @@ fn computing_steps<'a>(
     Ok(steps)
 }
 
-fn slow_step<'a>(name: &'a str, extent: Extent, check: impl FnOnce() -> Outcome + Send + 'a) -> Pending<'a> {
+fn slow_step<'a>(name: &str, extent: Extent, check: impl FnOnce() -> Outcome + Send + 'a) -> Pending<'a> {
+    let name = name.to_owned();
     Box::new(move || {
-        step(name, || if extent == Extent::Quick { Outcome::left_out(name, "--quick") } else { check() })
+        step(&name, || if extent == Extent::Quick { Outcome::left_out(&name, "--quick") } else { check() })
     })
 }
 
@@ -277,9 +288,16 @@ fn the_storm(root: &Path, simulator: &Path, extent: Extent) -> Outcome {
     }
 }
 
-fn client_step<'a>(root: &'a Path, bramah: &Path, suite: &'a clients::Suite, extent: Extent) -> Pending<'a> {
-    let store = Store::Bramah(bramah.to_owned());
-    slow_step(suite.name, extent, move || tallied(suite.name, &suite.tally(root, &store)))
+fn client_step<'a>(
+    root: &Path,
+    bramah: &Path,
+    suite: &'a clients::Suite,
+    condition: Condition,
+    extent: Extent,
+) -> Pending<'a> {
+    let setting = Setting { condition, ..Setting::new(root, &Store::Bramah(bramah.to_owned())) };
+    let title = suite.title(condition);
+    slow_step(&title.clone(), extent, move || tallied(&title, &suite.tally(&setting)))
 }
 
 fn tallied(name: &str, tally: &Tally) -> Outcome {

@@ -2,13 +2,15 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 
-use crate::processes::{self, Process};
+use crate::processes::{self, Process, lock};
+use crate::suite::tally::Missing;
 use crate::{test_programs, workspace};
 
 /// The commit of the last release, which must be updated with each release. The APIs of the Go and Python clients are
@@ -38,6 +40,20 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let mut test = test_programs::build(&root)?.program("bramah/it")?.command();
     test.args(["real::upgrade", "--nocapture"]).env("BRAMAH_OLD_PROGRAM", program);
     Ok(if succeeds(test)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The program of the last release. Suites that run at the same time share one build.
+pub(crate) fn released(root: &Path) -> Result<PathBuf> {
+    static BUILDING: Mutex<()> = Mutex::new(());
+    let _turn = lock(&BUILDING);
+    let mut git = Command::new("git");
+    git.arg("-C").arg(root).args(["cat-file", "-e", RELEASED]);
+    if !succeeds(git).unwrap_or(false) {
+        bail!(Missing(format!(
+            "git does not have release {RELEASED}; in a shallow clone, run `git fetch --unshallow`"
+        )));
+    }
+    build(root, RELEASED)
 }
 
 /// Builds the commit in a separate work tree, which is kept for the next time.

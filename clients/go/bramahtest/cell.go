@@ -112,6 +112,19 @@ func New(options ...Option) (*Cell, error) {
 	}
 }
 
+// Attach is like [New] for a cell that runs already, and that the configuration leads to. Its replicas belong to
+// somebody else, so Kill, Restart and Leader do not apply, and Close leaves it running.
+func Attach(config bramah.Config) (*Cell, error) {
+	cell := &Cell{settings: settings{template: config}}
+	client, err := bramah.Connect(context.Background(), cell.Config())
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	cell.name = client.Session().Cell
+	return cell, nil
+}
+
 func (c *Cell) start() (err error) {
 	if c.folder, err = os.MkdirTemp("", "bramahtest-"); err != nil {
 		return err
@@ -174,6 +187,9 @@ func (c *Cell) Name() string { return c.name }
 
 // Addresses returns the client addresses of the replicas. Kill, Restart and Leader use indexes into this list.
 func (c *Cell) Addresses() []string {
+	if c.replicas == nil {
+		return slices.Clone(c.template.Addresses)
+	}
 	var addresses []string
 	for _, replica := range c.replicas {
 		addresses = append(addresses, replica.address)

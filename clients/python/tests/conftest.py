@@ -10,6 +10,7 @@ import bramah
 from bramah._core import clock
 from bramah._core.addresses import Addresses
 from bramah.testing import Cell
+from conditions import GIVEN, RELAYS, GivenCell
 from support import PATIENCE, Relay, serve
 
 
@@ -17,6 +18,21 @@ from support import PATIENCE, Relay, serve
 def _no_background_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     yield
     assert not [record for record in caplog.get_records("call") if record.levelno >= logging.ERROR]
+
+
+@pytest.fixture(scope="session")
+def bramah_cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cell]:
+    """The cell that xtask has started, or else a new one."""
+    if not GIVEN:
+        with Cell() as cell:
+            yield cell
+        return
+    given = GivenCell(tmp_path_factory.mktemp("cell"))
+    with pytest.MonkeyPatch.context() as patch:
+        if given.tls:
+            for api in (bramah, bramah.aio):
+                patch.setattr(api, "connect", given.with_identity(api.connect))
+        yield given
 
 
 @pytest.fixture
@@ -30,8 +46,11 @@ def client(bramah_client: bramah.Client) -> bramah.Client:
 
 
 @pytest.fixture
-def path(bramah_path: str) -> str:
-    return f"{bramah_path}/node"
+def path(bramah_path: str, bramah_client: bramah.Client, request: pytest.FixtureRequest) -> str:
+    # A relay disturbs only the session in the client's own cell, so its tests use that cell's part of a mount.
+    if parent := GIVEN.get("local_directory" if "relay" in request.fixturenames else "directory"):
+        bramah_client.mkdir(parent + bramah_path)
+    return f"{parent or ''}{bramah_path}/node"
 
 
 @pytest.fixture
@@ -46,7 +65,9 @@ def relay(cell: Cell, monkeypatch: pytest.MonkeyPatch) -> Iterator[Relay]:
     monkeypatch.setattr(Addresses, "learn_members", lambda *_: None)  # Clients would bypass the relay.
     relay = Relay(cell.addresses[0])
     with serve(relay.forward) as relay.address:
+        RELAYS.append(relay.address)
         yield relay
+        RELAYS.remove(relay.address)
 
 
 @pytest.fixture

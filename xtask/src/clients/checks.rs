@@ -11,6 +11,7 @@ use crate::http;
 use crate::suite::programs::{self, Ended, new_folder};
 use crate::suite::setting::{Setting, command};
 use crate::suite::tally::Tally;
+use crate::test_cell::{Plan, TestCell};
 use crate::upgrade::RELEASED;
 
 /// Enough to compile all dependencies on a busy machine.
@@ -20,6 +21,13 @@ const LIMIT: Duration = Duration::from_secs(30 * 60);
 pub(super) fn run(setting: &Setting, name: &str, mut tool: Command) -> Result<Ended> {
     tool.env("BRAMAH_PROGRAM", setting.store.program());
     programs::run(tool, &setting.folder.join(format!("{name}.log")), LIMIT)
+}
+
+/// Runs the tests of a client, which share a cell in the condition of the setting.
+pub(super) fn run_tests(setting: &Setting, name: &str, mut tests: Command) -> Result<Ended> {
+    let cell = TestCell::start(setting, Plan { replicas: 1, tls: false, relay: None })?;
+    tests.envs([cell.variable()]);
+    run(setting, name, tests)
 }
 
 /// Runs a tool that must succeed, and returns its output.

@@ -9,10 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::cell::{CA, Cell, PATIENCE, USER};
+use super::cell::{Cell, PATIENCE};
 use super::checks::last_lines;
 use crate::processes::{Process, lines_of};
 use crate::suite::programs::{isolated, read};
+use crate::test_cell::certificates::{CA, USER};
 
 /// A client library, possibly with a planted bug, and how to start its driver.
 #[derive(Clone, Default)]
@@ -46,20 +47,36 @@ pub(super) struct Driver {
     requests: PipeWriter,
     replies: Receiver<String>,
     log: PathBuf,
+    sequencer_prefix: String,
 }
 
 impl Driver {
     /// Gives the client only the leader's address, so it has to learn the others from the cell.
     pub(super) fn connect(client: &Client, cell: &Cell<'_>, lease: Duration) -> Result<Self> {
+        Self::connect_at(&cell.leader_address()?, client, cell, lease)
+    }
+
+    pub(super) fn connect_at(
+        address: &str,
+        client: &Client,
+        cell: &Cell<'_>,
+        lease: Duration,
+    ) -> Result<Self> {
         let log = cell.file(&format!("{}.log", client.name()));
         let ((input, requests), (replies, output)) = (pipe()?, pipe()?);
         let mut command = isolated(&client.command[0], &cell.file(""));
         command.args(&client.command[1..]).envs(client.variables.clone());
         command.stdin(input).stdout(output).stderr(File::options().create(true).append(true).open(&log)?);
-        let driver = Driver { process: Process::spawn(command)?, requests, replies: lines_of(replies), log };
+        let driver = Driver {
+            process: Process::spawn(command)?,
+            requests,
+            replies: lines_of(replies),
+            log,
+            sequencer_prefix: cell.sequencer_prefix(),
+        };
         driver.call(json!({
             "op": "connect",
-            "addresses": [cell.leader_address()?],
+            "addresses": [address],
             "ca_file": cell.file(CA),
             "cert_file": cell.file(USER),
             "lease_ms": lease.as_millis(),
@@ -78,10 +95,14 @@ impl Driver {
         (&self.requests).write_all(format!("{request}\n").as_bytes()).context("the driver has ended")
     }
 
-    /// The next reply, which must not be an error.
+    /// The next reply, which must not be an error. A sequencer must name the right cell, which is then left out.
     pub(super) fn success(&self) -> Result<Value> {
-        let reply = self.reply(Duration::from_secs(PATIENCE))?;
+        let mut reply = self.reply(Duration::from_secs(PATIENCE))?;
         ensure!(reply["error"].is_null(), "{reply}");
+        if let Some(sequencer) = reply["sequencer"].as_str() {
+            let rest = sequencer.strip_prefix(&self.sequencer_prefix);
+            reply["sequencer"] = rest.with_context(|| format!("{sequencer} does not name its cell"))?.into();
+        }
         Ok(reply)
     }
 

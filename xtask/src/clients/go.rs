@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::checks::{self, last_lines, succeed};
+use crate::suite::condition::Condition;
 use crate::suite::programs::isolated;
 use crate::suite::setting::{Setting, command, on_path};
 use crate::suite::tally::{Missing, Tally};
@@ -76,11 +77,10 @@ fn apidiff(setting: &Setting, released: &Path) -> Result<()> {
 }
 
 pub(super) fn test(setting: &Setting, tally: &mut Tally) -> Result<()> {
-    let ended = checks::run(
-        setting,
-        "test",
-        tool(setting, "go", &["test", "-json", "-vet=off", "-count=1", "./..."])?,
-    )?;
+    // Only the first package uses the shared cell, so the others need to run only once.
+    let packages = if setting.condition == Condition::USUAL { "./..." } else { "." };
+    let arguments = ["test", "-json", "-vet=off", "-count=1", "-timeout=25m", packages];
+    let ended = checks::run_tests(setting, "test", tool(setting, "go", &arguments)?)?;
     count(&ended.text, tally);
     ensure!(ended.succeeded || !tally.failures.is_empty(), "go test failed:\n{}", last_lines(&ended.text));
     Ok(())

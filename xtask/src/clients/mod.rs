@@ -3,23 +3,24 @@
 mod checks;
 mod go;
 mod python;
-mod relay;
 mod cell;
 mod driver;
 mod rendezvous;
 mod participant;
 mod scenarios;
 mod runner;
+mod quiet;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 
-use crate::suite::stores::Store;
+use crate::suite::condition::Condition;
+use crate::suite::setting::Setting;
 use crate::suite::tally::Tally;
 use crate::{processes, suite, workspace};
 
@@ -39,6 +40,9 @@ pub(crate) const TESTS: &[Suite] = &[
     SCENARIOS,
 ];
 
+/// This waits for a minute, so it runs only on request.
+pub(crate) const QUIET: Suite = Suite { name: "quiet-locks", checks: quiet::run };
+
 /// These download and compile everything again, so they run only on request.
 pub(crate) const INSTALLS: &[Suite] = &[
     Suite { name: "install-go", checks: go::install },
@@ -46,39 +50,68 @@ pub(crate) const INSTALLS: &[Suite] = &[
 ];
 
 impl Suite {
-    pub(crate) fn tally(&self, root: &Path, store: &Store) -> Tally {
-        suite::run(root, &format!("clients/{}", self.name), store, false, self.checks)
+    fn has_conditions(&self) -> bool {
+        TESTS.iter().chain([&QUIET]).any(|suite| suite.name == self.name)
+    }
+
+    /// Its name in a summary, and that of its folder.
+    pub(crate) fn title(&self, condition: Condition) -> String {
+        if self.has_conditions() { format!("{}-{condition}", self.name) } else { self.name.to_owned() }
+    }
+
+    pub(crate) fn tally(&self, setting: &Setting) -> Tally {
+        suite::run(setting, &format!("clients/{}", self.title(setting.condition)), self.checks)
     }
 }
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut program, mut suites) = (None, Vec::new());
+    let (mut program, mut released, mut suites, mut conditions) = (None, None, Vec::new(), Vec::new());
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("program") => program = Some(PathBuf::from(arguments.value()?)),
+            Long("released") => {
+                let path = PathBuf::from(arguments.value()?);
+                released =
+                    Some(path.canonicalize().with_context(|| format!("{} does not exist", path.display()))?);
+            }
             Long("only") => suites.extend(starting_with(&arguments.value()?.string()?)?),
+            Long("condition") => conditions.extend(Condition::select(&arguments.value()?.string()?)?),
             other => return Err(other.unexpected().into()),
         }
     }
     if suites.is_empty() {
         suites.extend(LINTS.iter().chain(TESTS));
     }
+    if conditions.is_empty() {
+        conditions.push(Condition::USUAL);
+    } else {
+        suites.retain(|suite| suite.has_conditions());
+        ensure!(
+            !suites.is_empty(),
+            "--condition applies only to the tests, the scenarios and {}",
+            QUIET.name
+        );
+    }
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let store = suite::bramah(&root, program)?;
-    if suites.iter().any(|suite| suite.name == SCENARIOS.name) {
+    if suites.iter().any(|suite| [SCENARIOS.name, QUIET.name].contains(&suite.name)) {
         suite::build(&root, &["--package", "bramah-client", "--example", runner::RUST_DRIVER])?;
     }
-    let results = suites.iter().map(|suite| {
-        println!("==> {}", suite.name);
-        let began = Instant::now();
-        (suite.name, suite.tally(&root, &store), began.elapsed())
-    });
-    Ok(suite::summary(&Vec::from_iter(results)))
+    let mut results = Vec::new();
+    for condition in conditions {
+        let setting = Setting { condition, released: released.clone(), ..Setting::new(&root, &store) };
+        for suite in &suites {
+            let (title, began) = (suite.title(condition), Instant::now());
+            println!("==> {title}");
+            results.push((title, suite.tally(&setting), began.elapsed()));
+        }
+    }
+    Ok(suite::summary(&results))
 }
 
 fn starting_with(prefix: &str) -> Result<Vec<&'static Suite>> {
-    let all = || LINTS.iter().chain(TESTS).chain(INSTALLS);
+    let all = || LINTS.iter().chain(TESTS).chain([&QUIET]).chain(INSTALLS);
     let found = Vec::from_iter(all().filter(|suite| suite.name.starts_with(prefix)));
     let names = Vec::from_iter(all().map(|suite| suite.name)).join(", ");
     ensure!(!found.is_empty(), "no suite begins with {prefix:?}: use one of {names}");

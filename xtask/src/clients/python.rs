@@ -43,7 +43,7 @@ pub(super) fn test(setting: &Setting, tally: &mut Tally) -> Result<()> {
         .args(["-m", "pytest", "--tb=short", "-p", "no:cacheprovider", "-p", "verdicts"])
         .arg(package(setting).join("tests"));
     pytest.env("PYTHONPATH", env::join_paths([package(setting).join("src"), setting.source("python")])?);
-    let ended = checks::run(setting, "pytest", pytest)?;
+    let ended = checks::run_tests(setting, "pytest", pytest)?;
     tally.read("", &read(&setting.folder.join("verdicts.txt")));
     ensure!(ended.succeeded, "pytest failed:\n{}", last_lines(&ended.text));
     Ok(())

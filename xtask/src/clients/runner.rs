@@ -21,7 +21,8 @@ pub(super) const RUST_DRIVER: &str = "scenario_driver";
 /// A stall can make a fault miss a planted bug, which then gets further rounds. A correct client gets only one.
 const ROUNDS: usize = 8;
 
-pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
+/// The clients that this machine can run, with and without planted bugs.
+pub(super) fn clients(setting: &Setting, tally: &mut Tally) -> Result<Vec<Client>> {
     let mut clients = rust_clients(setting)?;
     for (language, found) in [("go", go_clients(setting)), ("python", python_clients(setting))] {
         match found {
@@ -30,6 +31,11 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
             Err(error) => tally.check(language, Err(error)),
         }
     }
+    Ok(clients)
+}
+
+pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let clients = clients(setting, tally)?;
     let cell = Cell::start(setting)?;
     for (name, scenario) in scenarios::ALL {
         let began = Instant::now();
@@ -75,7 +81,8 @@ fn judge(
     let correct = Vec::from_iter(clients.iter().filter(|client| client.bug.is_none()));
     let mut undecided = Vec::from_iter(clients.iter().filter(takes_part));
     for round in 1..=ROUNDS {
-        let results = play(cell, &format!("/{name}-{round}"), scenario, &undecided, &correct);
+        let results =
+            play(cell, &format!("{}/{name}-{round}", cell.directory()), scenario, &undecided, &correct);
         for (client, result) in std::mem::take(&mut undecided).into_iter().zip(results) {
             let title = format!("{name}, {}", client.name());
             match result {

@@ -25,6 +25,7 @@ use anyhow::{Context, Result, bail};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 
+use crate::suite::setting::Setting;
 use crate::suite::stores::Store;
 use crate::suite::tally::Tally;
 use crate::{go_programs, processes, suite, workspace};
@@ -115,6 +116,7 @@ fn named(name: &str) -> Result<&'static str> {
 
 impl Suite {
     fn tally(&self, root: &Path, store: &Store, quick: bool) -> Tally {
-        suite::run(root, &format!("conformance/{}", self.name), store, quick, self.run)
+        let setting = Setting { quick, ..Setting::new(root, store) };
+        suite::run(&setting, &format!("conformance/{}", self.name), self.run)
     }
 }

@@ -3,8 +3,10 @@
 pub(crate) mod tally;
 pub(crate) mod programs;
 pub(crate) mod stores;
+pub(crate) mod condition;
 pub(crate) mod setting;
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -42,12 +44,12 @@ pub(crate) fn build(root: &Path, selection: &[&str]) -> Result<()> {
 }
 
 /// Runs a suite. `name` is also its folder below the target folder.
-pub(crate) fn run(root: &Path, name: &str, store: &Store, quick: bool, checks: Checks) -> Tally {
+pub(crate) fn run(setting: &Setting, name: &str, checks: Checks) -> Tally {
     let mut tally = Tally::default();
-    let ran = workspace::target(root).and_then(|target| {
+    let ran = workspace::target(&setting.root).and_then(|target| {
         let folder = target.join(name);
         programs::new_folder(&folder)?;
-        let setting = Setting { root: root.to_owned(), store: store.clone(), folder, quick };
+        let setting = Setting { folder, ..setting.clone() };
         let ran = checks(&setting, &mut tally);
         if !tally.failures.is_empty() {
             println!("{name}: the logs are in {}", setting.folder.display());
@@ -63,13 +65,13 @@ pub(crate) fn run(root: &Path, name: &str, store: &Store, quick: bool, checks: C
     tally
 }
 
-pub(crate) fn summary(results: &[(&str, Tally, Duration)]) -> ExitCode {
+pub(crate) fn summary(results: &[(impl Display, Tally, Duration)]) -> ExitCode {
     let counts = |passed, failed, left_out| format!("{passed} passed, {failed} failed, {left_out} left out");
     let (mut passed, mut failed, mut left_out) = (0, 0, 0);
     println!("\n==> summary");
     for (name, tally, took) in results {
         let line = counts(tally.passed, tally.failures.len(), tally.left_out.len());
-        println!("{name:<23} {line:<40} {:>6.1} s", took.as_secs_f64());
+        println!("{name:<24} {line:<40} {:>6.1} s", took.as_secs_f64());
         passed += tally.passed;
         failed += tally.failures.len();
         left_out += tally.left_out.len();

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use super::condition::Condition;
+use super::programs::isolated;
 use super::stores::{Cluster, Store};
 use super::tally::Missing;
 use crate::go_programs;
@@ -23,9 +25,32 @@ pub(crate) struct Setting {
     /// An empty folder for this suite, which keeps its logs.
     pub(crate) folder: PathBuf,
     pub(crate) quick: bool,
+    /// The condition in which a `TestCell` starts.
+    pub(crate) condition: Condition,
+    /// The program of the last release, if it need not be built.
+    pub(crate) released: Option<PathBuf>,
 }
 
 impl Setting {
+    /// `suite::run` chooses the folder.
+    pub(crate) fn new(root: &Path, store: &Store) -> Self {
+        Setting {
+            root: root.to_owned(),
+            store: store.clone(),
+            folder: PathBuf::new(),
+            quick: false,
+            condition: Condition::USUAL,
+            released: None,
+        }
+    }
+
+    /// Runs the command line in the suite's folder, and returns its output. The arguments contain no spaces.
+    pub(crate) fn bramah(&self, line: &str) -> Result<String> {
+        let mut command = isolated(self.store.program(), &self.folder);
+        command.args(line.split(' '));
+        self.install(command).with_context(|| format!("bramah {line}"))
+    }
+
     pub(crate) fn cluster(&self, size: usize) -> Result<Cluster> {
         Cluster::start(&self.store, &self.folder.join("store"), size)
     }

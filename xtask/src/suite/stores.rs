@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -10,6 +11,9 @@ use super::programs::{isolated, within};
 use crate::http;
 use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
+
+/// The name of a Bramah cell, unless a test chooses another.
+pub(crate) const CELL: &str = "conformance";
 
 /// A program that serves etcd's protocol.
 #[derive(Debug, Clone)]
@@ -24,11 +28,18 @@ pub(crate) struct Member {
     pub(crate) peers: String,
     /// The client address that Bramah reports.
     pub(crate) advertised: String,
+    /// The address at which the other replicas of Bramah reach it.
+    pub(crate) advertised_peers: String,
 }
 
 impl Member {
     pub(crate) fn new(clients: &str, peers: &str) -> Self {
-        Member { clients: clients.to_owned(), peers: peers.to_owned(), advertised: clients.to_owned() }
+        Member {
+            clients: clients.to_owned(),
+            peers: peers.to_owned(),
+            advertised: clients.to_owned(),
+            advertised_peers: peers.to_owned(),
+        }
     }
 }
 
@@ -40,14 +51,18 @@ impl Store {
 
     /// The arguments that start or restart a member. They contain no spaces.
     pub(crate) fn arguments(&self, members: &[Member], index: usize) -> String {
+        self.arguments_in(CELL, members, index)
+    }
+
+    fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
         let (Member { clients, peers, .. }, number) = (&members[index], index + 1);
         let all =
             |name: fn((usize, &Member)) -> String| Vec::from_iter((1..).zip(members).map(name)).join(",");
         match self {
             Store::Bramah(_) => format!(
-                "server --cell conformance --bootstrap --replica {number} --data data-{number} \
+                "server --cell {cell} --bootstrap --replica {number} --data data-{number} \
                  --clients-listen {clients} --peers-listen {peers} --members {}",
-                all(|(number, member)| format!("{number}={}/{}", member.peers, member.advertised))
+                all(|(number, member)| format!("{number}={}/{}", member.advertised_peers, member.advertised))
             ),
             Store::Etcd(_) => format!(
                 "--name m{number} --data-dir data-{number} --log-level warn \
@@ -70,9 +85,11 @@ impl Store {
 
 /// Running members. Dropping it ends them and removes their data; their logs stay.
 pub(crate) struct Cluster {
-    store: Store,
+    /// The next three fields apply to members that start from now on.
+    pub(crate) store: Store,
+    pub(crate) name: &'static str,
+    pub(crate) options: String,
     folder: PathBuf,
-    options: String,
     pub(crate) members: Vec<Member>,
     processes: Vec<Option<Process>>,
 }
@@ -90,6 +107,7 @@ impl Cluster {
         let members = addresses.chunks(2).map(|two| Member::new(&two[0], &two[1]));
         Ok(Cluster {
             store: store.clone(),
+            name: CELL,
             folder: folder.to_owned(),
             options: options.to_owned(),
             members: members.collect(),
@@ -107,7 +125,7 @@ impl Cluster {
         for (index, process) in self.processes.iter_mut().enumerate().filter(|(_, process)| process.is_none())
         {
             let mut command = isolated(self.store.program(), &self.folder);
-            command.args(self.store.arguments(&self.members, index).split(' '));
+            command.args(self.store.arguments_in(self.name, &self.members, index).split(' '));
             command.args(self.options.split_whitespace());
             let log = self.folder.join(format!("member-{}.log", index + 1));
             *process = Some(Process::start(command, &log, Output::Log)?);
@@ -119,6 +137,15 @@ impl Cluster {
         });
         serves
             .with_context(|| format!("the store does not serve: see the logs in {}", self.folder.display()))?
+    }
+
+    /// Stops a member as an operator would, starts it again, and waits until all serve.
+    pub(crate) fn restart(&mut self, index: usize) -> Result<()> {
+        if let Some(process) = self.processes[index].take() {
+            process.terminate()?;
+            process.wait(Duration::from_secs(60))?;
+        }
+        self.revive()
     }
 
     pub(crate) fn all_alive(&self) -> Result<()> {

@@ -1,30 +1,41 @@
-//! A TCP relay between clients and replicas, which can lose replies while requests still arrive.
+//! A TCP relay in front of replicas. It can delay everything, and lose replies while requests still arrive.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use crate::processes::lock;
 
+/// How many reads may be under way in one direction of a connection before the sender has to wait.
+const IN_TRANSIT: usize = 1024;
+
 #[derive(Default)]
-pub(super) struct Relay {
+pub(crate) struct Relay {
     state: Arc<Mutex<State>>,
     addresses: Vec<String>,
 }
 
 #[derive(Default)]
 struct State {
+    delay: Duration,
     loses_replies: bool,
     is_closed: bool,
     clients: Vec<Weak<TcpStream>>,
 }
 
 impl Relay {
+    /// A relay that adds this delay in each direction.
+    pub(crate) fn with_delay(delay: Duration) -> Self {
+        Relay { state: Arc::new(Mutex::new(State { delay, ..State::default() })), addresses: Vec::new() }
+    }
+
     /// Returns a new address that leads to `replica`.
-    pub(super) fn forward_to(&mut self, replica: &str) -> Result<String> {
+    pub(crate) fn forward_to(&mut self, replica: &str) -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();
         let (state, replica) = (Arc::clone(&self.state), replica.to_owned());
@@ -39,12 +50,12 @@ impl Relay {
     }
 
     /// Discards everything that replicas send, until [`Relay::reset`].
-    pub(super) fn lose_replies(&self) {
+    pub(crate) fn lose_replies(&self) {
         lock(&self.state).loses_replies = true;
     }
 
     /// Breaks all connections. New ones work normally.
-    pub(super) fn reset(&self) {
+    pub(crate) fn reset(&self) {
         let mut state = lock(&self.state);
         for client in state.clients.drain(..).filter_map(|client| client.upgrade()) {
             let _ = client.shutdown(Shutdown::Both);
@@ -67,17 +78,32 @@ fn connect(client: TcpStream, replica: &str, state: &Arc<Mutex<State>>) -> io::R
     client.set_nodelay(true)?;
     replica.set_nodelay(true)?;
     lock(state).clients.push(Arc::downgrade(&client));
-    let state = Arc::clone(state);
-    copy(Arc::clone(&client), Arc::clone(&replica), || false);
-    copy(replica, client, move || lock(&state).loses_replies);
+    let (delay, state) = (lock(state).delay, Arc::clone(state));
+    copy(Arc::clone(&client), Arc::clone(&replica), delay, || false);
+    copy(replica, client, delay, move || lock(&state).loses_replies);
     Ok(())
 }
 
-fn copy(from: Arc<TcpStream>, to: Arc<TcpStream>, discards: impl Fn() -> bool + Send + 'static) {
+fn copy(
+    from: Arc<TcpStream>,
+    to: Arc<TcpStream>,
+    delay: Duration,
+    discards: impl Fn() -> bool + Send + 'static,
+) {
+    // Reading goes on while earlier bytes wait, so that delays do not add up.
+    let (sender, in_transit) = sync_channel(IN_TRANSIT);
     thread::spawn(move || {
         let mut buffer = [0; 16 << 10];
         while let Ok(length @ 1..) = (&*from).read(&mut buffer) {
-            if !discards() && (&*to).write_all(&buffer[..length]).is_err() {
+            if !discards() && sender.send((Instant::now() + delay, buffer[..length].to_vec())).is_err() {
+                break;
+            }
+        }
+    });
+    thread::spawn(move || {
+        for (due, bytes) in in_transit {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            if (&*to).write_all(&bytes).is_err() {
                 break;
             }
         }
