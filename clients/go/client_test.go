@@ -46,7 +46,7 @@ func TestADeadAddressIsReportedOrSkipped(t *testing.T) {
 	t.Setenv("BRAMAH_ADDRESSES", dead+", http://"+cell.Addresses()[0]+"/")
 	client := Must(bramah.Connect(Context(t), bramah.Config{Addresses: bramah.ConfigFromEnv().Addresses}))
 	defer client.Close()
-	Equal(t, client.Session().Leader, cell.Addresses()[0])
+	Equal(t, client.Session().Cell, cell.Name())
 }
 
 func TestCloseEndsEverything(t *testing.T) {
@@ -68,6 +68,7 @@ func TestCloseEndsEverything(t *testing.T) {
 }
 
 func TestCredentials(t *testing.T) {
+	skipIn(t, "secured", "it needs the shared cell as one without TLS")
 	t.Parallel()
 	ctx, ours, theirs := Context(t), t.TempDir(), t.TempDir()
 	issue := func(folder string) {

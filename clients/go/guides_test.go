@@ -45,6 +45,7 @@ func (l logTrigger) Write(line []byte) (int, error) {
 }
 
 func TestGuideGettingStarted(t *testing.T) {
+	skipIn(t, "secured", "the snippet has no credentials")
 	guide(t, "visitor 1", func(ctx context.Context, other *bramah.Client) error {
 		addresses := cell.Addresses()
 		OK(t, other.Counter("/visits").Reset(ctx, 0))
@@ -73,7 +74,7 @@ func work(ctx context.Context, sequencer bramah.Sequencer) error {
 }
 
 func TestGuideLocks(t *testing.T) {
-	guide(t, "working under /jobs/backup#x", func(ctx context.Context, client *bramah.Client) error {
+	guide(t, "/jobs/backup#x", func(ctx context.Context, client *bramah.Client) error {
 		// guide: locks
 		lock, err := client.Lock(ctx, "/jobs/backup")
 		if err != nil {
@@ -87,7 +88,7 @@ func TestGuideLocks(t *testing.T) {
 }
 
 func TestGuideElections(t *testing.T) {
-	guide(t, "working under /service/leader#x", func(ctx context.Context, client *bramah.Client) error {
+	guide(t, "/service/leader#x", func(ctx context.Context, client *bramah.Client) error {
 		// guide: elections
 		leadership, err := client.Election("/service/leader").Campaign(ctx, "node-1")
 		if err != nil {

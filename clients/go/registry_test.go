@@ -11,7 +11,7 @@ import (
 
 func TestRegistry(t *testing.T) {
 	ctx, client, dir := setUp(t)
-	service := dir[1:]
+	service := dir[strings.LastIndex(dir, "/")+1:]
 	next := pull(t, client.WatchService(ctx, service))
 	Equal(t, next(), nil)
 	a := bramah.Instance{
@@ -22,9 +22,9 @@ func TestRegistry(t *testing.T) {
 	Equal(t, next(), []bramah.Instance{a})
 	Equal(t, strings.Contains(command(t, "service", "lookup", service), a.HostPort()), true)
 
-	Must(client.Set(ctx, "/services"+dir+"/broken", []byte(`{"port":1}`)))
-	OK(t, client.Mkdir(ctx, "/services"+dir+"/directory"))
-	Must(client.Set(ctx, "/services"+dir+"/b", []byte(`{"address":"localhost","port":1,"future":true}`)))
+	Must(client.Set(ctx, "/services/"+service+"/broken", []byte(`{"port":1}`)))
+	OK(t, client.Mkdir(ctx, "/services/"+service+"/directory"))
+	Must(client.Set(ctx, "/services/"+service+"/b", []byte(`{"address":"localhost","port":1,"future":true}`)))
 	b := bramah.Instance{ID: "b", Address: "localhost", Port: 1, Weight: 1, Health: bramah.HealthPassing}
 	Equal(t, next(), []bramah.Instance{a, b})
 
