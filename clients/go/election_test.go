@@ -16,7 +16,7 @@ func TestObserversCanOrderLeadersAfterTheFileWasDeleted(t *testing.T) {
 		return Until(t, election.ObserveInfo(ctx), func(i bramah.LeaderInfo) bool { return i.Sequencer == l.Sequencer() })
 	}
 	old := observe(Must(election.Campaign(ctx, "a")))
-	Equal(t, old.Session, client.Session().ID)
+	Equal(t, old.Session, Must(client.SessionFor(ctx, dir)).ID)
 	OK(t, client.Delete(ctx, dir+"/leader"))
 	Equal(t, observe(Must(election.Campaign(ctx, "a"))).Sequencer.Instance > old.Sequencer.Instance, true)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -100,10 +101,10 @@ func TestElection(t *testing.T) {
 	observed := pull(t, election.Observe(ctx))
 	Equal(t, observed(), bramah.Leader{})
 	first := Must(election.Campaign(ctx, "a"))
-	Equal(t, observed(), bramah.Leader{Term: 1, Value: "a"})
+	Equal(t, observed(), bramah.Leader{Term: first.Term(), Value: "a"})
 	OK(t, first.Proclaim(ctx, "b"))
-	Equal(t, observed(), bramah.Leader{Term: 1, Value: "b"})
-	Equal(t, command(t, "elect", dir+"/leader", "--observe", "--lines", "1"), "b leads in term 1\n")
+	Equal(t, observed(), bramah.Leader{Term: first.Term(), Value: "b"})
+	Equal(t, command(t, "elect", dir+"/leader", "--observe", "--lines", "1"), fmt.Sprintln("b leads in term", first.Term()))
 	OK(t, first.Resign(ctx))
 	Equal(t, observed(), bramah.Leader{})
 	Is(t, first.Proclaim(ctx, "c"), bramah.ErrLost)
@@ -111,7 +112,7 @@ func TestElection(t *testing.T) {
 	// A candidate that cannot publish its value must not keep the lock.
 	Is(t, Err(election.Campaign(ctx, strings.Repeat("x", 1<<20))), bramah.ErrTooLarge)
 	Is(t, Err(election.Campaign(ctx, "d", bramah.Shared())), bramah.ErrInvalidArgument)
-	Equal(t, Must(election.Campaign(ctx, "d")).Term(), 3)
+	Equal(t, Must(election.Campaign(ctx, "d")).Term(), first.Term()+2)
 }
 
 func TestSequencerText(t *testing.T) {

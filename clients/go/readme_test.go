@@ -27,7 +27,7 @@ func TestTheReadmeShowsTheCodeOfThisFile(t *testing.T) {
 }
 
 func TestReadmeWorker(t *testing.T) {
-	guide(t, "working under /jobs/leader#x", func(ctx context.Context, _ *bramah.Client) error {
+	guide(t, "/jobs/leader#x", func(ctx context.Context, _ *bramah.Client) error {
 		config := cell.Config()
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
@@ -43,7 +43,7 @@ func TestReadmeWorker(t *testing.T) {
 }
 
 func TestReadmeLock(t *testing.T) {
-	guide(t, "working under /jobs/export#x", func(ctx context.Context, client *bramah.Client) error {
+	guide(t, "/jobs/export#x", func(ctx context.Context, client *bramah.Client) error {
 		return ignoreCancellation(func() error {
 			lock, err := client.Lock(ctx, "/jobs/export")
 			if err != nil {

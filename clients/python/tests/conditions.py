@@ -21,6 +21,11 @@ def skip_in(condition: str, reason: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(GIVEN.get("condition") == condition, reason=reason)
 
 
+def in_sequencers(path: str) -> str:
+    """How sequencers name the path of a test."""
+    return f"/ls/{GIVEN['owner']}{path}" if GIVEN.get("owner") else path
+
+
 class GivenCell(testing.Cell):
     """A cell whose replicas belong to xtask, so tests cannot kill them."""
 

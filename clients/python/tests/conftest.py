@@ -1,5 +1,6 @@
 """Short names for the package's own fixtures, and clients with faults."""
 
+import inspect
 import logging
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -47,8 +48,9 @@ def client(bramah_client: bramah.Client) -> bramah.Client:
 
 @pytest.fixture
 def path(bramah_path: str, bramah_client: bramah.Client, request: pytest.FixtureRequest) -> str:
-    # A relay disturbs only the session in the client's own cell, so its tests use that cell's part of a mount.
-    if parent := GIVEN.get("local_directory" if "relay" in request.fixturenames else "directory"):
+    # These tests disturb or inspect the session in the client's own cell, so they use its part of a mount.
+    is_local = "relay" in request.fixturenames or "._session" in inspect.getsource(request.function)
+    if parent := GIVEN.get("local_directory" if is_local else "directory"):
         bramah_client.mkdir(parent + bramah_path)
     return f"{parent or ''}{bramah_path}/node"
 

@@ -31,9 +31,10 @@ def test_a_lock_that_is_granted_during_the_cancellation_is_released(
             attempt = asyncio.create_task(other.lock(path))
             await asyncio.sleep(0)
             eventually(lambda: client.exists(path) and client.stat(path).lock_generation)
+            granted = client.stat(path).lock_generation
             await cancel(attempt)
             async with other.lock(path, timeout=PATIENCE) as lock:
-                assert lock.sequencer.generation == 2
+                assert lock.sequencer.generation == granted + 1
 
     asyncio.run(main())
 

@@ -12,6 +12,7 @@ import pytest
 import bramah
 from bramah import Tls
 from bramah.testing import Cell
+from conditions import skip_in
 from support import PATIENCE, eventually, serve
 
 
@@ -52,6 +53,7 @@ def test_the_wrong_kind_of_port(cell: Cell) -> None:
         assert_unavailable(address, "not the client port")
 
 
+@skip_in("secured", "it needs the shared cell as one without TLS")
 def test_tls_to_a_plain_cell(cell: Cell, secure: Cell) -> None:
     assert_unavailable(cell.addresses[0], "serves TLS", secure.tls)
 

@@ -44,7 +44,7 @@ def test_locks(client: Client, capsys: Output) -> None:
             lock.check()  # Raises LockLost if the lock can no longer be trusted.
             print(step, "under", lock.sequencer)
     # end guide
-    assert "upload under /jobs/backup#x" in capsys.readouterr().out
+    assert f"upload under {lock.sequencer}" in capsys.readouterr().out
 
 
 def test_elections(client: Client, capsys: Output) -> None:

@@ -7,6 +7,7 @@ import pytest
 import bramah
 from bramah import Client, Guard, Sequencer
 from bramah.testing import Cell
+from conditions import in_sequencers
 from support import PATIENCE, eventually, waiters
 
 
@@ -16,11 +17,11 @@ def test_waiters_get_the_lock_in_order(client: Client, path: str, pool: ThreadPo
             return lock.sequencer.generation
 
     turns = []
-    with client.lock(path):
+    with client.lock(path) as first:
         for _ in range(3):
             turns.append(pool.submit(generation))
             eventually(lambda: waiters(client, path) == len(turns))
-    assert [turn.result(PATIENCE) for turn in turns] == [2, 3, 4]
+    assert [turn.result(PATIENCE) - first.sequencer.generation for turn in turns] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("timeout", [0, 0.01])
@@ -34,7 +35,7 @@ def test_a_timeout_leaves_the_queue(client: Client, path: str, timeout: float) -
 def test_a_sequencer_is_valid_until_the_release(client: Client, path: str) -> None:
     client.mkdir(path)
     with client.lock(f"/ls/local{path}") as lock:
-        assert lock.sequencer.path == path
+        assert lock.sequencer.path == in_sequencers(path)
         assert not lock.wait_untrusted(timeout=0)
         client.check_sequencer(Sequencer.parse(str(lock.sequencer)))
     assert not lock.held
@@ -88,14 +89,18 @@ def test_elections(client: Client, path: str, pool: ThreadPoolExecutor) -> None:
     with election.observe() as leaders:
         assert leaders.next() is None
         with election.campaign("a") as first:
-            assert leaders.next(timeout=PATIENCE) == bramah.Elected(first.term, b"a", client.session)
+            assert leaders.next(timeout=PATIENCE) == bramah.Elected(
+                first.term, b"a", client.session_for(path).session
+            )
             successor = pool.submit(election.campaign, "b")
             first.proclaim("two\nlines")
-            assert leaders.next(timeout=PATIENCE) == bramah.Elected(first.term, b"two\nlines", client.session)
+            assert leaders.next(timeout=PATIENCE) == bramah.Elected(
+                first.term, b"two\nlines", client.session_for(path).session
+            )
         with successor.result(PATIENCE):
             with pytest.raises(bramah.LockLost):
                 first.proclaim("stale")
-            assert election.leader() == bramah.Elected(first.term + 1, b"b", client.session)
+            assert election.leader() == bramah.Elected(first.term + 1, b"b", client.session_for(path).session)
         eventually(lambda: leaders.current is None)
 
 

@@ -39,7 +39,7 @@ def test_the_service_example(cell: Cell, client: Client) -> None:
 
 def test_the_readme(cell: Cell, client: Client, path: str) -> None:
     blocking, asynchronous, test = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)
-    assert re.fullmatch(r"visitor \d+\nleading in term 1\n", run_script(cell, blocking + asynchronous))
+    assert re.fullmatch(r"visitor \d+\nleading in term \d+\n", run_script(cell, blocking + asynchronous))
     names: dict[str, Any] = {}
     exec(test, names)
     names["test_an_expired_session_loses_its_lock"](cell, client, path)

@@ -146,6 +146,7 @@ impl<'a> TestCell<'a> {
             "token_file": file(self.token.is_some(), TOKEN),
             "directory": self.directory(),
             "local_directory": self.entry().map_or("", |_| IN_THE_ENTRY),
+            "owner": self.entry().map_or("", |_| cluster.name),
             "owner_addresses": self.entry().map_or(Vec::new(), |_| advertised(&cluster)),
         });
         ("BRAMAH_TEST_CELL", description.to_string())
