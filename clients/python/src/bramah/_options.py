@@ -5,12 +5,15 @@ import re
 import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from math import inf
 from pathlib import Path
 from typing import NoReturn
 
+from ._observer import Observer
 from .errors import InvalidArgument
 
 DEV_ADDRESSES = "127.0.0.1:7501,127.0.0.1:7511,127.0.0.1:7521"
+_LONGEST_TIMEOUT = 10**9
 FilePath = str | os.PathLike[str]
 
 
@@ -42,13 +45,19 @@ class Options:
     tls: Tls | None
     token: str | None = field(repr=False)
     token_file: FilePath | None
+    expect_cell: str = ""
+    fixed_addresses: bool = False
+    lazy: bool = False
+    observer: Observer | None = None
 
     def __post_init__(self) -> None:
-        check_timeout(self.timeout)
+        check_seconds("timeout", self.timeout, 0.001, _LONGEST_TIMEOUT)
         check_seconds("lease", self.lease, 1, 60)
         check_seconds("grace", self.grace, 0, 86_400)
         if len(self.name.encode()) > 256:
             raise InvalidArgument("the client's name is too long: use at most 256 bytes")
+        if not re.fullmatch(r"[!-.0-~]{0,255}", self.expect_cell):
+            raise InvalidArgument(f"expect_cell is {self.expect_cell!r:.300}, which is not a cell's name")
         if self.token is not None and self.token_file is not None:
             raise InvalidArgument("give either token or token_file, not both")
 
@@ -108,7 +117,7 @@ def tls_from_environment() -> Tls | None:
 
 def parse_addresses(addresses: str | Iterable[str]) -> tuple[list[str], bool]:
     """Returns the addresses as HOST:PORT, and whether one of them asks for TLS."""
-    given = (addresses if isinstance(addresses, str) else ",".join(addresses)).replace(",", " ").split()
+    given = re.findall(r"[^,;\s]+", addresses if isinstance(addresses, str) else ",".join(addresses))
     if not given:
         raise InvalidArgument("no address was given: give that of a replica, such as 127.0.0.1:7501")
     bare = [re.sub(r"(?i)^https?://", "", address).rstrip("/") for address in given]
@@ -125,11 +134,12 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def check_timeout(timeout: float) -> float:
-    return check_seconds("timeout", timeout, 0.001, 60)
+    """Any number is valid, so that the rest of a deadline is. Only the client's own calls are endless."""
+    return min(max(check_seconds("timeout", timeout, -inf, inf), 0), _LONGEST_TIMEOUT)
 
 
 def check_wait(timeout: float | None) -> float | None:
-    return None if timeout is None else check_seconds("timeout", timeout, 0, float("inf"))
+    return None if timeout is None else check_timeout(timeout)
 
 
 def check_seconds(what: str, seconds: float, least: float, most: float) -> float:

@@ -1,7 +1,7 @@
 """The values that calls and watches return, and their conversion from messages."""
 
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ._proto import bramah_pb2 as pb
 
@@ -68,6 +68,25 @@ class DirectoryEntry:
 
 
 @dataclass(frozen=True, slots=True)
+class Listing:
+    """The children of a directory at `revision`, after which a watch can start.
+
+    A directory that is spread over several cells has no common revision, so it has 0.
+    """
+
+    entries: list[DirectoryEntry]
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class CounterValue:
+    """The value of a counter, and the revision that last changed it."""
+
+    value: int
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
 class Written:
     """The result of a write: the node's new content generation, and the cell's revision."""
 
@@ -115,11 +134,27 @@ class Event:
     shared: bool
 
 
+class GapReason(enum.Enum):
+    """Why events may be missing.
+
+    - `TOO_OLD`: the cell no longer has them, because the client was away or read too slowly.
+    - `NEW_HISTORY`: the cell was founded again, restored or recovered. Forget all earlier revisions.
+    - `WENT_BACK`: the cell's revision is below one that the watch knew, as after a rollback. Forget them too.
+    - `MOUNT_CHANGED`: other cells own the path now, or a watch that spans cells cannot start in the past.
+    """
+
+    TOO_OLD = "too_old"
+    NEW_HISTORY = "new_history"
+    WENT_BACK = "went_back"
+    MOUNT_CHANGED = "mount_changed"
+
+
 @dataclass(frozen=True, slots=True)
 class Gap:
     """Events up to `revision` may be missing, so read the watched nodes again. Later events follow."""
 
     revision: int
+    reason: GapReason = field(default=GapReason.TOO_OLD, compare=False, kw_only=True)
 
 
 class SessionState(enum.Enum):
@@ -148,12 +183,16 @@ class LockStatus(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Elected:
-    """The leader of an election, and the value that it has published."""
+class Item:
+    """An item that was taken from a queue."""
 
-    term: int
-    value: bytes
-    session: int
+    number: int
+    contents: bytes
+
+    @property
+    def text(self) -> str:
+        """The contents, decoded as UTF-8."""
+        return self.contents.decode()
 
 
 class EphemeralState(enum.Enum):

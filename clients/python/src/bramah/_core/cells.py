@@ -67,6 +67,10 @@ class Cells:
     async def close(self) -> None:
         await asyncio.gather(*(link.session.close() for link in [self._local_link, *self._links.values()]))
 
+    @property
+    def has_handles(self) -> bool:
+        return any(link.session.handles for link in [self._local_link, *self._links.values()])
+
     def map_of(self, name: str) -> CellMap:
         return self._maps.get(name) or CellMap()
 
@@ -85,7 +89,8 @@ class Cells:
             options = self.local.options
             addresses, wants_tls = parse_addresses(cell.addresses)
             tls = options.tls or (Tls() if wants_tls else None)
-            self._links[cell] = Link(Session(replace(options, addresses=addresses, tls=tls)), cell)
+            options = replace(options, addresses=addresses, tls=tls, expect_cell=cell.name)
+            self._links[cell] = Link(Session(options), cell)
             self.local.spawn(self._keep(cell, self._links[cell]))
         return self._links[cell]
 
