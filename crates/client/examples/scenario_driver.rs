@@ -80,6 +80,7 @@ async fn main() -> Result<()> {
 async fn connect(request: Connect) -> Result<Client> {
     let builder = Client::builder()
         .addresses(request.addresses)
+        .name(format!("scenario driver (pid {})", std::process::id()))
         .tls_ca(request.ca_file)
         .tls_cert(&request.cert_file, &request.cert_file)
         .lease(Duration::from_millis(request.lease_ms))
