@@ -130,10 +130,9 @@ impl<'a> Cell<'a> {
         let end = |replicas: &[String], id| {
             self.at_any(replicas, "DELETE", &format!("sessions/{id}"), "").map(drop)
         };
-        if self.cell.entry().is_none() {
-            return end(&self.replicas, session);
-        }
-        let behind = self.session_behind_the_mount(session)?;
+        let Some(behind) = self.session_behind_the_mount(session)? else {
+            return end(&self.local_replicas(), session);
+        };
         // Each may take until its lease has run out.
         thread::scope(|scope| {
             let local = scope.spawn(|| end(&self.local_replicas(), session));
@@ -141,15 +140,19 @@ impl<'a> Cell<'a> {
         })
     }
 
-    /// A client has the same name in all cells, and that name contains its process ID.
-    fn session_behind_the_mount(&self, local: &Value) -> Result<Value> {
+    /// A client has the same name in all cells, and that name contains its process ID. Either session may have expired.
+    fn session_behind_the_mount(&self, local: &Value) -> Result<Option<Value>> {
+        if self.cell.entry().is_none() {
+            return Ok(None);
+        }
         let find = |replicas: &[String], field: &str, value: &Value| {
             let all = self.at_any(replicas, "GET", "sessions", "")?;
-            let found = all["sessions"].as_array().into_iter().flatten().find(|one| one[field] == *value);
-            found.cloned().with_context(|| format!("no session has the {field} {value}: {all}"))
+            anyhow::Ok(
+                all["sessions"].as_array().into_iter().flatten().find(|one| one[field] == *value).cloned(),
+            )
         };
-        let name = &find(&self.local_replicas(), "id", local)?["client"];
-        Ok(find(&self.replicas, "client", name)?["id"].take())
+        let Some(local) = find(&self.local_replicas(), "id", local)? else { return Ok(None) };
+        Ok(find(&self.replicas, "client", &local["client"])?.map(|mut behind| behind["id"].take()))
     }
 
     /// Replaces the CA and all certificates as `docs/tls.md` describes, and waits for the replicas after each step.
