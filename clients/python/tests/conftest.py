@@ -1,5 +1,6 @@
 """Short names for the package's own fixtures, and clients with faults."""
 
+import inspect
 import logging
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,6 +11,7 @@ import bramah
 from bramah._core import clock
 from bramah._core.addresses import Addresses
 from bramah.testing import Cell
+from conditions import GIVEN, RELAYS, GivenCell
 from support import PATIENCE, Relay, serve
 
 
@@ -17,6 +19,21 @@ from support import PATIENCE, Relay, serve
 def _no_background_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     yield
     assert not [record for record in caplog.get_records("call") if record.levelno >= logging.ERROR]
+
+
+@pytest.fixture(scope="session")
+def bramah_cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cell]:
+    """The cell that xtask has started, or else a new one."""
+    if not GIVEN:
+        with Cell() as cell:
+            yield cell
+        return
+    given = GivenCell(tmp_path_factory.mktemp("cell"))
+    with pytest.MonkeyPatch.context() as patch:
+        if given.tls:
+            for api in (bramah, bramah.aio):
+                patch.setattr(api, "connect", given.with_identity(api.connect))
+        yield given
 
 
 @pytest.fixture
@@ -30,8 +47,12 @@ def client(bramah_client: bramah.Client) -> bramah.Client:
 
 
 @pytest.fixture
-def path(bramah_path: str) -> str:
-    return f"{bramah_path}/node"
+def path(bramah_path: str, bramah_client: bramah.Client, request: pytest.FixtureRequest) -> str:
+    # These tests disturb or inspect the session in the client's own cell, so they use its part of a mount.
+    is_local = "relay" in request.fixturenames or "._session" in inspect.getsource(request.function)
+    if parent := GIVEN.get("local_directory" if is_local else "directory"):
+        bramah_client.mkdir(parent + bramah_path)
+    return f"{parent or ''}{bramah_path}/node"
 
 
 @pytest.fixture
@@ -46,7 +67,9 @@ def relay(cell: Cell, monkeypatch: pytest.MonkeyPatch) -> Iterator[Relay]:
     monkeypatch.setattr(Addresses, "learn_members", lambda *_: None)  # Clients would bypass the relay.
     relay = Relay(cell.addresses[0])
     with serve(relay.forward) as relay.address:
+        RELAYS.append(relay.address)
         yield relay
+        RELAYS.remove(relay.address)
 
 
 @pytest.fixture

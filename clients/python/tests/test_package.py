@@ -62,7 +62,7 @@ def test_the_worker_of_the_readme(cell: Cell, client: Client) -> None:
 def test_the_readme(cell: Cell, client: Client, path: str) -> None:
     blocking, asynchronous, _, observer, test = readme_examples()
     output = run_script(cell, blocking + asynchronous + observer)
-    assert re.fullmatch(r"visitor \d+\nleading in term 1\nexists /jobs [\d.]+ s NoneType\n", output)
+    assert re.fullmatch(r"visitor \d+\nleading in term \d+\nexists /jobs [\d.]+ s NoneType\n", output)
     names: dict[str, Any] = {}
     exec(test, names)
     names["test_an_expired_session_loses_its_lock"](cell, client, path)
