@@ -16,7 +16,9 @@ mod curious_caller;
 mod damaged_snapshot;
 mod dead_cell;
 mod delay;
+mod disasters;
 mod duplication;
+mod ended_session;
 mod ending_tokens;
 mod failed_arrival;
 mod failing_disk;
@@ -76,7 +78,8 @@ pub const BESIDES: [(&str, &str); 7] = [
 
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
-    brief().into_iter().chain(lasting::all()).chain([Box::new(dead_cell::DeadCell) as _]).collect()
+    let others = [Box::new(dead_cell::DeadCell) as _].into_iter().chain(disasters::all());
+    brief().into_iter().chain(lasting::all()).chain(others).collect()
 }
 
 /// The faults of a storm with several cells. The others need the clients or the membership of a single one.
@@ -155,7 +158,8 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         Box::new(slow_replica::SlowReplica),
         Box::new(slow_syncs::SlowSyncs),
         Box::new(stalled_watcher::StalledWatcher),
-        // Last, because `Plan::of_seed` selects it separately.
+        // Last, because `Plan::of_seed` selects them separately.
         Box::new(returning_leader::ReturningLeader),
+        Box::new(ended_session::EndedSession),
     ]
 }

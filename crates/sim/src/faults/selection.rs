@@ -6,11 +6,12 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Fault, all, brief, lasting, of_caches, of_cell, of_several_cells};
+use super::{Fault, all, brief, disasters, lasting, of_caches, of_cell, of_several_cells};
 use crate::storm::{DEAD_CELL, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `lasting` or `none`.
+    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `disasters`, `lasting` or
+    /// `none`.
     ///
     /// # Errors
     /// If a name is unknown.
@@ -21,6 +22,7 @@ impl Plan {
             "all" => names_of(&brief()),
             "lasting" => names_of(&lasting::all()),
             "cells" => names_of(&of_several_cells()),
+            "disasters" => names_of(&disasters::all()),
             "caches" => names_of(&of_caches()),
             _ => {
                 let chosen: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
@@ -42,6 +44,14 @@ impl Plan {
             }
             Bug::SlowRenewalFails => &["slow renewals"],
             Bug::DoubtRestartsLeases => &["short outages"],
+            Bug::ElectionRestartsLeases | Bug::RecordedEndStays => {
+                self.far_apart = false;
+                &["frequent elections"]
+            }
+            Bug::RevocationEndsAtOnce => &["ended session"],
+            Bug::CellNameIgnored => &["foreign cell"],
+            Bug::HistoryNotReported => &["refilled cell"],
+            Bug::RollbackUnnoticed => &["rolled-back cell"],
             Bug::ChecksumIgnored => &["flipped bit", "power cut", "rolling restart"],
             Bug::LockDelayIgnored | Bug::EphemeralStays => &["applications die"],
             Bug::KeylessRepeated => &["reset connections"],
@@ -86,7 +96,8 @@ impl Plan {
     pub fn of_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
         let mut names = names_of(&of_cell());
-        // It is not drawn at random, so that the seeds which once failed keep their faults.
+        // They are not drawn at random, so that the seeds which once failed keep their faults.
+        let ended_session = names.pop();
         let returning_leader = names.pop().filter(|_| seed % 8 == 5);
         // Some storms have a few frequent faults, others all of them.
         let some = if random.random_ratio(1, 3) { names.len() } else { random.random_range(2..7) };
@@ -113,6 +124,9 @@ impl Plan {
             15 | 39 => chosen.push("false alarms".to_owned()),
             9 => chosen.push("short outages".to_owned()),
             27 => chosen.push("slow renewals".to_owned()),
+            0 | 36 => chosen.push("frequent elections".to_owned()),
+            38 | 42 | 44 => chosen.extend(ended_session),
+            32 | 47 => chosen = names_of(&disasters::all()),
             45 => chosen.push("preferred leader".to_owned()),
             _ => {}
         }
@@ -133,13 +147,18 @@ impl Plan {
 impl Storm {
     /// Runs a storm from its beginning to its checks, with the faults that the plan names.
     pub fn run(plan: Plan) -> Report {
-        let [faults, cache_faults, lasting_faults, cell_faults] =
-            [of_cell(), of_caches(), lasting::all(), of_several_cells()].map(|mut faults| {
-                faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
-                faults
-            });
+        let [faults, cache_faults, lasting_faults, cell_faults, disasters] =
+            [of_cell(), of_caches(), lasting::all(), of_several_cells(), disasters::all()].map(
+                |mut faults| {
+                    faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
+                    faults
+                },
+            );
         if plan.leader_crashes == 0 && plan.faults.iter().any(|name| name == DEAD_CELL) {
             return Self::run_cells(plan, &cell_faults);
+        }
+        if plan.leader_crashes == 0 && !disasters.is_empty() {
+            return Self::run_disasters(plan, &disasters);
         }
         Self::run_with(plan, &faults, &cache_faults, &lasting_faults)
     }

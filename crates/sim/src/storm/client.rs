@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_client::{Client, Route};
+use bramah_client::{Client, Route, SessionEvent};
 use bramah_server::{CellProxy, CellProxyConfig};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -75,7 +75,7 @@ impl Application {
 
     /// Starts a proxy on this machine, so that the faults of its network hit the proxy. The session shares its connection
     /// with another one for a while.
-    async fn connect_by_proxy(&self, random: &mut StdRng) -> Client {
+    pub(super) async fn connect_by_proxy(&self, random: &mut StdRng) -> Client {
         // A simulated machine listens on its own address, whichever it names.
         let config = CellProxyConfig::new("10.0.0.1:0", self.addresses.clone());
         let proxy = CellProxy::listen_on(config, &*self.transport, Arc::clone(&self.transport)).await;
@@ -92,13 +92,24 @@ impl Application {
     }
 
     /// Records until when the client relies on its session.
-    async fn note_promises(self, client: Client) {
-        loop {
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            if let Some(session) = client.session().filter(|session| !session.lease_left.is_zero()) {
-                self.watch.promised(session.session, session.lease_left);
+    pub(super) async fn note_promises(self, client: Client) {
+        let mut events = client.session_events();
+        let promises = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                if let Some(session) = client.session().filter(|session| !session.lease_left.is_zero()) {
+                    self.watch.promised(session.session, session.lease_left);
+                }
             }
-        }
+        };
+        let expiries = async {
+            while let Some(event) = events.next().await {
+                if let SessionEvent::Expired { session, .. } = event {
+                    self.watch.knows_of_end(session);
+                }
+            }
+        };
+        tokio::join!(promises, expiries);
     }
 }
 

@@ -145,6 +145,13 @@ impl Storm {
         });
     }
 
+    /// Blocks all links between a machine and the replicas, or ends that.
+    pub(super) fn cut_off(&mut self, host: HostId, begins: bool) {
+        for (from, to) in self.links_to_replicas(host, true) {
+            self.network().set_link(from, to, |link| link.block(begins));
+        }
+    }
+
     /// Makes a leader hand over leadership.
     pub fn hand_over(&mut self, replica: usize) {
         if let Some(cell) = self.replicas[replica].cell() {

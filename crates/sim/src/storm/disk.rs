@@ -279,6 +279,11 @@ impl HostDisk {
         *self = Self::traced(seed, trace);
     }
 
+    /// What a snapshot of the disk at this moment holds.
+    pub(super) fn copy(&self) -> Self {
+        Self { disk: self.disk.copy(), inner: Arc::clone(&self.inner) }
+    }
+
     /// Whether the folder identifies its replica. A replica whose first start failed may have left other
     /// files.
     pub(super) fn holds_a_replica(&self) -> bool {

@@ -41,7 +41,8 @@ impl Storm {
         self.fired("crash");
     }
 
-    fn wait_until(&mut self, limit_ms: u64, done: impl Fn(&Storm) -> bool) -> bool {
+    /// Runs until a condition holds. Returns `false` if it did not within the limit.
+    pub(super) fn wait_until(&mut self, limit_ms: u64, done: impl Fn(&Storm) -> bool) -> bool {
         let limit = self.now_ms() + limit_ms;
         while !done(self) {
             if self.now_ms() >= limit {

@@ -25,7 +25,9 @@ mod caching_hosts;
 mod silent_cache;
 mod failover;
 mod heavy_clients;
+mod holders;
 mod leases;
+mod revocation;
 mod lock_delay;
 mod overtaken;
 mod slow_syncs;
@@ -43,6 +45,7 @@ mod deposed_leader;
 mod full_memory;
 mod report;
 mod cells;
+mod disasters;
 mod picture;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +63,7 @@ use crate::engine::{Engine, HostId, Pace, network::Link};
 use crate::history::Recorder;
 use application::Application;
 pub(crate) use cells::DEAD_CELL;
+pub(crate) use disasters::Loss;
 pub use fault::Fault;
 use journal::Journal;
 use key::Key;
@@ -152,6 +156,8 @@ pub struct Storm {
     restores: Option<Restores>,
     /// Empty unless there are several cells.
     mirrors: Vec<cells::MirrorRecords>,
+    /// Empty unless the storm has disasters.
+    subscribers: Vec<disasters::Subscriber>,
     key: Key,
 }
 
@@ -217,8 +223,9 @@ impl Storm {
             replayed_until: 0,
             digests: Vec::new(),
             next_sample_ms: 0,
-            restores: Restores::of(&plan).filter(|_| cells.len() == 1),
+            restores: Restores::of(&plan).filter(|_| plan.applications > 0),
             mirrors: Vec::new(),
+            subscribers: Vec::new(),
             key: Key::make(plan.seed),
             plan,
         };
@@ -394,11 +401,7 @@ impl Storm {
     /// Checks that nothing remains of the applications after their last leases, because all are closed or
     /// dead (guarantee S-8).
     fn check_sessions_end(&mut self) {
-        let announced = |cell: &Cell| {
-            cell.read(|state| state.sessions().any(|(_, session)| bramah_cell::is_announcement(session)))
-        };
-        let grown = self.members().filter_map(Replica::cell).any(|cell| announced(&cell));
-        let patience = SESSIONS_LIMIT_MS + if grown { LONGEST_LEASE_MS } else { 0 };
+        let patience = SESSIONS_LIMIT_MS + if self.has_longer_leases() { LONGEST_LEASE_MS } else { 0 };
         let limit = self.now_ms() + patience;
         while !self.sessions_left().is_empty() && self.now_ms() < limit {
             self.run_for(100);
@@ -411,6 +414,14 @@ impl Storm {
         for left in self.sessions_left() {
             self.watch.report(format!("{left} {patience} ms after all applications have ended"));
         }
+    }
+
+    /// Whether a leader has extended leases under load, and these may still be in force.
+    fn has_longer_leases(&self) -> bool {
+        let announced = |cell: &Cell| {
+            cell.read(|state| state.sessions().any(|(_, session)| bramah_cell::is_announcement(session)))
+        };
+        self.members().filter_map(Replica::cell).any(|cell| announced(&cell))
     }
 
     fn sessions_left(&self) -> Vec<String> {

@@ -20,6 +20,8 @@ use crate::engine::{self, HostId, network};
 /// The name of the cell in a storm that has only one.
 pub(super) const ONLY_CELL: &str = "storm";
 
+pub(super) const DATA_FOLDER: &str = "/data";
+
 /// The ports of every replica.
 pub(super) const CLIENTS_PORT: u16 = 7_501;
 const PEERS_PORT: u16 = 7_502;
@@ -118,6 +120,12 @@ impl Replica {
         self.slot.lock().cell.clone()
     }
 
+    /// Gives it an empty disk and the settings of its first start.
+    pub(super) fn install_again(&mut self) {
+        self.disk.wipe();
+        (self.replaced, self.joins) = (false, false);
+    }
+
     /// Whether it was asked to stop and still runs.
     pub(super) fn is_stopping(&self) -> bool {
         let slot = self.slot.lock();
@@ -183,7 +191,7 @@ impl Replica {
         ServerConfig {
             cell: self.cell_name.to_owned(),
             replica: self.number,
-            data: PathBuf::from("/data"),
+            data: PathBuf::from(DATA_FOLDER),
             clients_listen: at(CLIENTS_PORT),
             peers_listen: at(PEERS_PORT),
             members: if self.joins { Vec::new() } else { settings.initial_members },
@@ -231,7 +239,7 @@ async fn run_out_of_memory(cell: Cell, limit: u64, has_free_memory: Arc<AtomicBo
 
 /// The default settings, or those that an operator uses for distant replicas, but with a small log, so that
 /// new segments, snapshots and purges are frequent.
-fn tuning(far_apart: bool) -> Tuning {
+pub(super) fn tuning(far_apart: bool) -> Tuning {
     let ms = Duration::from_millis;
     let (heartbeat, election_min, election_max) =
         if far_apart { (ms(500), ms(1_500), ms(2_500)) } else { (ms(50), ms(150), ms(250)) };

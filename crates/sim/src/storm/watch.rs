@@ -29,6 +29,8 @@ struct Seen {
     sessions: Vec<sessions::Record>,
     /// Their clients are about to end them.
     closing: BTreeSet<u64>,
+    /// An operator has asked to end them.
+    revoked: BTreeSet<u64>,
     ended: BTreeSet<u64>,
     /// The last watch of each replica, and the snapshot that it had then.
     newest: BTreeMap<ReplicaId, (usize, u64)>,
@@ -100,6 +102,20 @@ impl Watch {
     pub(super) fn closes(&self, session: u64) {
         // If the session is gone from now on, the reason is not the end of its lease.
         self.0.lock().closing.insert(session);
+    }
+
+    /// Records that an operator is about to end a session.
+    pub(super) fn revokes(&self, session: u64) {
+        self.0.lock().revoked.insert(session);
+    }
+
+    /// Records that a client has learned of the end of its session. If an operator ended it, the client gives up the
+    /// rest of its lease.
+    pub(super) fn knows_of_end(&self, session: u64) {
+        let mut seen = self.0.lock();
+        if seen.revoked.contains(&session) {
+            seen.closing.insert(session);
+        }
     }
 
     /// The sessions that their clients have ended, or are about to end.

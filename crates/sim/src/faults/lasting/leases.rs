@@ -11,6 +11,9 @@ const PERIOD_MS: u64 = 5_000;
 /// The cell has this long to adapt to slower links, which may take an election.
 const SETTLE_MS: u64 = 8_000;
 
+/// The shortest time between two of frequent elections.
+const SHORTEST_TERM_MS: u64 = 1_000;
+
 pub(super) struct SlowRenewals;
 
 impl Fault for SlowRenewals {
@@ -86,4 +89,55 @@ fn refuse_for_a_moment(storm: &mut Storm, leader: usize, follower: usize) {
     storm.change_links(&[leader], &[follower], |link| link.refuses = true);
     storm.network().reset_from(storm.host_of(leader), storm.host_of(follower));
     storm.later(400, move |storm| storm.change_links(&[leader], &[follower], |link| link.refuses = false));
+}
+
+pub(super) struct FrequentElections;
+
+impl Fault for FrequentElections {
+    fn name(&self) -> &'static str {
+        "frequent elections"
+    }
+
+    fn why(&self) -> &'static str {
+        "leaders that each last for less than a lease must neither keep a dead holder's lock nor take that of a live one"
+    }
+
+    fn strike(&self, storm: &mut Storm) -> Option<String> {
+        if !storm.has_default_timing() || storm.has_slow_syncs() || !storm.is_upgraded() {
+            return None;
+        }
+        let lease_ms = storm.lease_to_outlast_ms();
+        let longest_ms = storm.random().random_range(2 * SHORTEST_TERM_MS..=lease_ms * 5 / 6);
+        let mut at_ms = SHORTEST_TERM_MS;
+        while at_ms + longest_ms < storm.time_left_ms() {
+            let term_ms = storm.random().random_range(SHORTEST_TERM_MS..=longest_ms);
+            storm.later(at_ms, move |storm| depose_leader(storm, term_ms));
+            at_ms += term_ms;
+        }
+        storm.expect_locks_to_stay("the leader changed every few seconds");
+        storm.expect_locks_to_pass_on(self.name(), lease_ms);
+        Some(format!("the leader hands over, dies or is cut off every {SHORTEST_TERM_MS} to {longest_ms} ms"))
+    }
+
+    fn strikes_alone(&self) -> bool {
+        true
+    }
+}
+
+/// The old leader is back before the next one is deposed after `term_ms`.
+fn depose_leader(storm: &mut Storm, term_ms: u64) {
+    let Some(leader) = storm.leader() else { return };
+    let away_ms = storm.random().random_range(SHORTEST_TERM_MS / 2..term_ms * 4 / 5);
+    match storm.random().random_range(0..4) {
+        0 => storm.hand_over(leader),
+        1 => storm.kill(leader),
+        2 => storm.cut_power(leader),
+        _ => {
+            let host = storm.host_of(leader);
+            let links =
+                storm.other_hosts(leader).into_iter().flat_map(|other| [(host, other), (other, host)]);
+            storm.block("partition", links.collect(), away_ms);
+        }
+    }
+    storm.restart_later(leader, away_ms);
 }

@@ -18,6 +18,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     all.push(Box::new(priorities::Random));
     all.push(Box::new(leases::SlowRenewals));
     all.push(Box::new(leases::ShortOutages));
+    all.push(Box::new(leases::FrequentElections));
     all
 }
 

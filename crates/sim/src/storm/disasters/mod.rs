@@ -1,0 +1,214 @@
+//! A storm in which the cell loses its state under running clients, or another cell appears among its replicas. The
+//! answers of different histories cannot be compared, so it has its own clients and checks.
+
+mod subscriber;
+mod restore;
+mod foreign_cell;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bramah_cell::Cell;
+use bramah_cell::backup::Backup;
+use bramah_machine::State;
+use futures_util::future::join_all;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+pub(super) use self::subscriber::Subscriber;
+use super::application::Application;
+use super::disk::HostDisk;
+use super::holders::Way;
+use super::replica::ONLY_CELL;
+use super::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, StartMode, Storm, report};
+use crate::check::digests;
+
+/// Each fault strikes once for this many of the plan's seconds.
+const SECONDS_A_ROUND: u64 = 15;
+/// How many revisions a disaster destroys. Clients that return must not make up for them with their own changes,
+/// because nothing shows a rollback once the cell has passed its old revision.
+const LOST_REVISIONS: u64 = 60;
+/// No cell is refilled further. The revisions of a restored one are far higher.
+const HIGHEST_REFILL: u64 = 1_000;
+/// How long the cell is down: briefly, or for longer than a lease.
+const DOWN_MS: [u64; 3] = [100, 3_000, 15_000];
+/// Within this time, the clients of a healthy cell know its state.
+const CATCH_UP_MS: u64 = 30_000;
+
+/// How a cell loses its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// It is restored from an earlier backup.
+    Restored,
+    /// It is founded again with empty disks.
+    Wiped,
+    /// The same, and it passes its old revision before its clients return.
+    Refilled,
+    /// All disks are put back to an earlier copy.
+    RolledBack,
+}
+
+impl Storm {
+    /// Runs a storm of disasters from its beginning to its checks.
+    pub(crate) fn run_disasters(plan: Plan, faults: &[Box<dyn Fault>]) -> Report {
+        let mut storm = Storm::begin(Plan { applications: 0, ..plan }, &[ONLY_CELL]);
+        storm.subscribers = [Way::LEADER, Way::ANY, Way::Proxy].map(|way| storm.start_subscriber(way)).into();
+        storm.wait_for_recovery("after its start");
+        storm.change_files("before any fault");
+        let mut faults: Vec<&dyn Fault> = faults.iter().map(AsRef::as_ref).collect();
+        for _ in 0..storm.plan.seconds.div_ceil(SECONDS_A_ROUND) {
+            faults.shuffle(&mut storm.random);
+            for fault in &faults {
+                // What follows an anomaly would only repeat it.
+                if storm.watch.anomalies().is_empty() {
+                    storm.strike(*fault);
+                    storm.change_files(&format!("after the fault \"{}\" and further writes", fault.name()));
+                }
+            }
+        }
+        storm.check_digests();
+        report::of_history(&storm, storm.recorder.history(), storm.watch.anomalies())
+    }
+
+    /// Each watch must report a gap, all copies must show the new state, and ephemeral files must return.
+    pub(crate) fn lose_state(&mut self, fault: &'static str, loss: Loss) -> String {
+        if loss == Loss::Refilled && self.revision() > HIGHEST_REFILL {
+            self.lose_state(fault, Loss::Wiped);
+        }
+        let backup = self.newest_cell().map(|cell| cell.backup());
+        let disks: Vec<HostDisk> = self.replicas.iter().map(|replica| replica.disk.copy()).collect();
+        self.move_on();
+        let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
+        let gaps: Vec<u64> = subscribers.iter().map(Subscriber::gaps).collect();
+        let down_ms = self.stop_cell();
+        match loss {
+            Loss::Restored => self.restore_cell(backup),
+            Loss::Wiped | Loss::Refilled => self.replicas.iter_mut().for_each(Replica::install_again),
+            Loss::RolledBack => {
+                self.replicas.iter_mut().zip(disks).for_each(|(replica, disk)| replica.disk = disk)
+            }
+        }
+        (0..self.replicas.len()).for_each(|replica| self.start_if_down(replica));
+        if loss == Loss::Refilled {
+            subscribers.iter().for_each(|subscriber| self.cut_off(subscriber.host, true));
+            self.write_until(old_revision + 1);
+            subscribers.iter().for_each(|subscriber| self.cut_off(subscriber.host, false));
+        }
+        let when = format!("after the fault \"{fault}\"");
+        if !self
+            .wait_until(CONVERGENCE_LIMIT_MS, |storm| storm.newest_members().len() == storm.replicas.len())
+        {
+            self.watch.report(format!("the cell has not got all its members back {when}"));
+        }
+        self.wait_for_recovery(&when);
+        self.expect_true_copies(&when);
+        for (subscriber, _) in subscribers.iter().zip(gaps).filter(|(it, before)| it.gaps() == *before) {
+            self.watch.report(format!("the watch of a client ({:?}) reported no gap {when}", subscriber.way));
+        }
+        self.fired(fault);
+        format!(
+            "the cell was down for {down_ms} ms, and went from revision {old_revision} to {}",
+            self.revision()
+        )
+    }
+
+    /// Makes what a backup or a copy of the disks will lack: a session, handles, and changes that all clients have seen.
+    fn move_on(&mut self) {
+        let replaced = self.random.random_range(0..self.subscribers.len());
+        self.engine.kill(self.subscribers[replaced].host);
+        self.subscribers[replaced] = self.start_subscriber(self.subscribers[replaced].way);
+        self.subscribers.iter().for_each(Subscriber::change_ephemeral_files);
+        self.write_until(self.revision() + LOST_REVISIONS);
+        self.expect_true_copies("before a disaster");
+    }
+
+    /// Ends all replicas at once, and lets some time pass, which it returns.
+    fn stop_cell(&mut self) -> u64 {
+        let end = if self.random.random_bool(0.5) { Storm::kill } else { Storm::cut_power };
+        (0..self.replicas.len()).for_each(|replica| end(self, replica));
+        self.check_digests();
+        let down_ms = DOWN_MS[self.random.random_range(0..DOWN_MS.len())];
+        self.run_for(down_ms);
+        down_ms
+    }
+
+    /// Does what the setting `restore.from` does: the first replica gets the backup, and the others are repaired from it.
+    fn restore_cell(&mut self, backup: Option<Backup>) {
+        let Some(backup) = backup else { return self.watch.report("no replica made a backup".to_owned()) };
+        self.replicas.iter_mut().for_each(Replica::install_again);
+        let first = &self.replicas[0];
+        let (host, restoring) = (first.host, restore::restore(backup, first.disk.begin(), first.member()));
+        let (done, is_done) = tokio::sync::oneshot::channel();
+        self.engine.start(host, async move {
+            drop(done.send(restoring.await.map_err(|error| format!("{error:#}"))));
+        });
+        if let Err(why) = self.wait_for_verdict(is_done) {
+            self.watch.report(format!("the backup was not restored: {why}"));
+        }
+        self.kill(0);
+        self.start(0, StartMode::Again);
+        (1..self.replicas.len()).for_each(|replica| self.start(replica, StartMode::Replace));
+    }
+
+    fn change_files(&mut self, when: &str) {
+        self.write_until(self.revision() + 1);
+        self.expect_true_copies(when);
+    }
+
+    /// Has a new client change all files, again and again until the cell has this revision.
+    fn write_until(&mut self, revision: u64) {
+        let done = Arc::new(AtomicBool::new(false));
+        let host = self.start_client(None, |application| write(application, revision, Arc::clone(&done)));
+        if !self.wait_until(2 * CONVERGENCE_LIMIT_MS, |_| done.load(Ordering::Relaxed)) {
+            self.watch.report(format!("the cell did not accept writes up to revision {revision}"));
+        }
+        self.engine.kill(host);
+    }
+
+    /// Demands that all subscribers soon agree with the state of the cell.
+    fn expect_true_copies(&mut self, when: &str) {
+        let differences = |storm: &Storm| -> Vec<String> {
+            let state = storm.newest_cell().map_or_else(State::new, |cell| cell.view());
+            let describe =
+                |it: &Subscriber| Some(format!("({:?}) {when}: {}", it.way, it.difference(&state)?));
+            storm.subscribers.iter().filter_map(describe).collect()
+        };
+        self.wait_until(CATCH_UP_MS, |storm| differences(storm).is_empty());
+        for difference in differences(self) {
+            self.watch.report(format!("a client is wrong {difference}"));
+        }
+    }
+
+    fn newest_cell(&self) -> Option<Cell> {
+        self.replicas.iter().filter_map(Replica::cell).max_by_key(|cell| cell.read(State::revision))
+    }
+
+    fn revision(&self) -> u64 {
+        self.newest_cell().map_or(0, |cell| cell.read(State::revision))
+    }
+
+    /// Checks and forgets the digests so far, because the next history has other entries at the same indexes.
+    fn check_digests(&mut self) {
+        let report = digests::check(&std::mem::take(&mut self.digests));
+        report.anomalies.into_iter().for_each(|anomaly| self.watch.report(anomaly));
+    }
+}
+
+/// Each round deletes one file, and gives the others contents that they never had.
+async fn write(application: Application, revision: u64, done: Arc<AtomicBool>) {
+    let client = Way::LEADER.connect(&application).await;
+    let mut random = StdRng::seed_from_u64(application.seed);
+    for round in 0.. {
+        let mut paths: Vec<String> = subscriber::paths().collect();
+        let _ = client.delete(paths.swap_remove(random.random_range(0..paths.len()))).await;
+        let contents = format!("{}.{round}", application.incarnation);
+        let writes = paths.into_iter().map(|path| client.set(path, contents.clone()).parents().into_future());
+        let written = join_all(writes).await;
+        if written.into_iter().all(|written| written.is_ok_and(|written| written.revision >= revision)) {
+            break;
+        }
+    }
+    client.close().await;
+    done.store(true, Ordering::Relaxed);
+}
