@@ -131,10 +131,16 @@ pub enum Bug {
     MirrorStepTorn,
     /// While a cell tries to reach the source of one mirror, its other mirrors wait.
     DeadCellBlocks,
+    /// A replica opens sessions for the clients of another cell.
+    CellNameIgnored,
+    /// A replica tells its clients no history.
+    HistoryNotReported,
+    /// A replica neither tells its revision, nor reports a gap to a watch that is ahead of it.
+    RollbackUnnoticed,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 62] = [
+pub const ALL: [(Bug, &str); 65] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -197,6 +203,9 @@ pub const ALL: [(Bug, &str); 62] = [
     (Bug::ForeignPathAccepted, "foreign-path-accepted"),
     (Bug::MirrorStepTorn, "mirror-step-torn"),
     (Bug::DeadCellBlocks, "dead-cell-blocks"),
+    (Bug::CellNameIgnored, "cell-name-ignored"),
+    (Bug::HistoryNotReported, "history-not-reported"),
+    (Bug::RollbackUnnoticed, "rollback-unnoticed"),
 ];
 
 #[cfg(feature = "planted")]

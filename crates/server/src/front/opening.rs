@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bramah_cell::Cell;
 use bramah_machine::internal::is_revoked;
+use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
     Answer, Command, EndSession, ExpireSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Outcome,
     Principal, Refusal, Request, SECRET_BYTES, Session, SessionId,
@@ -44,7 +45,7 @@ pub(crate) async fn open(
         .open
         .as_ref()
         .ok_or_else(|| translate::invalid("the first message of a session stream must be `open`"))?;
-    if !open.cell.is_empty() && open.cell != cell.name() {
+    if !open.cell.is_empty() && open.cell != cell.name() && !planted::is(Bug::CellNameIgnored) {
         // The address is wrong, and not the client, which should try its other ones.
         let why = format!("this replica belongs to the cell {}, and not to {:.64}", cell.name(), open.cell);
         return Err(translate::failure(Code::Unavailable, why));
@@ -69,8 +70,8 @@ pub(crate) async fn open(
         cell: cell.name().to_owned(),
         replica: cell.replica(),
         members: members(cell),
-        history,
-        revision,
+        history: if planted::is(Bug::HistoryNotReported) { 0 } else { history },
+        revision: revision.filter(|_| !planted::is(Bug::RollbackUnnoticed)),
     };
     let head = v1::SessionReply {
         opened: Some(opened),

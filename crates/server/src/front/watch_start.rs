@@ -2,6 +2,7 @@
 
 use bramah_cell::{Begun, Cell, Follower, Interest};
 use bramah_machine::State;
+use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 
@@ -10,7 +11,7 @@ use super::translate;
 /// Whether a client has seen a revision that this replica has not. The replica may merely be behind: only after a read
 /// barrier does it mean that the cell was founded again, restored or rolled back.
 pub(crate) fn is_ahead(cell: &Cell, seen: Option<u64>) -> bool {
-    seen.is_some_and(|seen| seen > cell.read(State::revision))
+    seen.is_some_and(|seen| seen > cell.read(State::revision)) && !planted::is(Bug::RollbackUnnoticed)
 }
 
 /// Begins a watch for a client that has seen the revision `seen`. If that [is ahead](is_ahead), the caller must have passed

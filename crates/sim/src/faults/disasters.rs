@@ -5,12 +5,13 @@ use super::Fault;
 use crate::storm::{Loss, Storm};
 
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
-    let losses = [Loss::Restored, Loss::Wiped, Loss::Refilled, Loss::RolledBack];
-    losses
-        .map(|loss| Box::new(LostState(loss)) as _)
-        .into_iter()
-        .chain([Box::new(ForeignCell) as _])
-        .collect()
+    vec![
+        Box::new(ForeignCell),
+        Box::new(LostState(Loss::Refilled)),
+        Box::new(LostState(Loss::Restored)),
+        Box::new(LostState(Loss::RolledBack)),
+        Box::new(LostState(Loss::Wiped)),
+    ]
 }
 
 struct LostState(Loss);

@@ -13,7 +13,7 @@ impl Fault for EndedSession {
     }
 
     fn why(&self) -> &'static str {
-        "its client may trust its locks and its cache until it is told, or until its lease has run out"
+        "its client may trust its locks and its cache until it is told, or until its lease has run out (guarantee S-12)"
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {

@@ -78,8 +78,8 @@ pub const BESIDES: [(&str, &str); 7] = [
 
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
-    let others = [Box::new(dead_cell::DeadCell) as _].into_iter().chain(disasters::all());
-    brief().into_iter().chain(lasting::all()).chain(others).collect()
+    let of_one_cell = brief().into_iter().chain(lasting::all()).chain(disasters::all());
+    of_one_cell.chain([Box::new(dead_cell::DeadCell) as _]).collect()
 }
 
 /// The faults of a storm with several cells. The others need the clients or the membership of a single one.

@@ -20,6 +20,8 @@ const LIFE_MS: u64 = 1_000;
 const END_MS: u64 = 20_000;
 /// The lock whose holders die.
 const INHERITED_LOCK: &str = "/inherited-lock";
+/// For how many leases elections can keep a silent session.
+pub(super) const MOST_LEASES: u64 = 3;
 /// Beyond the guarantee: the leader checks leases twice a second, and a deposed one seems to lead for a moment.
 const SLACK_MS: u64 = 2_000;
 /// How often the storm looks for a leader and for the next holder.
@@ -112,7 +114,7 @@ impl Storm {
         }
     }
 
-    /// Until the fault ends, each holder of a lock dies. The next one must get the lock within 2.5 leases and the
+    /// Until the fault ends, each holder of a lock dies. The next one must get the lock within three leases and the
     /// lock-delay, counting only the time in which the cell has a leader. The fault fires when one has.
     pub fn expect_locks_to_pass_on(&mut self, fault: &'static str, lease_ms: u64) {
         let next = self.start_heir(lease_ms);
@@ -137,7 +139,7 @@ impl Storm {
         } else if let Some(led_ms) = succession.led_ms.as_mut().filter(|_| self.has_followed_leader()) {
             *led_ms += STEP_MS;
         }
-        let limit_ms = lease_ms * 5 / 2 + LOCK_DELAY_MS + SLACK_MS;
+        let limit_ms = MOST_LEASES * lease_ms + LOCK_DELAY_MS + SLACK_MS;
         if succession.led_ms > Some(limit_ms) {
             self.watch.report(format!(
                 "a dead holder with a lease of {lease_ms} ms still has its lock after {limit_ms} ms with a leader ({fault})"

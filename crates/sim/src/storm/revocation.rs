@@ -1,4 +1,5 @@
-//! An operator ends the sessions of other clients. No lock may have two holders then, and no cache may be stale.
+//! An operator ends the sessions of other clients. No lock may have two holders then, and no cache may be stale
+//! (guarantee S-12).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::sleep;
 
 use super::application::{Application, OWNER};
 use super::holders::{DEFAULT_LEASE_MS, Holder, Way};
+use super::leases::MOST_LEASES;
 use super::observations::{LOCKS, lock};
 use super::{CONVERGENCE_LIMIT_MS, LONGEST_LEASE_MS, Storm};
 use crate::engine::{HostId, now_ms};
@@ -118,12 +120,12 @@ impl Storm {
         if let Some(leader) = self.leader().filter(|_| self.random.random_bool(0.5)) {
             self.hand_over(leader);
         }
-        self.wait_until(3 * LONGEST_LEASE_MS, |_| cases.iter().all(Case::is_over));
+        self.wait_until(MOST_LEASES * LONGEST_LEASE_MS, |_| cases.iter().all(Case::is_over));
         // A holder or a cache that lasts too long shows only after its successor has begun.
         self.run_for(PROMPT_MS);
         let lease_ms =
             if had_longer_leases || self.has_longer_leases() { LONGEST_LEASE_MS } else { DEFAULT_LEASE_MS };
-        let lease_ms = if self.watch.reigns() == reigns { lease_ms } else { lease_ms * 5 / 2 };
+        let lease_ms = if self.watch.reigns() == reigns { lease_ms } else { MOST_LEASES * lease_ms };
         for case in &cases {
             let waits_ms = if case.fate == Fate::Connected && was_calm { 0 } else { lease_ms };
             match case.check(began_ms + waits_ms + self.prompt_ms()) {

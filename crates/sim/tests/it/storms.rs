@@ -187,8 +187,8 @@ fn bugs_of_leases_and_of_lost_cells_are_found() {
         ("history-not-reported", "reported no gap"),
     ] {
         let options = ["--seconds", "1", "--replicas", "3", "--far-apart", "0", "--bug", bug];
-        let found =
-            (1..=20).any(|seed| anomalies(&storm(seed, &options)).iter().any(|anomaly| anomaly.contains(shown)));
+        let found = (1..=20)
+            .any(|seed| anomalies(&storm(seed, &options)).iter().any(|anomaly| anomaly.contains(shown)));
         assert!(found, "twenty seeds did not find {bug}");
     }
 }

@@ -41,12 +41,13 @@ impl Storm {
                     .report(format!("a client ({way:?}) lost its lock beside a foreign cell: {tenure:?}"));
             }
         }
+        self.change_files("beside a foreign cell");
         is_untouched = is_untouched && self.leave_only(&foreign, &hosts, LONG_MS);
         if !is_untouched {
             self.watch
                 .report(format!("a client opened a session in the foreign cell at replica {}", dead + 1));
         }
-        self.expect_true_copies("beside a foreign cell");
+        self.expect_true_copies("after it has reached only a foreign cell");
 
         holders.iter().for_each(|(_, holder)| self.engine.kill(holder.host));
         self.engine.kill(foreign.host);

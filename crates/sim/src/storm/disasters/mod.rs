@@ -7,9 +7,11 @@ mod foreign_cell;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bramah_cell::Cell;
 use bramah_cell::backup::Backup;
+use bramah_client::{GapReason, Route};
 use bramah_machine::State;
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
@@ -17,7 +19,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 pub(super) use self::subscriber::Subscriber;
-use super::application::Application;
+use super::application::{Application, OWNER};
 use super::disk::HostDisk;
 use super::holders::Way;
 use super::replica::ONLY_CELL;
@@ -80,7 +82,7 @@ impl Storm {
         let disks: Vec<HostDisk> = self.replicas.iter().map(|replica| replica.disk.copy()).collect();
         self.move_on();
         let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
-        let gaps: Vec<u64> = subscribers.iter().map(Subscriber::gaps).collect();
+        subscribers.iter().for_each(|subscriber| drop(subscriber.take_gaps()));
         let down_ms = self.stop_cell();
         match loss {
             Loss::Restored => self.restore_cell(backup),
@@ -103,8 +105,14 @@ impl Storm {
         }
         self.wait_for_recovery(&when);
         self.expect_true_copies(&when);
-        for (subscriber, _) in subscribers.iter().zip(gaps).filter(|(it, before)| it.gaps() == *before) {
-            self.watch.report(format!("the watch of a client ({:?}) reported no gap {when}", subscriber.way));
+        let reason = if loss == Loss::RolledBack { GapReason::WentBack } else { GapReason::NewHistory };
+        for subscriber in &subscribers {
+            let (way, gaps) = (subscriber.way, subscriber.take_gaps());
+            if !gaps.contains(&reason) {
+                self.watch.report(format!(
+                    "a watch ({way:?}) reported no gap with {reason:?} {when}, but {gaps:?}"
+                ));
+            }
         }
         self.fired(fault);
         format!(
@@ -197,8 +205,15 @@ impl Storm {
 
 /// Each round deletes one file, and gives the others contents that they never had.
 async fn write(application: Application, revision: u64, done: Arc<AtomicBool>) {
-    let client = Way::LEADER.connect(&application).await;
     let mut random = StdRng::seed_from_u64(application.seed);
+    let client = loop {
+        // Its first address may be that of a foreign cell.
+        let settings = application.settings(OWNER, Route::Leader, &mut random).expect_cell(ONLY_CELL);
+        if let Ok(client) = settings.connect().await {
+            break client;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
     for round in 0.. {
         let mut paths: Vec<String> = subscriber::paths().collect();
         let _ = client.delete(paths.swap_remove(random.random_range(0..paths.len()))).await;

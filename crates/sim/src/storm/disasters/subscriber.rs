@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_client::{Client, Error, File, WatchEvent};
+use bramah_client::{Client, Error, File, GapReason, WatchEvent};
 use bramah_machine::{Path, State};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ pub(super) fn paths() -> impl Iterator<Item = String> {
 /// What the process shares with the storm.
 #[derive(Default)]
 struct Shared {
-    gaps: u64,
+    gaps: Vec<GapReason>,
     /// Read after each event or gap of a watch.
     watched: Option<Files>,
     tree: Option<Files>,
@@ -58,9 +58,9 @@ impl Storm {
 }
 
 impl Subscriber {
-    /// How many gaps its watch has reported.
-    pub(super) fn gaps(&self) -> u64 {
-        self.shared.lock().gaps
+    /// The gaps that its watch has reported since the last call.
+    pub(super) fn take_gaps(&self) -> Vec<GapReason> {
+        std::mem::take(&mut self.shared.lock().gaps)
     }
 
     pub(super) fn change_ephemeral_files(&self) {
@@ -117,7 +117,7 @@ async fn follow_watch(client: &Client, shared: &Mutex<Shared>) -> Error {
         stale = match watch.next().await {
             Ok(WatchEvent::Happened(event)) => paths().filter(|path| *path == event.path).collect(),
             Ok(WatchEvent::Gap { .. }) => {
-                shared.lock().gaps += 1;
+                shared.lock().gaps.extend(watch.gap_reason());
                 paths().collect()
             }
             Ok(_) => Vec::new(),
