@@ -25,7 +25,7 @@ func (c *Client) Election(path string) Election { return Election{c, path} }
 
 // Leader describes the leader of an election. The zero value means that there is none.
 type Leader struct {
-	Term  uint64 // Increases with each new leader, but starts again if somebody deletes the election's file.
+	Term  uint64 // Increases with each new leader, and from cell version 6 on even if the file is deleted.
 	Value string // What the leader has proclaimed, typically its name or address.
 }
 

@@ -8,11 +8,13 @@ pub use crate::batch::{
     encode_outcomes, encode_tagged, max_batch_bytes, revokes,
 };
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
-pub use crate::command::{LAPSE_VERSION, Lapse, RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
+pub use crate::command::{RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
 pub use crate::conditions::{Conditions, SessionStep};
 pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
 pub use crate::failure::Failure;
 pub use crate::reply::{MirrorEnd, Renewal};
 pub use crate::secrets::batch_without_secrets;
+pub use crate::session::Lapse;
 pub use crate::tagged::Tagged;
+pub use crate::version::LAPSE_VERSION;
 pub use crate::{caching, mirror, planted};

@@ -85,6 +85,7 @@ impl State {
             ("revision", self.tree.revisions.newest),
             ("instance", self.tree.instances),
             ("session", self.sessions.opened),
+            ("lock generation", self.tree.deleted_lock_generation.unwrap_or(0)),
             ("handle", self.handles.opened),
             ("place", self.locks.tickets),
         ] {

@@ -70,7 +70,7 @@ impl State {
             nodes.map(|node| node.content_generation.max(node.lock_generation).max(node.acl_generation));
         let revisions = [self.revision(), self.keyspace.store.revision.unsigned_abs()];
         let others = [self.tree.instances, self.sessions.opened, self.handles.opened, self.locks.tickets];
-        generations.chain(revisions).chain(others).max().unwrap_or(0)
+        generations.chain(self.tree.deleted_lock_generation).chain(revisions).chain(others).max().unwrap_or(0)
     }
 
     fn continue_at(&mut self, count: u64, random: u64) -> Result<(), Refusal> {

@@ -7,7 +7,6 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Principal;
-use crate::command::Lapse;
 use crate::kept::bytes_of;
 use crate::planted::{self, Bug};
 use crate::shares::{DynamicLimit, SharedLimit, Shares};
@@ -154,6 +153,17 @@ impl Session {
     pub fn highest(&self) -> u64 {
         self.highest.max(self.confirmed)
     }
+}
+
+/// What a leader has recorded about a session that it has not heard from. Times are those of the cell, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
+pub enum Lapse {
+    /// The lease is over at this time, unless it was renewed. A renewal does not wait until this record is gone, so it
+    /// proves nothing.
+    Due(u64),
+    /// The lease is renewed no more, and no client trusts it after this time.
+    Ends(u64),
 }
 
 /// All sessions, and the answers that are kept for them.

@@ -20,6 +20,7 @@
 //! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
 //! record            the history, and the capacity if there is one; from version 5 on
 //! records           revoked sessions and lapses of leases, from version 6 on: see `lapses.rs`
+//! record            the highest lock generation of a deleted node, from version 6 on
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -44,7 +45,6 @@ use self::outdated::Outdated;
 use self::records::{MAX_RECORD_BYTES, RecordReader, RecordWriter, check, check_order};
 use crate::acl::Principal;
 use crate::acl_files::AclFiles;
-use crate::command::LAPSE_VERSION;
 use crate::declarations::Declarations;
 use crate::handle::{Handle, Handles};
 use crate::keys::{KeptAnswer, Keys};
@@ -55,7 +55,7 @@ use crate::planted::{self, Bug};
 use crate::quota::{Quota, Quotas};
 use crate::session::{Session, Sessions};
 use crate::tree::{Revisions, Tree};
-use crate::version::CACHING_VERSION;
+use crate::version::{CACHING_VERSION, LAPSE_VERSION};
 use crate::{
     HISTORY_VERSION, History, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, SECRET_BYTES, SessionId, State,
 };
@@ -245,6 +245,7 @@ impl State {
         }
         if self.version >= LAPSE_VERSION {
             lapses::write(&self.sessions, &mut records)?;
+            records.record(&self.tree.deleted_lock_generation.unwrap_or(0))?;
         }
         records.finish()
     }
@@ -362,6 +363,7 @@ impl State {
         };
         if rules.version >= LAPSE_VERSION {
             lapses::read(&mut records, &mut sessions)?;
+            tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
         }
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
@@ -431,7 +433,16 @@ fn read_tree(
     let quotas = Quotas::over(quotas.into_iter(), counted.map(|(path, node)| (path, &**node)));
     let mut acls = AclFiles::default();
     nodes.iter().for_each(|(path, node)| acls.wrote(path, &node.kind));
-    Ok(Tree { nodes, revisions, quotas, instances: counts.instances, first_generation: 1, guarded, acls })
+    Ok(Tree {
+        deleted_lock_generation: None,
+        nodes,
+        revisions,
+        quotas,
+        instances: counts.instances,
+        first_generation: 1,
+        guarded,
+        acls,
+    })
 }
 
 fn read_quotas(

@@ -19,6 +19,7 @@ use crate::lock::Locks;
 use crate::mirror_table::Mirrors;
 use crate::session::Sessions;
 use crate::tree::Tree;
+use crate::version::LAPSE_VERSION;
 use crate::{
     Change, DirectoryEntry, Event, FileContents, HISTORY_VERSION, History, Node, OLDEST_VERSION, Path, Quota,
     Refusal, Session, SessionId, Stat, Usage,
@@ -147,10 +148,14 @@ impl State {
     }
 
     /// Makes new nodes begin with the generation of the root, if the rules say so. Only a restore changes that
-    /// generation, and it moves it past all generations of earlier histories.
+    /// generation, and it moves it past all generations of earlier histories. Newer rules also keep the lock generations of
+    /// deleted nodes.
     pub(crate) fn follow_root_generation(&mut self) {
         let root = self.node(&Path::root()).filter(|_| self.version >= HISTORY_VERSION);
         self.tree.first_generation = root.map_or(1, |root| root.content_generation);
+        if self.version >= LAPSE_VERSION {
+            self.tree.deleted_lock_generation.get_or_insert(0);
+        }
     }
 
     /// The number of nodes, including the root.

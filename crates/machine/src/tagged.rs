@@ -27,6 +27,14 @@ pub trait Tagged: Serialize + DeserializeOwned {
     const TAG: u32;
 }
 
+impl Tagged for RevokeSession {
+    const TAG: u32 = 1;
+}
+
+impl Tagged for RecordLapses {
+    const TAG: u32 = 2;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.

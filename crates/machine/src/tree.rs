@@ -49,6 +49,8 @@ pub(crate) struct Tree {
     pub(crate) instances: u64,
     /// The content generation of a new node. Its other generations are one less.
     pub(crate) first_generation: u64,
+    /// The highest lock generation of a deleted node, at which new nodes begin. `None` before cell version 6.
+    pub(crate) deleted_lock_generation: Option<u64>,
     /// The number of nodes with ACL names.
     pub(crate) guarded: u64,
     /// The principals in the files in `/acl`.
@@ -65,6 +67,7 @@ impl Tree {
             quotas: Quotas::default(),
             instances: 1,
             first_generation: 1,
+            deleted_lock_generation: None,
             guarded: 0,
             acls: AclFiles::default(),
         }
@@ -148,6 +151,7 @@ impl Tree {
             properties.acl.or_else(|| self.nodes.get(parent).map(|parent| Arc::clone(&parent.acl)));
         let mut node = Node::new(kind, self.instances, revision, properties);
         node.restart_generations(self.first_generation);
+        node.lock_generation = node.lock_generation.max(self.deleted_lock_generation.unwrap_or(0));
         self.quotas.count(&path, Usage::default(), Usage::of(&node.kind));
         self.guarded += u64::from(node.is_guarded());
         self.acls.wrote(&path, &node.kind);
@@ -163,6 +167,8 @@ impl Tree {
             self.quotas.count(&path, Usage::of(&node.kind), Usage::default());
             self.quotas.table.remove(&path);
             self.acls.removed(&path);
+            self.deleted_lock_generation =
+                self.deleted_lock_generation.map(|it| it.max(node.lock_generation));
             self.guarded -= u64::from(node.is_guarded());
             if let Some(parent) = path.parent() {
                 self.count_children(&parent, -1);

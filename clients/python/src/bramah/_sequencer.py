@@ -39,7 +39,7 @@ class Sequencer:
 class Elected:
     """The leader of an election, and the value that it has published.
 
-    Order leaders by `sequencer`. The `term` starts again if the election's file is deleted.
+    Order leaders by `sequencer`. Before cell version 6, the `term` starts again if the file is deleted.
     """
 
     term: int

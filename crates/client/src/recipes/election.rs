@@ -24,7 +24,7 @@ use crate::session::watch_events::EventKind;
 /// * The election has at most one leader at a time. Candidates become leader in the order in which they began
 ///   to campaign. When the leader changes, only the next candidate is woken.
 /// * Each leadership has a term, which is the lock generation. It is greater than all earlier terms of the
-///   same file, and starts again if the file is deleted. Sequencers stay ordered even then.
+///   same file, and from cell version 6 on also than those of a deleted one. Sequencers are always ordered.
 /// * A client may not know yet that it has lost the leadership. Pass [`Leadership::sequencer`] to the
 ///   services that act for the leader, or make writes conditional on it.
 /// * The first line of the file contains the term. The leader's value follows.
@@ -45,7 +45,7 @@ pub struct Elected {
     pub value: Bytes,
     /// Its session.
     pub session: u64,
-    /// The sequencer of its leadership. Unlike the term, it also orders leaders across a deletion of the file.
+    /// The sequencer of its leadership. In any cell version, it also orders leaders across a deletion of the file.
     pub sequencer: Sequencer,
 }
 

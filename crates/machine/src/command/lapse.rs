@@ -3,22 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::reply::Reply;
-use crate::tagged::Tagged;
+use crate::session::Lapse;
 use crate::{Refusal, SessionId, State};
-
-/// From this cell version on, sessions can be revoked, and leaders record lapses.
-pub const LAPSE_VERSION: u32 = 6;
-
-/// What a leader has recorded about a session that it has not heard from. Times are those of the cell, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
-pub enum Lapse {
-    /// The lease is over at this time, unless it was renewed. A renewal does not wait until this record is gone, so it
-    /// proves nothing.
-    Due(u64),
-    /// The lease is renewed no more, and no client trusts it after this time.
-    Ends(u64),
-}
 
 /// Forbids all further renewals of a session's lease. The session keeps its locks until it ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,14 +22,6 @@ pub struct RecordLapses {
     pub term: u64,
     /// `None` removes a lapse. Sessions that have ended, or whose lease [ends](Lapse::Ends), are left as they are.
     pub lapses: Vec<(SessionId, Option<Lapse>)>,
-}
-
-impl Tagged for RevokeSession {
-    const TAG: u32 = 1;
-}
-
-impl Tagged for RecordLapses {
-    const TAG: u32 = 2;
 }
 
 impl RevokeSession {
@@ -90,7 +68,7 @@ pub fn lapses(state: &State) -> impl Iterator<Item = (SessionId, Lapse)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::encode_tagged;
+    use crate::internal::{Tagged, encode_tagged};
     use crate::testing::{Cell, key};
     use crate::{
         Answer, BatchBuilder, Command, Conditions, EndSession, Identity, Invalid, Moment, OpenSession,

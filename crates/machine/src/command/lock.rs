@@ -190,6 +190,23 @@ mod tests {
         cell.run(Command::PassTime).unwrap();
     }
 
+    #[test]
+    fn the_lock_generation_survives_a_deletion_and_a_snapshot_by_the_newest_rules() {
+        for (mut cell, second) in [(Cell::new(), 1), (Cell::newest(), 2)] {
+            for generation in [1, second] {
+                cell.run(set("/l", "")).unwrap();
+                let session = cell.open_session();
+                let handle = cell.open(session, "/l");
+                assert_eq!(cell.acquire(session, handle), held(generation, false));
+                cell.release(session, handle).unwrap();
+                cell.run(delete("/l")).unwrap();
+                let mut bytes = Vec::new();
+                cell.state.write_snapshot(&mut bytes).unwrap();
+                cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
+            }
+        }
+    }
+
     /// A cell with the file `/l`, and sessions that have it open.
     fn contenders<const COUNT: usize>() -> (Cell, [(SessionId, HandleId); COUNT]) {
         let mut cell = Cell::new();

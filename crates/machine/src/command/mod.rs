@@ -22,7 +22,7 @@ pub use counter::{Increment, ResetCounter};
 pub use create_directory::CreateDirectory;
 pub use declare_cache::DeclareCache;
 pub use delete::{Delete, DeleteTree};
-pub use lapse::{LAPSE_VERSION, Lapse, RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
+pub use lapse::{RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
 pub use lock::{Acquire, CancelAcquire, Release, SetSequencer};
 pub use on_handle::{OnHandle, Verb};
 pub use open_node::{CloseHandles, Creation, OpenNode, RevokeHandle};

@@ -5,8 +5,7 @@ use std::io::{self, Read, Write};
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter, check_order};
 use crate::SessionId;
-use crate::command::Lapse;
-use crate::session::Sessions;
+use crate::session::{Lapse, Sessions};
 
 pub(super) fn write(sessions: &Sessions, records: &mut RecordWriter<'_, impl Write>) -> io::Result<()> {
     records.record(&(sessions.revoked.len() as u64, sessions.lapses.len() as u64))?;

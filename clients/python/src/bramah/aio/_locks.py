@@ -184,7 +184,7 @@ class Leadership(Lock):
 
     @property
     def term(self) -> int:
-        """The term. It grows with each leader, but unlike `sequencer` it restarts if the file is deleted."""
+        """The term. It grows with each leader, from cell version 6 on even if the file is deleted."""
         return self.sequencer.generation
 
     async def proclaim(self, value: bytes | str, *, timeout: float | None = None) -> None:
