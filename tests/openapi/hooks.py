@@ -118,6 +118,9 @@ def before_call(context, case, kwargs):
     wait = str(case.query.get("wait_ms"))
     if wait.isdecimal() and 1 < int(wait) <= LONGEST_MS:
         case.query["wait_ms"] = 1
+    # Ending a session waits for its lease.
+    if operation_id(case) == "expire_session" and is_valid(case, case.path_parameters, "id"):
+        case.path_parameters["id"] = str(ask("POST", "sessions?lease_ms=1000")["id"])
     # The fuzzing phase keeps its random names and sessions.
     if case.meta.phase.name == "coverage":
         name = f"node-{next(numbers)}"

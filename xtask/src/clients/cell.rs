@@ -140,6 +140,23 @@ impl<'a> Cell<'a> {
         })
     }
 
+    /// Waits until the cell renews the lease of the session no more, and the same behind a mount.
+    pub(super) fn until_revoked(&self, session: &Value) -> Result<()> {
+        let wait = |replicas: &[String], id: &Value| {
+            within(PATIENCE, || {
+                let all = self.at_any(replicas, "GET", "sessions", "")?;
+                let exists = all["sessions"].as_array().into_iter().flatten().any(|one| one["id"] == *id);
+                if exists && self.at_any(replicas, "GET", &format!("sessions/{id}"), "")?["revoked"] != true {
+                    bail!("session {id} is not revoked");
+                }
+                Ok(())
+            })
+        };
+        let behind = self.session_behind_the_mount(session)?;
+        wait(&self.local_replicas(), session)?;
+        behind.map_or(Ok(()), |behind| wait(&self.replicas, &behind))
+    }
+
     /// A client has the same name in all cells, and that name contains its process ID. Either session may have expired.
     fn session_behind_the_mount(&self, local: &Value) -> Result<Option<Value>> {
         if self.cell.entry().is_none() {

@@ -149,8 +149,7 @@ fn expiry(me: &Participant<'_>) -> Result<()> {
     thread::scope(|scope| {
         // This returns only when the client has heard of the end, and has confirmed it.
         let ending = scope.spawn(|| me.cell.end_session(&old_session));
-        // The cell does not show a revocation. If it takes longer, the client gets its answer after all.
-        thread::sleep(Duration::from_millis(500));
+        me.cell.until_revoked(&old_session)?;
         me.cell.set(slice::from_ref(&watched), "")?;
         me.reset_connections()?;
         ending.join().map_err(|_| anyhow!("ending the session panicked"))?

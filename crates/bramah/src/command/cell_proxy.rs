@@ -13,6 +13,8 @@ use crate::output::{Failure, Printer};
 pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals) -> Result<(), Failure> {
     raise_open_files_limit();
     let mut config = CellProxyConfig::new(args.listen.to_string(), shared.addresses.clone());
+    config.cell =
+        shared.expect_cell.as_deref().map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned);
     config.max_connections = args.limits.max_connections;
     let certificate = args.tls.tls_cert.clone().zip(args.tls.tls_key.clone());
     config.certificate = certificate.map(|(certificates, key)| CertificateFiles { certificates, key });

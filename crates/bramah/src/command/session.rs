@@ -73,6 +73,7 @@ fn describe(details: &SessionDetails) -> String {
     let from = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
     let (client, open) = (client.escape_debug(), since(details.open_for_ms));
     let mut lines = vec![format!("session {session} of {client} ({principal}){from}, open for {open}")];
+    lines.extend(details.revoked.then(|| "  was ended, and waits for its client or its lease".to_owned()));
     lines.extend(handles.iter().map(|OpenHandle { path, holding, waiting, ephemeral, .. }| {
         let verb = match (holding, waiting) {
             (true, _) => "holds",

@@ -40,6 +40,8 @@ pub struct SessionDetails {
     pub handles: Vec<OpenHandle>,
     /// Whether the session has more handles.
     pub more: bool,
+    /// Whether an operator has ended the session, which waits for its client or for the end of its lease.
+    pub revoked: bool,
 }
 
 /// A handle of a session.
@@ -68,6 +70,7 @@ impl From<sessions::SessionDetails> for SessionDetails {
             more,
             address,
             connected,
+            revoked,
         } = details;
         let handle = |sessions::OpenHandle { path, holding, waiting, ephemeral }| OpenHandle {
             path,
@@ -77,7 +80,7 @@ impl From<sessions::SessionDetails> for SessionDetails {
         };
         let (address, handles) =
             (Some(address).filter(|it| !it.is_empty()), handles.into_iter().map(handle).collect());
-        Self { session, client, principal, lease_ms, open_for_ms, address, connected, handles, more }
+        Self { session, client, principal, lease_ms, open_for_ms, address, connected, handles, more, revoked }
     }
 }
 

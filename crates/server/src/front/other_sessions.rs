@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bramah_cell::internal::{revoke, until_state};
-use bramah_machine::internal::LAPSE_VERSION;
+use bramah_machine::internal::{LAPSE_VERSION, is_revoked};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Place, Principal, Refusal, SessionId, State};
 use bramah_wire::limits::MAX_LEASE;
@@ -120,6 +120,7 @@ fn details(state: &State, principal: &Principal, id: SessionId) -> Option<Sessio
         open_for_ms: state.time_ms().saturating_sub(session.opened_ms),
         handles: handles.collect(),
         more: visible.len() > MAX_HANDLES,
+        revoked: is_revoked(state, id),
         ..SessionDetails::default()
     })
 }

@@ -30,6 +30,9 @@ pub struct SessionDetails {
     /// Whether the client is connected to this replica now.
     #[prost(bool, tag = "9")]
     pub connected: bool,
+    /// An operator has ended the session, which waits for its client or for the end of its lease.
+    #[prost(bool, tag = "10")]
+    pub revoked: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenHandle {
@@ -155,7 +158,7 @@ pub mod sessions_client {
                 .insert(GrpcMethod::new("bramah.sessions.v1.Sessions", "Show"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends the session as if its lease had run out, so lock-delays apply. The caller must be the principal of the session,
+        /// Revokes the session, and returns when it has ended, which may take its lease. The caller must be the session's principal,
         /// or have the right to change the members.
         pub async fn end(
             &mut self,
@@ -198,7 +201,7 @@ pub mod sessions_server {
             &self,
             request: tonic::Request<super::SessionRequest>,
         ) -> std::result::Result<tonic::Response<super::SessionDetails>, tonic::Status>;
-        /// Ends the session as if its lease had run out, so lock-delays apply. The caller must be the principal of the session,
+        /// Revokes the session, and returns when it has ended, which may take its lease. The caller must be the session's principal,
         /// or have the right to change the members.
         async fn end(
             &self,

@@ -23,7 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /v1/sessions", list).named("list_sessions", "List the sessions, oldest first"),
         Route::new("GET /v1/sessions/{id}", show).named("show_session", "Show what any session holds"),
         Route::new("DELETE /v1/sessions/{id}", expire)
-            .named("expire_session", "End any session as if its lease had expired"),
+            .named("expire_session", "Revoke any session, and wait until it has ended"),
         Route::new("POST /v1/session/keep-alive", keep_alive)
             .urgent()
             .named("keep_alive", "Renew the lease of a session")
@@ -109,6 +109,8 @@ struct SessionDetails {
     handles: Vec<OpenHandle>,
     /// Whether the session has more handles.
     more: bool,
+    /// Whether an operator has ended the session, which waits for its client or for the end of its lease.
+    revoked: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -150,6 +152,7 @@ fn details(call: &Call, details: sessions::SessionDetails) -> SessionDetails {
         address: Some(details.address).filter(|address| !address.is_empty()),
         handles: details.handles.into_iter().map(handle).collect(),
         more: details.more,
+        revoked: details.revoked,
     }
 }
 

@@ -72,6 +72,7 @@ async fn an_operator_sees_what_a_session_holds_and_ends_it() {
     let refusal = async || Some(stuck.ask("POST /v1/session/keep-alive").await).filter(|it| it.status != 200);
     crate::raw::eventually("it is revoked", refusal).await.fails(410, "session_expired");
     api.ask("GET /v1/files/d/mine").await.ok();
+    assert_eq!(api.ask(&format!("GET {session}")).await.ok()["revoked"], true);
     stuck.ask("DELETE /v1/session").await.ok();
     ending.await.unwrap().ok();
     api.ask("GET /v1/files/d/mine").await.fails(404, "not_found");
