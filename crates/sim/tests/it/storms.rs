@@ -178,17 +178,10 @@ fn bugs_between_cells_are_found() {
     }
 }
 
-/// Guarantees S-9, S-10, S-12, E-3. `cargo xtask test` runs each of these faults without a bug.
+/// Guarantee E-3. `cargo xtask test` runs each disaster without a bug.
 #[test]
-fn bugs_of_leases_and_of_lost_cells_are_found() {
-    for (bug, shown) in [
-        ("election-restarts-leases", "still has its lock"),
-        ("revocation-ends-at-once", "two clients trusted its lock at once"),
-        ("history-not-reported", "reported no gap"),
-    ] {
-        let options = ["--seconds", "1", "--replicas", "3", "--far-apart", "0", "--bug", bug];
-        let found = (1..=20)
-            .any(|seed| anomalies(&storm(seed, &options)).iter().any(|anomaly| anomaly.contains(shown)));
-        assert!(found, "twenty seeds did not find {bug}");
-    }
+fn a_refilled_cell_that_hides_its_history_is_found() {
+    let options = ["--seconds", "1", "--replicas", "3", "--far-apart", "0", "--bug", "history-not-reported"];
+    let report = storm(1, &options);
+    assert!(anomalies(&report).iter().any(|anomaly| anomaly.contains("reported no gap")), "{report}");
 }

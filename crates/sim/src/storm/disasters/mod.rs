@@ -76,13 +76,13 @@ impl Storm {
     /// Each watch must report a gap, all copies must show the new state, and ephemeral files must return.
     pub(crate) fn lose_state(&mut self, fault: &'static str, loss: Loss) -> String {
         if loss == Loss::Refilled && self.revision() > HIGHEST_REFILL {
-            self.lose_state(fault, Loss::Wiped);
+            self.lose_state("wiped cell", Loss::Wiped);
         }
         let backup = self.newest_cell().map(|cell| cell.backup());
         let disks: Vec<HostDisk> = self.replicas.iter().map(|replica| replica.disk.copy()).collect();
         self.move_on();
         let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
-        subscribers.iter().for_each(|subscriber| drop(subscriber.take_gaps()));
+        subscribers.iter().for_each(Subscriber::forget_gaps);
         let down_ms = self.stop_cell();
         match loss {
             Loss::Restored => self.restore_cell(backup),
@@ -106,8 +106,10 @@ impl Storm {
         self.wait_for_recovery(&when);
         self.expect_true_copies(&when);
         let reason = if loss == Loss::RolledBack { GapReason::WentBack } else { GapReason::NewHistory };
+        // A reader may still be busy with earlier events.
+        self.wait_until(CATCH_UP_MS, |_| subscribers.iter().all(|it| it.gaps().contains(&reason)));
         for subscriber in &subscribers {
-            let (way, gaps) = (subscriber.way, subscriber.take_gaps());
+            let (way, gaps) = (subscriber.way, subscriber.gaps());
             if !gaps.contains(&reason) {
                 self.watch.report(format!(
                     "a watch ({way:?}) reported no gap with {reason:?} {when}, but {gaps:?}"

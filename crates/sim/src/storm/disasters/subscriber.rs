@@ -58,9 +58,13 @@ impl Storm {
 }
 
 impl Subscriber {
-    /// The gaps that its watch has reported since the last call.
-    pub(super) fn take_gaps(&self) -> Vec<GapReason> {
-        std::mem::take(&mut self.shared.lock().gaps)
+    /// The gaps that its watch has reported since they were last forgotten.
+    pub(super) fn gaps(&self) -> Vec<GapReason> {
+        self.shared.lock().gaps.clone()
+    }
+
+    pub(super) fn forget_gaps(&self) {
+        self.shared.lock().gaps.clear();
     }
 
     pub(super) fn change_ephemeral_files(&self) {
