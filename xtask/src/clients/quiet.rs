@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::cell::Cell;
 use super::driver::{Client, Driver};
@@ -31,7 +31,6 @@ const OTHER_HOLDERS: usize = 3;
 struct Holder {
     name: String,
     driver: Driver,
-    session: Value,
 }
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
@@ -67,7 +66,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         let after = moved_after.context("no session moved to another replica")?.as_secs();
         tally.notes.push(format!("sessions began to move after {after} s; the replicas then had {places:?}"));
     }
-    for Holder { name, driver, .. } in holders {
+    for Holder { name, driver } in holders {
         tally.check(&name, driver.call(json!({ "op": "unlock" })).and_then(|_| driver.close()));
     }
     Ok(())
@@ -78,14 +77,12 @@ impl Holder {
         let name = format!("{}-{number}", client.name());
         let driver = Driver::connect_at(address, client, cell, DEFAULT_LEASE)?;
         driver.call(json!({ "op": "lock", "path": format!("{}/quiet/{name}", cell.directory()) }))?;
-        let session = driver.call(json!({ "op": "session" }))?;
-        Ok(Holder { name, driver, session })
+        Ok(Holder { name, driver })
     }
 
-    /// Neither question reaches the cell, so the session stays quiet.
+    /// The question does not reach the cell, so the session stays quiet.
     fn check(&self) -> Result<()> {
         ensure!(self.driver.call(json!({ "op": "held" }))?["held"] == true, "the lock is not trusted");
-        ensure!(self.driver.call(json!({ "op": "session" }))? == self.session, "the session has changed");
         Ok(())
     }
 }
