@@ -43,8 +43,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
             holders.push(Holder::start(&cell, client, number, address)?);
         }
     }
-    // A proxy reports no other address to move to.
-    let must_move = setting.condition != Condition::Proxied;
+    // A proxy reports no other address to move to, and quiet sessions behind a mount stay where they began.
+    let must_move = !matches!(setting.condition, Condition::Proxied | Condition::Mounted);
     let (began, mut places, mut moved_after) = (Instant::now(), Vec::new(), None);
     let end = |moved_after: Option<Duration>| match moved_after {
         Some(after) => SHORTEST.max(after + 2 * DEFAULT_LEASE),
