@@ -260,7 +260,8 @@ func (k *Keeper) checkHistory(opened *pb.Opened, seen uint64) {
 		if session.id == 0 && seen > 0 {
 			k.tasks.Go(func() { k.readRevision(session, seen) })
 		}
-	case previous != 0 && opened.History != previous:
+	// A cell may get its history later than its first sessions. Only a session that survives proves that it is the same.
+	case opened.History != previous && (previous != 0 || session.id == 0 && k.history.count > 0):
 		k.log(slog.LevelWarn, "the cell was founded again, restored or recovered", "revision", *opened.Revision)
 		k.watches.rewind(*opened.Revision, GapNewHistory)
 	case *opened.Revision < seen:

@@ -58,7 +58,7 @@ class Session:
         self.lease = Lease()
         self.handles: dict[int, HandleListener] = {}
         self.listeners: set[Inbox[SessionEvent]] = set()
-        self._history = 0
+        self._history: int | None = None
         self._last_address = ""
         self._nonce = secrets.token_bytes(16)
         self._calls = Calls()
@@ -342,12 +342,13 @@ class Session:
 
     def _check_history(self, opened: pb.Opened, seen: int) -> None:
         """Gives all watches a gap if the cell no longer has the changes that it reported, up to `seen`."""
+        previous, self._history = self._history, opened.history
         if not opened.HasField("revision"):
             if seen and not self.id and not self._closed:
                 self._read_revision(seen)
             return
-        previous, self._history = self._history, opened.history
-        if previous not in (0, opened.history):
+        # A cell may get its history after its first sessions. Only one that survives proves that it is the same.
+        if previous not in (None, opened.history) and (previous or not self.id):
             log.warning("the cell was founded again, restored or recovered: watches have a gap")
             self._watches.rewind(opened.revision, GapReason.NEW_HISTORY)
         elif opened.revision < seen:
