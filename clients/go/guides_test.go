@@ -69,7 +69,7 @@ func TestGuideGettingStarted(t *testing.T) {
 }
 
 func work(ctx context.Context, sequencer bramah.Sequencer) error {
-	log.Println("working under", sequencer)
+	defer log.Println("working under", sequencer)
 	return ctx.Err()
 }
 
@@ -81,8 +81,8 @@ func TestGuideLocks(t *testing.T) {
 			return err
 		}
 		defer lock.Unlock(ctx)
-		// The lock's context is cancelled as soon as the lock cannot be trusted.
-		return work(lock.Context(), lock.Sequencer())
+		// The work's context is also cancelled as soon as the lock cannot be trusted.
+		return lock.Do(ctx, func(ctx context.Context) error { return work(ctx, lock.Sequencer()) })
 		// end guide
 	})
 }
@@ -96,7 +96,7 @@ func TestGuideElections(t *testing.T) {
 		}
 		defer leadership.Resign(ctx)
 		log.Println("node-1 leads in term", leadership.Term())
-		return work(leadership.Context(), leadership.Sequencer())
+		return leadership.Do(ctx, func(ctx context.Context) error { return work(ctx, leadership.Sequencer()) })
 		// end guide
 	})
 }

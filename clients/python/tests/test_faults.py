@@ -288,13 +288,7 @@ def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
 
 def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
     with Cell() as cell, cell.connect() as client:
-        session = client._inner._session
-
-        def knows_history() -> bool:  # A new cell gets its history shortly after its first election.
-            client._inner._runtime.post(session._drop_stream)
-            return client.exists("/") and bool(session._history)
-
-        eventually(knows_history)
+        client._inner._session._history = 0  # As in a new cell that has none yet.
         watch = client.watch("/file")
         cell.run("snapshot", "save", "backup")
         cell.kill(1)

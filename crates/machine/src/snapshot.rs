@@ -18,9 +18,8 @@
 //! records           lock-delays of deleted nodes, in the order of their names; not in version 2
 //! records           the keyspace, from version 3 of the rules on: see `keyspace.rs`
 //! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
-//! record            the history, and the capacity if there is one; from version 5 on
+//! records           the history and the capacity, from version 5 on: see `past.rs`
 //! records           revoked sessions and lapses of leases, from version 6 on: see `lapses.rs`
-//! record            the highest lock generation of a deleted node, from version 6 on
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -31,6 +30,7 @@ mod records;
 mod outdated;
 mod keyspace;
 mod declarations;
+mod past;
 mod lapses;
 mod summary;
 
@@ -238,14 +238,10 @@ impl State {
             declarations::write(&self.declarations, &mut records)?;
         }
         if self.version >= HISTORY_VERSION {
-            match self.capacity() {
-                Some(capacity) => records.record(&(self.history, capacity))?,
-                None => records.record(&self.history)?,
-            }
+            past::write(self, &mut records)?;
         }
         if self.version >= LAPSE_VERSION {
             lapses::write(&self.sessions, &mut records)?;
-            records.record(&self.tree.deleted_lock_generation.unwrap_or(0))?;
         }
         records.finish()
     }
@@ -358,12 +354,11 @@ impl State {
             _ => Declarations::default(),
         };
         let history = match rules.version {
-            HISTORY_VERSION.. => read_history(&mut records, &mut tree.quotas)?,
+            HISTORY_VERSION.. => past::read(&mut records, rules.version, &mut tree)?,
             _ => History::default(),
         };
         if rules.version >= LAPSE_VERSION {
             lapses::read(&mut records, &mut sessions)?;
-            tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
         }
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
@@ -434,12 +429,12 @@ fn read_tree(
     let mut acls = AclFiles::default();
     nodes.iter().for_each(|(path, node)| acls.wrote(path, &node.kind));
     Ok(Tree {
-        deleted_lock_generation: None,
         nodes,
         revisions,
         quotas,
         instances: counts.instances,
         first_generation: 1,
+        deleted_lock_generation: None,
         guarded,
         acls,
     })
@@ -599,17 +594,6 @@ fn read_orphaned_delays(
         locks.orphaned_delays.insert(path, end_ms);
     }
     Ok(())
-}
-
-fn read_history(
-    records: &mut RecordReader<'_, impl Read>,
-    quotas: &mut Quotas,
-) -> Result<History, SnapshotError> {
-    const WHAT: &str = "the history";
-    records.read(WHAT, 0)?;
-    let Ok((history, capacity)) = records.decode(WHAT, 0) else { return records.decode(WHAT, 0) };
-    quotas.capacity = Some(capacity);
-    Ok(history)
 }
 
 fn read_start(records: &mut RecordReader<'_, impl Read>) -> Result<Rules, SnapshotError> {

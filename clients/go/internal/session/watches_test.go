@@ -159,3 +159,14 @@ func TestANewHistoryOrALowerRevisionIsAGap(t *testing.T) {
 		}
 	})
 }
+
+func TestAFirstHistoryIsAGapIfTheSessionDidNotSurvive(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		w := s.watch()
+		s.reply("ended {code: SESSION_EXPIRED}")
+		s.nextStream()
+		s.reply("opened {session: 2 lease_ms: 12000 history: 7 revision: 50}")
+		s.expectResumeAfter(50)
+		Equal(t, taken(w), []string{"50 new history"})
+	})
+}

@@ -79,7 +79,7 @@ fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
     let mut next =
         Running::start(&cell, &["lock", "--wait", "60s", "/t", "--", "sh", "-c", &roll_call(&family)]);
     soon(PATIENCE, "the new lock is held", || {
-        lock_of(&cell, "/t").is_some_and(|lock| lock["generation"] == 1)
+        lock_of(&cell, "/t").is_some_and(|lock| lock["generation"] == 2)
     });
     std::fs::write(cell.folder.path().join("go"), "").expect("a folder for it");
     assert_eq!(next.says(), "alone");

@@ -322,6 +322,18 @@ async fn a_new_history_or_a_lower_revision_is_a_gap() {
 
 /// Guarantee E-3.
 #[tokio::test(start_paused = true)]
+async fn a_first_history_is_a_gap_if_the_session_did_not_survive() {
+    let cell = Cell::start(1).await;
+    let client = cell.client().connect().await.unwrap();
+    let mut watch = client.watch("/a").await.unwrap();
+    cell.state().history = 7;
+    cell.expire_sessions();
+    assert!(matches!(next(&mut watch).await, WatchEvent::Gap { .. }));
+    assert_eq!(watch.gap_reason(), Some(GapReason::NewHistory));
+}
+
+/// Guarantee E-3.
+#[tokio::test(start_paused = true)]
 async fn a_watch_from_a_future_revision_continues_from_the_present() {
     let (cell, client) = connected().await;
     set(&cell, "/a");

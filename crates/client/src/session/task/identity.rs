@@ -13,15 +13,15 @@ pub(super) struct Identity {
     id: u64,
     /// Empty until the first session is open, unless the application named it. The client stays with this cell (guarantee S-9).
     cell: String,
-    /// 0: unknown.
-    history: u64,
+    /// That of the last stream. 0: unknown.
+    history: Option<u64>,
     /// The cell opens only one session for a nonce, however often the request comes.
     nonce: Bytes,
 }
 
 impl Identity {
     pub(super) fn new(cell: String, random: &mut StdRng) -> Self {
-        Self { id: 0, cell, history: 0, nonce: new_nonce(random) }
+        Self { id: 0, cell, history: None, nonce: new_nonce(random) }
     }
 
     /// The session's number; 0: no session.
@@ -48,11 +48,12 @@ impl Identity {
 
     /// Whether the cell was founded again, restored or recovered since the last connection.
     pub(super) fn has_other_history(&self, opened: &v1::Opened) -> bool {
-        self.history != 0 && opened.history != self.history
+        // A cell may get its history later than its first sessions. Only a session that survives proves that it is the same.
+        self.history.is_some_and(|known| known != opened.history && (known != 0 || self.id == 0))
     }
 
     pub(super) fn opened(&mut self, opened: &v1::Opened) {
-        (self.id, self.history) = (opened.session, opened.history);
+        (self.id, self.history) = (opened.session, Some(opened.history));
         self.cell.clone_from(&opened.cell);
     }
 

@@ -1,0 +1,36 @@
+//! What a snapshot keeps of a cell's past: a record with its history and its capacity, and from version 6 on one with the highest
+//! lock generation of a deleted node.
+
+use std::io::{self, Read, Write};
+
+use super::SnapshotError;
+use super::records::{RecordReader, RecordWriter};
+use crate::tree::Tree;
+use crate::version::LAPSE_VERSION;
+use crate::{History, State};
+
+pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -> io::Result<()> {
+    match state.capacity() {
+        Some(capacity) => records.record(&(state.history, capacity))?,
+        None => records.record(&state.history)?,
+    }
+    state.tree.deleted_lock_generation.iter().try_for_each(|generation| records.record(generation))
+}
+
+pub(super) fn read(
+    records: &mut RecordReader<'_, impl Read>,
+    version: u32,
+    tree: &mut Tree,
+) -> Result<History, SnapshotError> {
+    const WHAT: &str = "the history";
+    records.read(WHAT, 0)?;
+    let (history, capacity) = match records.decode(WHAT, 0) {
+        Ok((history, capacity)) => (history, Some(capacity)),
+        Err(_) => (records.decode(WHAT, 0)?, None),
+    };
+    tree.quotas.capacity = capacity;
+    if version >= LAPSE_VERSION {
+        tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
+    }
+    Ok(history)
+}
