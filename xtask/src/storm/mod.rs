@@ -32,6 +32,9 @@ const DEFAULT_SEEDS: u64 = 16;
 const FIXED_SEEDS: u64 = 3;
 /// How many of the seeds that once failed are in `cargo xtask test` without `--full`.
 const NEWEST_FOUND_SEEDS: usize = 1;
+/// Faults that the seeds of `cargo xtask test` may lack, and that then run alone even without `--full`.
+const MAIN_FAULTS: [&str; 5] =
+    ["ended session", "frequent elections", "foreign cell", "restored cell", "rolled-back cell"];
 /// Seeds that run twice, to check that both runs are the same.
 const REPEATED_SEEDS: [u64; 1] = [2];
 /// A run in `cargo xtask test` with each lasting fault for the shortest time, and its seed.
@@ -139,7 +142,8 @@ pub(crate) fn fixed_share(root: &Path, program: &Path, all_found: bool) -> Resul
     failures.extend(lasting.failed.iter().map(|seed| replay_command(*seed, &plan.arguments)));
     let mut checks = total.seeds + lasting.seeds + 1;
     failures.extend(total.too_undecided());
-    let faults = names(program, "--list-faults", MIN_FAULTS)?;
+    let mut faults = names(program, "--list-faults", MIN_FAULTS)?;
+    faults.retain(|fault| all_found || MAIN_FAULTS.contains(&fault.as_str()));
     checks += faults.len() as u64;
     let has_counted = |fault: &str| [&total, &lasting].iter().any(|runs| runs.faults.contains_key(fault));
     let idle = faults.iter().filter(|fault| !has_counted(fault) && !counts_alone(program, fault));

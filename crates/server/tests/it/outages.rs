@@ -181,16 +181,15 @@ async fn until_health(health: &mut Streaming<HealthCheckResponse>, wanted: Servi
     while in_time(health.message()).await.unwrap().unwrap().status() != wanted {}
 }
 
-/// Opens a session that sends only one KeepAlive, when that is `due`.
-async fn session<F: Future<Output = ()> + Send + 'static>(
+/// Opens a session that sends a KeepAlive whenever one is `due`.
+async fn session<F: futures_util::Stream<Item = ()> + Send + 'static>(
     address: &str,
     due: impl Fn() -> F,
 ) -> Streaming<v1::SessionReply> {
     eventually("a session is opened", async || {
         let open = v1::OpenSession { nonce: nonce(), lease_ms: 60_000, ..Default::default() };
         let first = v1::SessionRequest { open: Some(open), ..Default::default() };
-        let keep_alive =
-            stream::once(due()).map(|()| v1::SessionRequest { keep_alive: true, ..Default::default() });
+        let keep_alive = due().map(|()| v1::SessionRequest { keep_alive: true, ..Default::default() });
         let requests = stream::iter([first]).chain(keep_alive).chain(stream::pending());
         let mut replies = BramahClient::new(channel(address)).session(requests).await.ok()?.into_inner();
         replies.message().await.ok()??.opened.map(|_| replies)
@@ -213,7 +212,8 @@ async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     let client = Client::builder().addresses(&hung.address).route(Route::Any).deadline(LIMIT);
     let client = client.connect().await.unwrap();
     let proxy = Proxy::of(vec![hung.address.clone()]).await;
-    let mut proxied = session(&proxy.address, std::future::pending).await;
+    let often = || stream::repeat(Duration::from_millis(500)).then(tokio::time::sleep);
+    let mut proxied = session(&proxy.address, often).await;
     let mut reports = LeadershipClient::new(channel(&hung.address));
     let mut reports = reports.follow(FollowRequest {}).await.unwrap().into_inner();
     let at_hung = hung.etcd().await;
@@ -238,7 +238,7 @@ async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     while in_time(reports.message()).await.unwrap().unwrap().leader != 0 {}
     let has_moved = || client.session().is_some_and(|session| session.address != hung.address);
     eventually("the session moves", async || has_moved().then_some(())).await;
-    while in_time(proxied.message()).await.is_ok_and(|reply| reply.is_some()) {}
+    in_time(async { while proxied.message().await.is_ok_and(|reply| reply.is_some()) {} }).await;
 
     hung.hang_disk(false);
     until_health(&mut waiters.health, ServingStatus::Serving).await;
@@ -279,7 +279,7 @@ async fn a_throttled_follower_sends_a_session_away_when_it_cannot_renew_its_leas
     let (keep_alive, due) = tokio::sync::watch::channel(false);
     let mut replies = session(&tight.address, || {
         let mut due = due.clone();
-        async move { drop(due.wait_for(|due| *due).await) }
+        stream::once(async move { drop(due.wait_for(|due| *due).await) })
     })
     .await;
     let (gate, etcd) = (&tight.disk.gate, well.etcd().await);

@@ -178,7 +178,7 @@ fn bugs_between_cells_are_found() {
     }
 }
 
-/// Guarantee E-3. `cargo xtask test` runs each disaster without a bug.
+/// Guarantee E-3. `cargo xtask test --full` runs each disaster without a bug.
 #[test]
 fn a_refilled_cell_that_hides_its_history_is_found() {
     let options = ["--seconds", "1", "--replicas", "3", "--far-apart", "0", "--bug", "history-not-reported"];
