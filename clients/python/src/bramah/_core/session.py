@@ -347,7 +347,7 @@ class Session:
             if seen and not self.id and not self._closed:
                 self._read_revision(seen)
             return
-        # A cell may get its history after its first sessions. Only one that survives proves that it is the same.
+        # A cell may get its history after its first sessions. Only a surviving one proves it the same.
         if previous not in (None, opened.history) and (previous or not self.id):
             log.warning("the cell was founded again, restored or recovered: watches have a gap")
             self._watches.rewind(opened.revision, GapReason.NEW_HISTORY)
