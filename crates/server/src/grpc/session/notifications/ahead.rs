@@ -2,18 +2,13 @@
 //! whether the replica was behind.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bramah_cell::Cell;
 use bramah_wire::v1;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
 
 use crate::front::translate;
-
-/// How long a barrier may take. Its watches then get a transient failure, and the client sends them again.
-const BARRIER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The watches of one stream that wait for a barrier, by their numbers.
 #[derive(Default)]
@@ -49,6 +44,7 @@ impl WatchesAhead {
 }
 
 async fn pass_barrier(cell: Cell) -> Result<(), v1::Failure> {
-    let passed = cell.read_barrier(Instant::now() + BARRIER_LIMIT).await;
+    // After the deadline of a call, the watches get a transient failure, and the client sends them again.
+    let passed = cell.read_barrier(translate::deadline(0)).await;
     passed.map(drop).map_err(|error| translate::propose_failure(&error))
 }
