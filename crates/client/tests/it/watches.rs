@@ -328,6 +328,7 @@ async fn a_first_history_is_a_gap_if_the_session_did_not_survive() {
     let mut watch = client.watch("/a").await.unwrap();
     cell.state().history = 7;
     cell.expire_sessions();
+    cell.network.cut("replica-1:1");
     assert!(matches!(next(&mut watch).await, WatchEvent::Gap { .. }));
     assert_eq!(watch.gap_reason(), Some(GapReason::NewHistory));
 }

@@ -14,7 +14,10 @@ pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -
         Some(capacity) => records.record(&(state.history, capacity))?,
         None => records.record(&state.history)?,
     }
-    state.tree.deleted_lock_generation.iter().try_for_each(|generation| records.record(generation))
+    if state.version >= LAPSE_VERSION {
+        records.record(&state.tree.deleted_lock_generation.unwrap_or(0))?;
+    }
+    Ok(())
 }
 
 pub(super) fn read(
