@@ -296,6 +296,11 @@ pub struct OpenSession {
     /// Ends the session instead of resuming it: the client has stopped trusting its locks and its cache. Lock-delays apply.
     #[prost(bool, tag = "6")]
     pub give_up: bool,
+    /// The highest revision that the cell has reported to this client, and for at least how long the client has known it.
+    #[prost(uint64, tag = "7")]
+    pub seen_revision: u64,
+    #[prost(uint64, tag = "8")]
+    pub seen_ms_ago: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionCall {
@@ -369,6 +374,9 @@ pub struct Opened {
     /// At least every revision that this history had reported when `open` was sent. Older replicas leave it out.
     #[prost(uint64, optional, tag = "7")]
     pub revision: ::core::option::Option<u64>,
+    /// The cell had a lower revision than `open.seen_revision` after the client had seen that one, although it may have passed it again.
+    #[prost(bool, tag = "8")]
+    pub went_back: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leader {
@@ -750,7 +758,7 @@ pub struct GetQuota {
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
 }
-/// Allows the session to cache the node and everything below it, until the session ends. At most 16 subtrees.
+/// Allows the session to cache the node and everything below it, until the session ends.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeclareCache {
     #[prost(string, tag = "1")]
@@ -2673,6 +2681,9 @@ pub struct Barrier {
     pub follower: u64,
     #[prost(bytes = "bytes", tag = "4")]
     pub vote: ::prost::bytes::Bytes,
+    /// What the sender knows of the leases of silent sessions, if it was the previous leader (postcard).
+    #[prost(bytes = "bytes", tag = "5")]
+    pub handover: ::prost::bytes::Bytes,
 }
 /// Encoded requests that belong together and are answered together.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
