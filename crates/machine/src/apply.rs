@@ -212,7 +212,9 @@ impl State {
         if let Some(step) = conditions.and_then(|conditions| conditions.step) {
             self.take_step(session, number, step, &caller.principal)?;
         }
+        self.acting = Some(session);
         let outcome = self.perform(op, conditions, &caller, changes);
+        self.acting = None;
         if !is_overload(&outcome) {
             self.sessions.keep_answer(session, number, self.to_keep(&outcome));
         }

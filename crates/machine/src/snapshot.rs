@@ -379,6 +379,7 @@ impl State {
             mirrors: Default::default(),
             work_left: 0,
             compares_left: 0,
+            acting: None,
         };
         state.follow_root_generation();
         state.load_cell_map().map_err(|broken| SnapshotError::Impossible { broken })?;

@@ -63,6 +63,8 @@ pub struct State {
     pub(crate) work_left: usize,
     /// The same for the keys that calls of the keyspace compare or delete.
     pub(crate) compares_left: usize,
+    /// The session whose command is being applied.
+    pub(crate) acting: Option<SessionId>,
 }
 
 impl Default for State {
@@ -91,6 +93,7 @@ impl State {
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
+            acting: None,
         }
     }
 

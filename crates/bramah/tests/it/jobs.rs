@@ -69,7 +69,7 @@ fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
     let script = format!("{slow}; {FAMILY}while :; do sleep 0.01; done");
     let mut terminal = Terminal::open(&cell);
     std::fs::write(cell.folder.path().join("script"), &script).expect("a folder for it");
-    terminal.types("bramah lock --grace 60s /t -- sh script; echo code $?\n");
+    terminal.types("bramah lock --grace 60s --lock-delay 0s /t -- sh script; echo code $?\n");
     terminal.shows("family");
     let line = format!("family {}", terminal.shows("\n"));
     let family = family_in(&line);

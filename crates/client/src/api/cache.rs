@@ -84,8 +84,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] if the client may not read the node; [`Error::InvalidArgument`] if the
-    /// client has no session, the session would cache more than 16 subtrees, or the cell version does not
-    /// support caching.
+    /// client has no session, the cell version does not support caching, or the session would cache more than 16
+    /// subtrees that the cell cannot merge.
     pub async fn cache(&self, subtree: impl AsRef<str>) -> Result<Cache, Error> {
         let subtree = subtree.as_ref();
         self.routed(self.until(), |attempt| async move {

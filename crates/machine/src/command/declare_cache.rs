@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::version::CACHING_VERSION;
+use crate::version::{CACHING_VERSION, LAPSE_VERSION};
 use crate::{Answer, Invalid, Outcome, Path, Refusal, SessionId, State};
 
 /// Allows the session to cache a node and everything below it, until the session ends. The node need not exist.
@@ -17,7 +17,17 @@ impl DeclareCache {
     pub(crate) fn apply(self, state: &mut State, session: SessionId) -> Outcome {
         state.check_caching()?;
         let subtree = state.tree.own(self.path);
-        state.declarations.add(session, subtree).map_err(Refusal::Invalid)?;
+        let Err(too_many) = state.declarations.add(session, subtree.clone()) else { return Ok(Answer::Done) };
+        let merged = state.session(session).filter(|_| state.version >= LAPSE_VERSION).and_then(|owner| {
+            let permissions = state.permissions(&owner.principal);
+            state.declarations.merged(session, &subtree, |top| permissions.read(top).is_ok())
+        });
+        let merged = merged.ok_or(Refusal::Invalid(too_many))?;
+        state.declarations.remove(session);
+        merged
+            .into_iter()
+            .try_for_each(|path| state.declarations.add(session, path))
+            .map_err(Refusal::Invalid)?;
         Ok(Answer::Done)
     }
 }
@@ -95,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_number_and_the_length_of_subtrees_are_limited() {
-        let mut cell = Cell::newest();
+        let mut cell = Cell::with(&[]);
+        cell.run(Command::RaiseVersion(RaiseVersion { to: LAPSE_VERSION - 1 })).unwrap();
         let (many, long) = (cell.open_session(), cell.open_session());
         for number in 0..MAX_CACHED_SUBTREES {
             cell.by(many, declare(&format!("/{number}"))).unwrap();
@@ -104,6 +115,31 @@ mod tests {
         assert_eq!(cell.by(many, declare("/more")), too_many);
         assert_eq!(cell.by(many, declare("/0/inside")), Ok(Answer::Done));
         assert_eq!(cell.by(long, declare(&format!("/{}", "x".repeat(255)).repeat(9))), too_many);
+    }
+
+    /// Guarantee C-3.
+    #[test]
+    fn further_subtrees_are_merged_as_deep_down_as_possible() {
+        let mut cell = Cell::newest();
+        let session = cell.open_session();
+        let users = (2..MAX_CACHED_SUBTREES).map(|number| format!("/app/users/{number}"));
+        for subtree in users.chain(["/app/a", "/b", "/c"].map(String::from)) {
+            assert_eq!(cell.by(session, declare(&subtree)), Ok(Answer::Done));
+        }
+        assert_eq!(declared(&cell.state), [(session, vec!["/app/a", "/b", "/c", "/app/users"])]);
+        let counts = ["/app/users", "/app/users/2"].map(|text| cell.state.sessions_caching(&path(text)));
+        assert_eq!(counts, [1, 0]);
+    }
+
+    #[test]
+    fn subtrees_are_not_merged_into_a_directory_that_the_session_may_not_read() {
+        let mut cell = Cell::newest();
+        let session = cell.open_session();
+        (0..MAX_CACHED_SUBTREES).for_each(|number| drop(cell.by(session, declare(&format!("/{number}")))));
+        let merged = |readable: &str| {
+            cell.state.declarations.merged(session, &path("/more"), |top| top.as_str() == readable)
+        };
+        assert_eq!((merged("/"), merged("/more")), (Some(vec![Path::root()]), None));
     }
 
     #[test]

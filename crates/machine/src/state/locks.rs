@@ -10,6 +10,7 @@ use super::{FEW_STEPS, State};
 use crate::handle::{Handle, Place};
 use crate::lock::{HandleKey, Lock, ReleaseCause, Waiter};
 use crate::planted::{self, Bug};
+use crate::version::LAPSE_VERSION;
 use crate::{Change, Event, HandleId, Path, Refusal, Sequencer, SessionId};
 
 /// Maximum number of lock-delays that end in one step. The others end in the next one.
@@ -242,8 +243,13 @@ impl State {
     pub(crate) fn revoke_lock(&mut self, instance: u64, events: &mut Vec<Event>) {
         let Some(lock) = self.locks.remove(instance) else { return };
         self.locks.delays.remove(&(lock.free_at_ms, instance));
-        if self.version >= 2 && lock.free_at_ms > self.time_ms {
-            self.locks.orphaned_delays.insert(lock.path.clone(), lock.free_at_ms);
+        // A holder does not know yet that somebody else has deleted the node.
+        let unaware =
+            lock.holders.keys().filter(|who| self.version >= LAPSE_VERSION && Some(who.0) != self.acting);
+        let delay_ms = unaware.filter_map(|who| self.handle(who.0, who.1)).map(|it| it.lock_delay_ms).max();
+        let free_at_ms = lock.free_at_ms.max(self.time_ms.saturating_add(delay_ms.unwrap_or(0).into()));
+        if self.version >= 2 && free_at_ms > self.time_ms {
+            self.locks.orphaned_delays.insert(lock.path.clone(), free_at_ms);
         }
         self.count_work(lock.handle_count());
         let waiters = lock.waiters.values().map(|waiter| (waiter.session, waiter.handle));
