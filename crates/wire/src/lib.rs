@@ -63,3 +63,5 @@ pub mod grpc_health {
 pub mod election;
 pub mod sequencer;
 pub mod diagnosis;
+#[doc(hidden)]
+pub mod internal;

@@ -107,10 +107,10 @@ impl Replicas {
         Replicas { cell, pool, reports, known: Mutex::new(known) }
     }
 
-    /// Connects to the replica whose turn it is, or to the next one that can be reached.
-    pub(super) async fn connect(&self) -> Result<Upstream, Status> {
+    /// Connects to the replica whose turn it is, or to the next one that can be reached, except at these addresses.
+    pub(super) async fn connect(&self, except: &[String]) -> Result<Upstream, Status> {
         let mut errors = Vec::new();
-        for replica in self.in_turn() {
+        for replica in self.in_turn().into_iter().filter(|replica| !except.contains(&replica.address)) {
             if *replica.standing.borrow() == Standing::Foreign {
                 errors.push(format!("{}: it belongs to another cell", replica.address));
                 continue;
@@ -151,6 +151,11 @@ impl Replicas {
                 && standing::knows_leader(&other.address, &self.reports)
         };
         self.known.lock().replicas.iter().any(is_better)
+    }
+
+    /// Whether the stream of its reports still runs, so that no other cell has got its address since the proxy checked it.
+    pub(super) fn is_followed(&self, upstream: &Upstream) -> bool {
+        self.reports.borrow().contains_key(upstream.address())
     }
 
     /// Takes over the addresses of the present members.
@@ -203,6 +208,10 @@ impl Replica {
 }
 
 impl Upstream {
+    pub(super) fn address(&self) -> &str {
+        &self.replica.address
+    }
+
     /// Makes new streams and calls use another replica for a while, and then another connection.
     pub(super) fn note_failure(&self) {
         self.replica.note_failure();

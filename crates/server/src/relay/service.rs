@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_wire::internal::may_be_foreign;
 use bramah_wire::limits::{MAX_DEADLINE, MAX_MESSAGE_BYTES, MAX_REPLY_BYTES};
 use bramah_wire::v1;
 use bramah_wire::v1::bramah_client::BramahClient;
@@ -40,6 +41,9 @@ const PASSED_ON: [&str; 2] = ["authorization", "traceparent"];
 
 type Replies = BoxStream<'static, Result<v1::SessionReply, Status>>;
 
+/// The first reply of a replica, and both directions of its stream.
+type Opened = (v1::SessionReply, mpsc::Sender<Box<v1::SessionRequest>>, Streaming<v1::SessionReply>);
+
 pub(super) struct Service {
     pub(super) replicas: Arc<Replicas>,
     /// The proxy shows a certificate to the cell, which would take a caller without a token for the proxy.
@@ -70,6 +74,16 @@ impl Service {
         Ok(passed)
     }
 
+    /// Asks a replica for its cell, because older ones ignore the header with the name. It may refuse to tell.
+    async fn check_cell(&self, upstream: &Upstream, headers: MetadataMap) -> Result<(), Status> {
+        let request = Request::from_parts(headers, Extensions::new(), v1::StatusRequest::default());
+        match client(upstream).status(request).await {
+            Ok(status) => self.replicas.cell.admit(&status.into_inner().cell).map_err(Status::unavailable),
+            Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => Ok(()),
+            Err(status) => Err(status),
+        }
+    }
+
     async fn pass_on<Q, R, F: Future<Output = Result<Response<R>, Status>>>(
         &self,
         request: Request<Q>,
@@ -77,7 +91,10 @@ impl Service {
     ) -> Result<(R, Upstream), Status> {
         let request =
             Request::from_parts(self.admit(request.metadata())?, Extensions::new(), request.into_inner());
-        let upstream = self.replicas.connect().await?;
+        let upstream = self.replicas.connect(&[]).await?;
+        if !self.replicas.is_followed(&upstream) {
+            within(OPEN_LIMIT, &upstream, self.check_cell(&upstream, request.metadata().clone())).await?;
+        }
         let reply = within(CALL_LIMIT, &upstream, call(client(&upstream), request)).await?;
         Ok((reply.into_inner(), upstream))
     }
@@ -92,24 +109,23 @@ impl Service {
         if let Err(why) = self.replicas.cell.check_client(&open.cell) {
             return Ok(refused(translate::failure(FailureCode::Unavailable, why)));
         }
-        let upstream = self.replicas.connect().await?;
-        let (to_replica, outgoing) = mpsc::channel(1);
-        let outgoing =
-            stream::iter([Box::new(first)]).chain(ReceiverStream::new(outgoing)).map(|request| *request);
-        let (mut head, replies) = {
-            let Ok(Some(_turn)) = timeout(TURN_LIMIT, upstream.turn_to_open()).await else {
-                return Ok(refused(crowded()));
+        let (mut upstream, mut refusers) = (self.replicas.connect(&[]).await?, Vec::new());
+        let (mut head, to_replica, replies) = loop {
+            let opened = {
+                let Ok(Some(_turn)) = timeout(TURN_LIMIT, upstream.turn_to_open()).await else {
+                    return Ok(refused(crowded()));
+                };
+                within(OPEN_LIMIT, &upstream, self.open_at(&upstream, &headers, &first)).await
             };
-            let opening = async {
-                let request = Request::from_parts(headers, Extensions::new(), outgoing);
-                let mut replies = client(&upstream).session(request).await?.into_inner();
-                let head = replies.message().await?.ok_or_else(silent)?;
-                // Older replicas ignore the header with the name of the cell.
-                let admitted = head.opened.as_ref().map(|opened| self.replicas.cell.admit(&opened.cell));
-                admitted.transpose().map_err(Status::unavailable)?;
-                Ok((head, replies))
-            };
-            within(OPEN_LIMIT, &upstream, opening).await?
+            // The client takes a refusal by the proxy for one by the whole cell, but one replica may have a wrong clock or key.
+            if !is_refusal(&opened) {
+                break opened?;
+            }
+            refusers.push(upstream.address().to_owned());
+            match self.replicas.connect(&refusers).await {
+                Ok(other) => upstream = other,
+                Err(_) => break opened?,
+            }
         };
         head.ended.iter().for_each(|failure| upstream.note_refusal(failure));
         hide_replicas(&mut head, &self.replicas);
@@ -117,6 +133,36 @@ impl Service {
         let (replicas, nonce) = (Arc::clone(&self.replicas), Bytes::copy_from_slice(&open.nonce));
         let relay = Relay { replicas, upstream, session, nonce };
         Ok(relay.start(head, requests, (to_replica, replies), self.stop.clone()).map(Ok).boxed())
+    }
+
+    async fn open_at(
+        &self,
+        upstream: &Upstream,
+        headers: &MetadataMap,
+        first: &v1::SessionRequest,
+    ) -> Result<Opened, Status> {
+        let (to_replica, outgoing) = mpsc::channel(1);
+        let outgoing = stream::iter([Box::new(first.clone())])
+            .chain(ReceiverStream::new(outgoing))
+            .map(|request| *request);
+        let request = Request::from_parts(headers.clone(), Extensions::new(), outgoing);
+        let mut replies = client(upstream).session(request).await?.into_inner();
+        let head = replies.message().await?.ok_or_else(silent)?;
+        if let Some(opened) = &head.opened {
+            self.replicas.cell.admit(&opened.cell).map_err(Status::unavailable)?;
+        } else if first.open.iter().zip(&head.ended).any(|(open, ended)| may_be_foreign(open, ended)) {
+            self.check_cell(upstream, headers.clone()).await?;
+        }
+        Ok((head, to_replica, replies))
+    }
+}
+
+fn is_refusal(opened: &Result<Opened, Status>) -> bool {
+    match opened {
+        Ok((head, ..)) => {
+            head.ended.as_ref().is_some_and(|ended| ended.code() == FailureCode::Unauthenticated)
+        }
+        Err(status) => status.code() == Code::Unauthenticated,
     }
 }
 

@@ -68,6 +68,7 @@ pub(super) struct Script {
     /// How long an opening or a renewal takes.
     pub(super) delay: Duration,
     pub(super) renews: bool,
+    pub(super) accepts_tokens: bool,
 }
 
 #[derive(Clone)]
@@ -93,19 +94,27 @@ pub(super) fn ended() -> v1::Failure {
 impl Bramah for Replica {
     type SessionStream = BoxStream<'static, Result<v1::SessionReply, Status>>;
 
-    /// It answers the first request after `open` by ending the session.
+    /// It answers the first request after `open` by ending the session, and knows no session to resume.
     async fn session(
         &self,
         request: Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let cell = self.after_delay().await.cell.to_owned();
+        let script = self.after_delay().await;
+        if !script.accepts_tokens {
+            return Err(Status::unauthenticated("the token has expired"));
+        }
+        let cell = script.cell.to_owned();
         let opened = v1::Opened { session: 1, cell, replica: self.number, ..Default::default() };
-        let head = v1::SessionReply { opened: Some(opened), ..Default::default() };
+        let mut requests = request.into_inner();
+        let head = match requests.message().await?.and_then(|first| first.open).expect("it opens").session {
+            0 => v1::SessionReply { opened: Some(opened), ..Default::default() },
+            _ => v1::SessionReply { ended: Some(v1::Failure { reason: 0, ..ended() }), ..Default::default() },
+        };
         let end = |_| async {
             sleep(Duration::from_millis(10)).await;
             v1::SessionReply { ended: Some(ended()), ..Default::default() }
         };
-        let replies = stream::iter([head]).chain(request.into_inner().skip(1).take(1).then(end));
+        let replies = stream::iter([head]).chain(requests.take(1).then(end));
         Ok(Response::new(replies.map(Ok).boxed()))
     }
 
@@ -166,8 +175,13 @@ impl Lab {
         let network = Arc::new(Network::default());
         let (mut addresses, mut scripts) = (Vec::new(), Vec::new());
         for number in 1..=2 {
-            let (sender, script) =
-                watch::channel(Script { cell: "prod", term: 1, delay: Duration::ZERO, renews: true });
+            let (sender, script) = watch::channel(Script {
+                cell: "prod",
+                term: 1,
+                delay: Duration::ZERO,
+                renews: true,
+                accepts_tokens: true,
+            });
             let (replica, address) = (Replica { number, script }, format!("127.0.0.1:{number}"));
             let incoming = transport::incoming(network.listen(&address).await.unwrap(), 100);
             let server = Server::builder()

@@ -7,7 +7,7 @@ use bramah_wire::v1::failure::Code;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::replicas::{LEASE_MS, Lab, ended};
+use super::replicas::{LEASE_MS, Lab, ended, open_stream};
 use crate::raw::Stream;
 
 /// Sends a KeepAlive, and returns its lease: 0 if it fails, and `None` if the stream ends. The proxy must never be silent
@@ -115,4 +115,32 @@ async fn a_proxy_stays_with_its_cell() {
     lab.change(&[3 - own], |script| (script.cell, script.term) = ("prod", 1));
     sleep(Duration::from_secs(2)).await;
     assert_ne!(lab.open().await.1, lab.open().await.1, "the address is used again");
+}
+
+/// Guarantee S-9: the address has just changed hands, and the proxy has not checked it again yet.
+#[tokio::test(start_paused = true)]
+async fn an_older_replica_of_another_cell_expires_no_session_and_answers_no_call() {
+    for resumes in [true, false] {
+        let lab = Lab::start().await;
+        let resume = v1::OpenSession { session: 1, ..lab.open().await.0.open };
+        let (_, head) = open_stream(&lab.client, resume.clone()).await.unwrap();
+        assert_eq!(head.ended.map(|failure| failure.code()), Some(Code::SessionExpired));
+        lab.change(&[1, 2], |script| script.cell = "staging");
+        sleep(Duration::from_millis(10)).await;
+        let refusal = match resumes {
+            true => open_stream(&lab.client, resume).await.err(),
+            false => lab.client.clone().call(v1::CallRequest::default()).await.err(),
+        };
+        assert!(refusal.as_ref().is_some_and(|it| it.message().contains("staging")), "{refusal:?}");
+    }
+}
+
+/// Guarantee S-7: a replica whose clock has jumped ahead takes every token for expired.
+#[tokio::test(start_paused = true)]
+async fn a_client_is_refused_only_if_all_replicas_refuse_it() {
+    let lab = Lab::start().await;
+    lab.change(&[1], |script| script.accepts_tokens = false);
+    assert_eq!([lab.open().await.1, lab.open().await.1], [2, 2]);
+    lab.change(&[2], |script| script.accepts_tokens = false);
+    assert_eq!(lab.try_open("").await.err().map(|status| status.code()), Some(tonic::Code::Unauthenticated));
 }
