@@ -30,6 +30,9 @@ use crate::storage::log::Log;
 /// How long openraft may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
+/// How long the barrier for a new leader is tried.
+const MEETING_LIMIT: Duration = Duration::from_secs(10);
+
 /// One replica of a cell, without the services that are built on it.
 pub(crate) struct Replica {
     pub(crate) config: CellConfig,
@@ -51,6 +54,9 @@ pub(crate) struct Replica {
     pub(crate) stop: watch::Sender<bool>,
     /// Why this replica has ended by itself.
     pub(crate) ended_because: OnceLock<String>,
+    pub(crate) started: Instant,
+    /// The revision after the first barrier.
+    pub(crate) first_revision: OnceLock<u64>,
     /// Keeps other processes from using the folder while this replica runs.
     pub(crate) folder: DataFolder,
 }
@@ -139,9 +145,24 @@ impl Replica {
             Ok(Ok(_)) if self.is_stopping() => {
                 Err(ProposeError::Stopping { why: "it is shutting down".to_owned(), under_way: false })
             }
-            Ok(Ok(passed)) => passed,
+            Ok(Ok(passed)) => passed.inspect(|_| {
+                self.first_revision.get_or_init(|| self.machine.read(State::revision));
+            }),
             Ok(Err(_)) => Err(ProposeError::stopping(false)),
             Err(_) => Err(ProposeError::NoLeader { waited: asked.elapsed(), members: members() }),
+        }
+    }
+
+    /// Passes a barrier with each new leader, even if no client asks for one. The first one finds the revision before
+    /// writes can hide a rollback. Each carries the handover of leases, if this replica led before.
+    pub(crate) async fn meet_leaders(self: Arc<Self>) {
+        let (mut leadership, mut met) = (self.leadership.clone(), 0);
+        while let Ok(term) =
+            leadership.wait_for(|now| now.leader.is_some() && now.term > met).await.map(|now| now.term)
+        {
+            met = term;
+            // The next barrier of a client does the same.
+            let _ = self.read_barrier(Instant::now() + MEETING_LIMIT).await;
         }
     }
 }

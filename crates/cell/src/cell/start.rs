@@ -222,6 +222,8 @@ async fn build(
         pulse: LastTime::default(),
         stop: watch::Sender::new(false),
         ended_because: OnceLock::new(),
+        started: Instant::now(),
+        first_revision: OnceLock::new(),
         folder,
     });
     let (caches, incoming, outgoing) = CacheLinks::new(replica.id());

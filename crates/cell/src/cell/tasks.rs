@@ -54,6 +54,7 @@ impl Tasks {
         let peer_service = PeerService {
             raft: raft.clone(),
             intake: intake.clone(),
+            leases: Arc::clone(&cell.leases),
             elections: Arc::clone(elections),
             network: network.clone(),
             participation: participation(),
@@ -66,6 +67,7 @@ impl Tasks {
         spawn_to_end("the peer port", serve(peer_service, listener).boxed());
 
         spawn("session leases", expire_sessions(replica(), Arc::clone(&cell.leases)).boxed());
+        spawn("new leaders", replica().meet_leaders().boxed());
         spawn("the capacity", set_capacity(replica()).boxed());
         spawn("lock-delays", end_lock_delays(replica()).boxed());
         spawn("revoked handles", close_handles(replica()).boxed());

@@ -119,6 +119,9 @@ async fn submit_all(
             submit_batch(&leader.intake, batch, answers.clone());
         }
         for barrier in message.barriers {
+            if let Ok(handover) = postcard::from_bytes(&barrier.handover) {
+                leader.leases.receive(handover);
+            }
             if let Some(index) = leader.confirm_by_vote(&barrier).await {
                 let answer = v1::BarrierAnswer { id: barrier.id, index, ..v1::BarrierAnswer::default() };
                 let _ = answers.send(Answer::Barrier(answer));

@@ -45,6 +45,7 @@ use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{Body, Local, PeerNetwork, Reports};
 use crate::raft::{CellRaft, Preload, Preloaded};
 use crate::requests::Intake;
+use crate::requests::leases::Leases;
 use crate::storage::disk::{self, is_no_space};
 use crate::storage::snapshots::SnapshotFile;
 use crate::upkeep::StateDigests;
@@ -70,6 +71,7 @@ type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct PeerService {
     pub(crate) raft: CellRaft,
     pub(crate) intake: Intake,
+    pub(crate) leases: Arc<Leases>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) network: PeerNetwork,
     pub(crate) participation: Arc<Participation>,

@@ -14,10 +14,11 @@ use tonic::Status;
 
 use super::barrier::Barrier;
 use super::deadline_timer::{DEADLINE_GRAIN, DeadlineTimer};
+use super::leases::Handover;
 use super::submission::Submission;
 use crate::consensus::ReplicaId;
 use crate::error::ProposeError;
-use crate::peers::codec::decode;
+use crate::peers::codec::{decode, encode};
 use crate::peers::{Body, Lane, PeerAddresses, PeerNetwork};
 use crate::spans::{OpenSpan, SpanRecorder};
 
@@ -86,12 +87,18 @@ impl Forwarders {
     }
 
     /// Asks the leader for a read index and for leases.
-    pub(crate) async fn barrier(&self, leader: ReplicaId, sessions: Vec<SessionId>) -> Option<Barrier> {
+    pub(crate) async fn barrier(
+        &self,
+        leader: ReplicaId,
+        sessions: Vec<SessionId>,
+        handover: Option<&Handover>,
+    ) -> Option<Barrier> {
         let barrier = v1::Barrier {
             id: 0,
             sessions_alive: sessions.into_iter().map(|id| id.0).collect(),
             follower: self.network.replica,
             vote: self.network.log.vote().map(|vote| vote.to_body()).unwrap_or_default(),
+            handover: handover.and_then(|it| encode(it).ok()).unwrap_or_default(),
         };
         let (done, answered) = oneshot::channel();
         let _ = self.send(leader, Lane::Sessions, Forwarded::Barrier(barrier, done));

@@ -1,8 +1,10 @@
 //! The leases of sessions. The leader measures them by its monotonic clock, and renewals are not replicated. A
-//! new leader gives sessions their full leases again (Chubby §2.8, guarantees S-2, S-5), within the limit in `lapses.rs`.
+//! new leader gives sessions their full leases again (Chubby §2.8, guarantees S-2, S-5), within the limits in `lapses.rs`
+//! and `handover.rs`.
 
 mod announcement;
 mod lapses;
+mod handover;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,6 +20,8 @@ use tokio::time::Instant;
 use self::announcement::Announcement;
 pub use self::announcement::is_announcement;
 pub(crate) use self::announcement::{ANNOUNCER, LONGEST_LEASE, Tenure};
+pub(crate) use self::handover::Handover;
+use crate::consensus::ReplicaId;
 
 /// How often the leader checks whether leases ran out, or the capacity has to change.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -60,8 +64,8 @@ struct Table {
     /// When this replica began to lead, or last did not lead.
     began: Instant,
     ends: HashMap<SessionId, Lease>,
-    /// When the leases were last checked; `None` until the existing sessions have got their first ones.
-    checked: Option<Instant>,
+    /// This replica, and when it last checked the leases; `None` until the existing sessions have got their first ones.
+    checked: Option<(ReplicaId, Instant)>,
     /// The sessions up to this one are in `ends`, or have ended.
     newest: SessionId,
     /// The newest of them that is not an announcement.
@@ -81,6 +85,8 @@ struct Table {
     /// The lapses that the state should have, and the sessions whose lapse was just removed from them.
     lapses: HashMap<SessionId, Lapse>,
     heard: Vec<SessionId>,
+    /// From an earlier term, until it is delivered or applied.
+    handover: Option<Handover>,
 }
 
 impl Default for Table {
@@ -107,12 +113,7 @@ impl Table {
             announcing: None,
             lapses: HashMap::new(),
             heard: Vec::new(),
-        }
-    }
-
-    fn enter(&mut self, term: u64) {
-        if self.term != term {
-            *self = Self::of(term);
+            handover: None,
         }
     }
 
@@ -126,11 +127,10 @@ impl Table {
     /// Extends a lease, and never shortens it. Returns for how long more than half of the last one had passed; `None` if
     /// the end of the session is already proposed.
     fn extend(&mut self, id: SessionId, now: Instant, length: Duration) -> Option<Duration> {
-        let Lease::Running { began, end } = self.ends.entry(id).or_insert(Lease::of(now, length)) else {
-            return None;
-        };
+        let lease = self.ends.entry(id).or_insert(Lease::of(now, length));
+        let Lease::Running { began, end, is_renewed } = lease else { return None };
         let late = now.saturating_duration_since(*began + (*end - *began) / 2);
-        (*began, *end) = (now, (now + length).max(*end));
+        (*began, *end, *is_renewed) = (now, (now + length).max(*end), true);
         Some(late)
     }
 
@@ -138,22 +138,40 @@ impl Table {
     fn restart(&mut self, tenure: Tenure, state: &State, now: Instant) {
         self.announcements =
             state.sessions().filter_map(|(id, session)| Announcement::read(id, session, tenure)).collect();
-        self.newest_client = None;
+        let mut rests = Vec::new();
+        for announcement in self.announcements.clone() {
+            let rest = self.start(announcement.id, announcement.most_extra(), tenure, state, now);
+            rests.push((announcement, rest));
+        }
         for (id, session) in state.sessions() {
-            let length = match self.announcements.iter().find(|it| it.id == id) {
-                Some(announcement) => announcement.most_extra(),
-                None => {
-                    self.newest_client = Some(id);
-                    let extra = self.announcements.iter().map(|it| it.extra_for(id)).max();
-                    (millis(session.lease_ms) + extra.unwrap_or_default()).min(LONGEST_LEASE)
-                }
-            };
-            let length =
-                if self.ends.contains_key(&id) { length } else { self.inherit(id, length, tenure, state) };
-            self.extend(id, now, first_lease(length));
+            if !is_announcement(session) {
+                // No lease outlasts an announcement by more than its own length.
+                let extra = rests.iter().map(|(it, rest)| it.extra_for(id).min(*rest)).max();
+                let length = (millis(session.lease_ms) + extra.unwrap_or_default()).min(LONGEST_LEASE);
+                self.start(id, length, tenure, state, now);
+                self.newest_client = Some(id);
+            }
             self.unheard.insert(id);
             self.newest = id;
         }
+    }
+
+    /// Gives a session of an earlier leader a lease of `length`, or what is left of it, which it returns.
+    fn start(
+        &mut self,
+        id: SessionId,
+        length: Duration,
+        tenure: Tenure,
+        state: &State,
+        now: Instant,
+    ) -> Duration {
+        if self.ends.contains_key(&id) {
+            self.extend(id, now, first_lease(length));
+            return length;
+        }
+        let rest = self.inherit(id, length, tenure, state);
+        self.ends.insert(id, Lease::of(now, first_lease(rest)));
+        rest
     }
 
     /// Adds the time for which this replica did not lead to each lease, up to its full length. Restarting them all would
@@ -161,7 +179,7 @@ impl Table {
     fn make_up_for(&mut self, lost: Duration, now: Instant) {
         let lost = if planted::is(Bug::DoubtRestartsLeases) { LONGEST_LEASE } else { lost };
         for (id, lease) in &mut self.ends {
-            let Lease::Running { began, end } = lease else { continue };
+            let Lease::Running { began, end, .. } = lease else { continue };
             if *end <= now {
                 self.unheard.insert(*id);
             }
@@ -285,17 +303,17 @@ enum Lease {
     Running {
         began: Instant,
         end: Instant,
+        /// By this leader.
+        is_renewed: bool,
     },
     /// The end of the session was proposed. The lease is not extended any more, or a client might be told of
     /// a lease that it has lost.
-    Ending {
-        proposed: Instant,
-    },
+    Ending { proposed: Instant },
 }
 
 impl Lease {
     fn of(now: Instant, length: Duration) -> Lease {
-        Lease::Running { began: now, end: now + length }
+        Lease::Running { began: now, end: now + length, is_renewed: false }
     }
 }
 
@@ -311,7 +329,7 @@ impl Table {
         self.lateness.measure(so_long, now);
         self.postpone_lapses(so_long);
         for lease in self.ends.values_mut() {
-            if let Lease::Running { began, end } = lease {
+            if let Lease::Running { began, end, .. } = lease {
                 (*began, *end) = (*began + so_long, *end + so_long);
             }
         }
@@ -337,17 +355,19 @@ impl Extended {
 impl Leases {
     /// Extends the leases of sessions whose clients were heard, the first of them at `asked`. The caller has
     /// just proved that it leads in `term`. Under load, sessions get longer leases than they asked for
-    /// (guarantee S-2).
+    /// (guarantee S-2). Returns `None` if a later term has begun meanwhile.
     pub(crate) fn extend(
         &self,
         term: u64,
         sessions: &[SessionId],
         asked: Instant,
         state: &State,
-    ) -> Extended {
+    ) -> Option<Extended> {
         self.renewals.fetch_add(1, Ordering::Relaxed);
         let mut table = self.table.lock();
-        table.enter(term);
+        if !table.enter(term) {
+            return None;
+        }
         let now = Instant::now();
         // Time spent waiting for a leader says nothing about load.
         let late = now - asked.max(table.began).min(now);
@@ -384,7 +404,7 @@ impl Leases {
             table.lapses.remove(&announcement.id);
         }
         table.note_late_arrivals(arrivals, now);
-        extended
+        Some(extended)
     }
 
     /// Notes that this replica begins to lead, perhaps again in the same term. It has heard no client meanwhile.
@@ -398,14 +418,17 @@ impl Leases {
     pub(crate) fn overdue(&self, tenure: Tenure, state: &State, stood_still: Duration) -> Vec<SessionId> {
         let term = tenure.leader.term;
         let mut table = self.table.lock();
-        table.enter(term);
+        if !table.enter(term) {
+            return Vec::new();
+        }
         let now = Instant::now();
         table.add_pause(stood_still, now);
-        match table.checked.replace(now) {
+        match table.checked.replace((tenure.leader.node_id, now)) {
             None => table.restart(tenure, state, now),
-            Some(checked) if checked < table.began => table.make_up_for(now - checked, now),
+            Some((_, checked)) if checked < table.began => table.make_up_for(now - checked, now),
             Some(_) => {}
         }
+        table.take_over(tenure, now);
         table.admit_new(tenure, state, now);
         if let Some(announcement) = table.announced(state).filter(|_| table.lateness.late(now) >= LATE) {
             table.extend(announcement.id, now, CHECK_INTERVAL);

@@ -88,7 +88,9 @@ impl ReadIndexes {
                 self.confirm_here(leadership.term, sessions, oldest).await
             } else if let Some((id, _)) = leadership.leader {
                 self.machine.note_call();
-                let barrier = self.forwarders.barrier(id, sessions).await?;
+                let handover = self.leases.handover_for(leadership.term);
+                let barrier = self.forwarders.barrier(id, sessions, handover.as_ref()).await?;
+                handover.inspect(|handover| self.leases.note_delivered(handover));
                 self.machine.until_applied(barrier.index).await;
                 Some(barrier)
             } else {
@@ -116,7 +118,7 @@ impl ReadIndexes {
         self.machine.until_applied(index).await;
         let extended = match oldest {
             None => Extended::default(),
-            Some(asked) => self.machine.read(|state| self.leases.extend(term, &sessions, asked, state)),
+            Some(asked) => self.machine.read(|state| self.leases.extend(term, &sessions, asked, state))?,
         };
         Some(Barrier { index, lapsed: extended.lapsed, granted_ms: extended.granted_ms })
     }

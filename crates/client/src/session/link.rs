@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bramah_wire::internal::may_be_foreign;
 use bramah_wire::limits::MAX_REPLY_BYTES;
 use bramah_wire::pool::{Connected, Connection, Pool};
 use bramah_wire::transport::{TLS_ONLY, Timeouts};
@@ -16,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Code, Extensions, Request, Status, Streaming};
 use tower::ServiceExt;
 
 use super::security::is_refusal;
@@ -126,8 +127,8 @@ async fn open_session(
     request: v1::OpenSession,
 ) -> Result<(Link, OpenReply), OpenError> {
     let (requests, outgoing) = mpsc::channel(MESSAGES_AHEAD);
-    let is_new = request.session == 0;
-    let first = v1::SessionRequest { open: Some(request), ..Default::default() };
+    let (is_new, headers) = (request.session == 0, signed.metadata().clone());
+    let first = v1::SessionRequest { open: Some(request.clone()), ..Default::default() };
     let unreachable = |status: Status| match refusal(&status) {
         Some(failure) => OpenError::Refused(failure),
         None if is_new && is_refusal(&status, &with_causes(&status)) => refused(describe(&status)),
@@ -149,6 +150,15 @@ async fn open_session(
             ));
         };
         if let Some(failure) = reply.ended {
+            if may_be_foreign(&request, &failure) {
+                let asking = Request::from_parts(headers, Extensions::new(), v1::StatusRequest::default());
+                match client.status(asking).await {
+                    Ok(status) => expect_cell(&status.into_inner().cell, &request.cell),
+                    Err(status) if refusal(&status).is_some() => Ok(()),
+                    Err(status) => Err(describe(&status)),
+                }
+                .map_err(OpenError::Unreachable)?;
+            }
             return Err(OpenError::Refused(failure));
         }
         if let Some(opened) = reply.opened {

@@ -115,8 +115,8 @@ pub(crate) struct Watches {
     to_end: VecDeque<u64>,
     /// All events up to this revision have arrived on the current connection.
     complete: u64,
-    /// The highest revision that the cell has reported on any connection.
-    newest_revision: u64,
+    /// The highest revision that the cell has reported on any connection, and when it first did.
+    newest_revision: Option<(u64, Instant)>,
     /// How often the cell has confirmed such a revision.
     confirmations: u64,
     /// The watches that could not start, and when to try them again.
@@ -215,14 +215,20 @@ impl Watches {
         self.to_retry = None;
     }
 
-    pub(crate) fn newest_revision(&self) -> u64 {
-        self.newest_revision
+    /// Also returns for how long it has been known.
+    pub(crate) fn newest_revision(&self) -> (u64, Duration) {
+        self.newest_revision.map_or((0, Duration::ZERO), |(revision, since)| (revision, since.elapsed()))
+    }
+
+    fn note_revision(&mut self, revision: u64, now: Instant) {
+        self.newest_revision.take_if(|(newest, _)| *newest < revision);
+        self.newest_revision.get_or_insert((revision, now));
     }
 
     /// To be called after [`Watches::connection_lost`] if the cell no longer has the changes that it reported. Each watch
     /// that has a position gets a gap, and continues from `revision`.
-    pub(crate) fn rewind(&mut self, revision: u64, reason: GapReason) {
-        self.newest_revision = revision;
+    pub(crate) fn rewind(&mut self, revision: u64, reason: GapReason, now: Instant) {
+        self.newest_revision = Some((revision, now));
         for watch in self.table.values_mut().filter(|watch| watch.interest.after.is_some()) {
             watch.gap(revision, reason);
         }
@@ -266,7 +272,7 @@ impl Watches {
         now: Instant,
     ) {
         let newest = events.last().map_or(revision, |event| event.revision.max(revision));
-        self.newest_revision = self.newest_revision.max(newest);
+        self.note_revision(newest, now);
         // First the watches that start or have a gap: events of the same message may belong to them.
         states.into_iter().for_each(|state| self.take_state(state, now));
         for mut event in events {
@@ -305,9 +311,7 @@ impl Watches {
         }
         watch.begun.get_or_insert(self.confirmations);
         // Otherwise the state only repeats the request.
-        if state.gap || watch.interest.after.is_none() {
-            self.newest_revision = self.newest_revision.max(state.revision);
-        }
+        let is_news = state.gap || watch.interest.after.is_none();
         if state.gap {
             watch.gap(state.revision, if state.went_back { GapReason::WentBack } else { GapReason::TooOld });
         } else if watch.interest.after.is_none() {
@@ -316,6 +320,9 @@ impl Watches {
         }
         watch.interest.after.get_or_insert(state.revision);
         watch.inbox.begun(state.revision);
+        if is_news {
+            self.note_revision(state.revision, now);
+        }
     }
 
     /// Tries again to start the watches that could not start.

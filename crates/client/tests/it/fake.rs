@@ -91,6 +91,7 @@ pub(crate) struct State {
     answered: HashMap<Vec<u8>, v1::Outcome>,
     last_session: u64,
     pub(crate) history: u64,
+    pub(crate) has_lost_revisions: bool,
     /// Like released replicas, they report no revision when they open a session, and no `went_back`.
     pub(crate) is_released: bool,
     /// The sessions that an operator has ended. They last until their clients give them up.
@@ -443,7 +444,7 @@ impl Bramah for Replica {
             std::future::pending::<()>().await;
         }
         let digest = request.into_inner().digest.then_some(99);
-        let cell = "fake".to_owned();
+        let cell = self.cell.state().behaviours[&self.replica].cell.to_owned();
         Ok(Response::new(v1::StatusReply { cell, replica: self.replica, digest, ..Default::default() }))
     }
 
@@ -568,7 +569,17 @@ impl Stream {
         let state = self.cell.state();
         let cell = state.behaviours[&replica].cell.to_owned();
         let (history, revision) = (state.history, (!state.is_released).then_some(state.world.revision));
-        v1::Opened { session, lease_ms, cell, replica, members: members.collect(), history, revision }
+        let went_back = state.has_lost_revisions;
+        v1::Opened {
+            session,
+            lease_ms,
+            cell,
+            replica,
+            members: members.collect(),
+            history,
+            revision,
+            went_back,
+        }
     }
 
     fn serve(&mut self, request: v1::SessionRequest) -> bool {

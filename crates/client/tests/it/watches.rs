@@ -300,21 +300,27 @@ async fn a_watch_begins_in_time_or_not_at_all() {
 /// Guarantee E-3: the cell is founded again and has passed its old revision, or its disks are rolled back.
 #[tokio::test(start_paused = true)]
 async fn a_new_history_or_a_lower_revision_is_a_gap() {
-    for (history, revision, reason) in [(8, 50, GapReason::NewHistory), (7, 1, GapReason::WentBack)] {
+    for (history, revision, reason) in
+        [(8, 50, GapReason::NewHistory), (7, 1, GapReason::WentBack), (7, 50, GapReason::WentBack)]
+    {
         let cell = Cell::start(2).await;
         cell.state().history = 7;
         let client = cell.client().connect().await.unwrap();
         let mut watch = client.watch("/a").await.unwrap();
         (0..5).for_each(|_| set(&cell, "/a"));
         revisions(&mut watch, 5).await;
+        sleep(Duration::from_secs(9)).await;
         cell.kill(1);
         {
             let state = &mut *cell.state();
+            state.has_lost_revisions = revision > 5;
             (state.history, state.world.revision) = (history, revision);
             state.world.events.iter_mut().for_each(|event| event.revision = 0);
         }
         assert!(matches!(next(&mut watch).await, WatchEvent::Gap { resume } if resume == revision));
         assert_eq!(watch.gap_reason(), Some(reason));
+        let (_, open) = cell.state().opened.pop().unwrap();
+        assert_eq!((open.seen_revision, open.seen_ms_ago / 1_000), (5, 9));
         set(&cell, "/a");
         assert_eq!(revisions(&mut watch, 1).await, [revision + 1]);
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bramah_cell::Cell;
+use bramah_cell::internal::has_lost;
 use bramah_machine::internal::is_revoked;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
@@ -53,9 +54,11 @@ pub(crate) async fn open(
     let secret = open.nonce[..].try_into().map_err(|_| translate::invalid(wants_nonce(open)))?;
     let credentials = Credentials { principal, secret };
     if open.give_up {
-        return Err(give_up(cell, SessionId(open.session), &credentials)
-            .await
-            .unwrap_or_else(|failure| failure));
+        // Lock-delays apply, because work under its locks may still be winding down.
+        let (id, deadline) = (SessionId(open.session), Instant::now() + END_LIMIT);
+        verify(cell, id, &credentials, deadline).await?;
+        expire(cell, id, deadline).await?;
+        return Err(expired(cell, id));
     }
     let id = match open.session {
         0 => start(cell, open, &credentials, deadline).await?,
@@ -72,6 +75,8 @@ pub(crate) async fn open(
         members: members(cell),
         history: if planted::is(Bug::HistoryNotReported) { 0 } else { history },
         revision: revision.filter(|_| !planted::is(Bug::RollbackUnnoticed)),
+        went_back: has_lost(cell, open.seen_revision, Duration::from_millis(open.seen_ms_ago))
+            && !planted::is(Bug::RollbackUnnoticed),
     };
     let head = v1::SessionReply {
         opened: Some(opened),
@@ -80,19 +85,6 @@ pub(crate) async fn open(
         ..v1::SessionReply::default()
     };
     Ok((id, head))
-}
-
-/// Ends a session whose client no longer trusts its locks, and returns the last message of the stream. The lock-delays
-/// apply, because work under those locks may still be winding down.
-async fn give_up(
-    cell: &Cell,
-    id: SessionId,
-    credentials: &Credentials<'_>,
-) -> Result<v1::Failure, v1::Failure> {
-    let deadline = Instant::now() + END_LIMIT;
-    verify(cell, id, credentials, deadline).await?;
-    expire(cell, id, deadline).await?;
-    Ok(expired(cell, id))
 }
 
 fn wants_nonce(open: &v1::OpenSession) -> &'static str {

@@ -76,13 +76,17 @@ impl Front {
         Err(v1::Failure { may_have_been_done: true, ..translate::failure(Code::DeadlineExceeded, why) })
     }
 
-    /// All that a cell can do until its last replica is upgraded.
+    /// All that a cell can do until its last replica is upgraded. The client learns of it too late to stop relying on a
+    /// lock or a cache, so a session that has either must run out.
     async fn end_at_once(&self, id: SessionId, deadline: Instant) -> Result<(), v1::Failure> {
-        // Writes would no longer wait for its cache, from which its client would go on reading.
-        if self.cell.view().cached_subtrees().any(|(caching, _)| caching == id) {
+        let is_relied_on = |state: &State| {
+            !state.subtrees_of(id).is_empty()
+                || state.handles_of(id).any(|(_, handle)| handle.place != Place::Apart)
+        };
+        if self.cell.read(is_relied_on) && !planted::is(Bug::RevocationEndsAtOnce) {
             let why = format!(
-                "session {id} has a cache, so it can end only when its lease expires: stop its client, or \
-                 revoke its token"
+                "session {id} has a lock or a cache, and ending it safely needs cell version {LAPSE_VERSION}: stop its \
+                 client, or upgrade all replicas"
             );
             return Err(translate::failure(Code::PermissionDenied, why));
         }

@@ -9,7 +9,7 @@ use bramah_wire::v1::failure::{Code, Reason};
 use tokio::task::JoinHandle;
 use tonic::transport::Endpoint;
 
-use crate::raw::{Alone, LIMIT, alone, nonce, three};
+use crate::raw::{Alone, LIMIT, acquire, alone, alone_with, nonce, three};
 
 fn end(replica: &Alone, session: u64) -> JoinHandle<()> {
     let endpoint = Endpoint::from_shared(format!("http://{}", replica.server.client_address())).unwrap();
@@ -50,4 +50,17 @@ async fn a_client_that_is_cut_off_keeps_its_session_for_the_rest_of_its_lease() 
     end(&replica, session).await.unwrap();
     assert!(opened.elapsed() >= Duration::from_secs(3));
     assert_eq!(replica.sessions().await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cell_that_cannot_revoke_yet_ends_only_a_session_without_locks() {
+    let replica = alone_with(|config| config.tuning.newest_version = 5).await;
+    let ((mut holder, holding), (_idle, idle)) = (replica.new_session().await, replica.new_session().await);
+    let handle = holder.open(1, "/lock").await;
+    holder.done(2, acquire(handle, false)).await;
+    let address = replica.server.client_address().to_string();
+    let refusal = bramah_client::Client::builder().end_session(&address, holding).await.unwrap_err();
+    assert!(refusal.to_string().contains("needs cell version 6"), "{refusal}");
+    end(&replica, idle).await.unwrap();
+    assert!(replica.sessions().await.iter().any(|listed| listed.session == holding));
 }

@@ -168,6 +168,22 @@ async fn a_watch_from_the_future_goes_back_and_older_clients_get_gaps_for_what_t
     }
 }
 
+/// Guarantee E-3: the replica began at revision 0, so a client that saw a higher one before that has lost changes.
+#[tokio::test]
+async fn a_revision_from_before_the_start_went_back_although_the_cell_has_it_again() {
+    let alone = alone().await;
+    for _ in 0..20 {
+        alone.single("", set("/f", 1)).await;
+    }
+    for (seen_revision, seen_ms_ago, went_back) in
+        [(20, 3_600_000, true), (20, 0, false), (0, 3_600_000, false)]
+    {
+        let open = v1::OpenSession { nonce: nonce(), seen_revision, seen_ms_ago, ..Default::default() };
+        let opened = alone.stream(open).await.1.opened.unwrap();
+        assert_eq!((opened.revision, opened.went_back), (Some(20), went_back));
+    }
+}
+
 /// Guarantee E-3: the client knows a revision from the leader, which the followers have often not applied yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_behind_reports_no_gap() {

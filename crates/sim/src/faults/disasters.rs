@@ -10,6 +10,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
         Box::new(LostState(Loss::Refilled)),
         Box::new(LostState(Loss::Restored)),
         Box::new(LostState(Loss::RolledBack)),
+        Box::new(LostState(Loss::RolledBackAndRefilled)),
         Box::new(LostState(Loss::Wiped)),
     ]
 }
@@ -23,6 +24,7 @@ impl Fault for LostState {
             Loss::Wiped => "wiped cell",
             Loss::Refilled => "refilled cell",
             Loss::RolledBack => "rolled-back cell",
+            Loss::RolledBackAndRefilled => "rolled-back and refilled cell",
         }
     }
 
@@ -38,6 +40,7 @@ impl Fault for LostState {
             Loss::RolledBack => {
                 "the history and the sessions are the same, so only the revision shows the loss"
             }
+            Loss::RolledBackAndRefilled => "only the revision with which the replicas started shows the loss",
         }
     }
 

@@ -14,8 +14,8 @@ use bramah_machine::{SessionId, State};
 
 use super::{LATE, LONGEST_LEASE, Lease, Leases, Table, Tenure};
 
-/// How many lapses go into one command.
-const AT_ONCE: usize = 10_000;
+/// How many lapses go into one command, or into a handover.
+pub(super) const AT_ONCE: usize = 10_000;
 
 fn whole_ms(time: Duration) -> u64 {
     time.as_millis() as u64 + 1
@@ -61,7 +61,7 @@ impl Table {
     fn update_lapses(&mut self, Tenure { time_ms, asked_at: now, .. }: Tenure) {
         let patience = if self.is_congested(now) { whole_ms(LONGEST_LEASE) } else { 0 };
         for (id, lease) in &self.ends {
-            let Lease::Running { began, end } = *lease else { continue };
+            let Lease::Running { began, end, .. } = *lease else { continue };
             let end_ms = time_ms + whole_ms(end.saturating_duration_since(now));
             match self.lapses.get_mut(id) {
                 // Clients renew after a third of the lease.

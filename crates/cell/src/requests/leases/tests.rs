@@ -1,6 +1,6 @@
 //! Tests of leases, on paused time.
 
-use bramah_machine::internal::{RevokeSession, Tagged, encode_tagged, lapse_of};
+use bramah_machine::internal::{RecordLapses, RevokeSession, Tagged, encode_tagged, lapse_of};
 use bramah_machine::{
     Answer, BatchBuilder, Command, Conditions, Identity, MAX_LEASE_MS, Moment, NEWEST_VERSION, OpenSession,
     Principal, RaiseVersion, Request,
@@ -81,7 +81,7 @@ async fn pass(time: Duration) {
 }
 
 fn heard(leases: &Leases, state: &State, session: SessionId, late: Duration) -> Extended {
-    leases.extend(1, &[session], Instant::now() - late, state)
+    leases.extend(1, &[session], Instant::now() - late, state).unwrap()
 }
 
 /// How long a session lives on when nobody hears it.
@@ -102,7 +102,7 @@ async fn a_lease_is_as_long_as_was_asked() {
     let (leases, mut state, session) = leader();
     let short = open(&mut state, Principal::anonymous(), 2_000);
     pass(Duration::from_secs(11)).await;
-    let extended = leases.extend(1, &[session, short, SessionId(99)], Instant::now(), &state);
+    let extended = leases.extend(1, &[session, short, SessionId(99)], Instant::now(), &state).unwrap();
     assert_eq!(extended, Extended { lapsed: vec![SessionId(99)], granted_ms: 2_000 });
     let lived = lives_on(&leases, &state, session, 1).await;
     assert!((millis(OWN_MS)..millis(OWN_MS) + MOMENT).contains(&lived), "{lived:?}");
@@ -185,7 +185,7 @@ async fn no_session_ends_while_crowds_of_keep_alives_are_late() {
         while !leases.overdue(tenure(1), &state, Duration::ZERO).contains(&silent) {
             pass(Duration::from_secs(1)).await;
             if began.elapsed().as_secs().is_multiple_of(10) {
-                assert_eq!(leases.extend(1, &crowd, Instant::now(), &state).lapsed, []);
+                assert_eq!(leases.extend(1, &crowd, Instant::now(), &state).unwrap().lapsed, []);
             }
         }
         assert_eq!(began.elapsed().as_secs(), seconds);
@@ -208,7 +208,7 @@ async fn a_new_leader_waits_for_a_crowd_of_sessions_to_come_back() {
         while !leases.overdue(tenure(2), &state, Duration::ZERO).contains(&dead) {
             // Too few of them are late to count as congestion.
             if began.elapsed().as_secs() >= back_after {
-                assert_eq!(leases.extend(2, &crowd[..count / 2], Instant::now(), &state).lapsed, []);
+                assert_eq!(leases.extend(2, &crowd[..count / 2], Instant::now(), &state).unwrap().lapsed, []);
             }
             pass(Duration::from_secs(1)).await;
         }
@@ -284,7 +284,7 @@ async fn a_new_leader_keeps_leases_that_grew() {
     let successor = Leases::default();
     successor.overdue(tenure(2), &state, Duration::ZERO);
     pass(Duration::from_secs(2)).await;
-    let late = successor.extend(2, &[session], Instant::now() - Duration::from_secs(2), &state);
+    let late = successor.extend(2, &[session], Instant::now() - Duration::from_secs(2), &state).unwrap();
     assert_eq!(late.granted_ms, OWN_MS, "the successor has announced nothing");
     assert_eq!(lives_on(&successor, &state, session, 2).await.as_secs(), 34);
 }
@@ -338,6 +338,14 @@ impl Succession {
         (self.term, self.leases) = (self.term + 1, Leases::default());
     }
 
+    /// Another replica is elected, and the old leader tells it about its leases.
+    fn hand_over(&mut self) -> Leases {
+        let old = std::mem::take(&mut self.leases);
+        self.elect();
+        old.handover_for(self.term).into_iter().for_each(|handover| self.leases.receive(handover));
+        old
+    }
+
     /// Leads for this long, unless the session's lease is over before. Returns whether it is.
     async fn lead(&mut self, length: Duration) -> bool {
         let until = Instant::now() + length;
@@ -357,7 +365,7 @@ impl Succession {
     }
 
     fn renews(&self) -> bool {
-        self.leases.extend(self.term, &[self.session], Instant::now(), &self.state).lapsed.is_empty()
+        self.leases.extend(self.term, &[self.session], Instant::now(), &self.state).unwrap().lapsed.is_empty()
     }
 }
 
@@ -372,6 +380,48 @@ async fn frequent_elections_keep_a_dead_session_for_three_leases_at_most() {
         }
         assert!(cell.began.elapsed() >= millis(OWN_MS), "an election every {seconds} s");
     }
+}
+
+/// Guarantee S-10.
+#[tokio::test(start_paused = true)]
+async fn leaders_that_survive_their_terms_give_a_dead_session_no_new_lease() {
+    for is_reelected in [false, true] {
+        let mut cell = Succession::new();
+        while !cell.lead(Duration::from_secs(3)).await {
+            if is_reelected { cell.term += 1 } else { drop(cell.hand_over()) }
+        }
+        // Each election adds the time since the last check.
+        assert_eq!(cell.began.elapsed(), millis(OWN_MS) + CHECK_INTERVAL * 4);
+    }
+}
+
+/// Guarantee S-2.
+#[tokio::test(start_paused = true)]
+async fn a_handover_shortens_no_lease_that_was_renewed_after_it() {
+    for terms_between in [0, 1] {
+        let mut cell = Succession::new();
+        assert!(!cell.lead(Duration::from_secs(8)).await);
+        let old = cell.hand_over();
+        assert_eq!(old.extend(1, &[cell.session], Instant::now(), &cell.state), None);
+        assert!(cell.renews());
+        let renewed = Instant::now();
+        for _ in 0..terms_between {
+            cell.elect();
+            cell.leases.receive(old.handover_for(cell.term).unwrap());
+        }
+        assert!(cell.lead(LONGEST_LEASE).await);
+        assert_eq!(renewed.elapsed(), millis(OWN_MS));
+    }
+}
+
+/// Guarantee S-10: each of these leaders finds an announcement whose limit does not count.
+#[tokio::test(start_paused = true)]
+async fn a_lease_outlasts_an_inherited_announcement_only_by_its_own_length() {
+    let mut cell = Succession::new();
+    let announcement = announce(&mut cell.state, ANNOUNCER.to_owned());
+    let lapses = vec![(announcement, Some(Lapse::Ends(cell.time_ms() + 3_000)))];
+    cell.commit(&RecordLapses { term: 1, lapses });
+    assert_eq!(inherited(&cell.state, 2, [cell.session, announcement]).await, [15, 3]);
 }
 
 /// Guarantee S-11.

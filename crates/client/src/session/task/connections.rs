@@ -160,6 +160,7 @@ impl Session {
     }
 
     pub(super) fn open_request(&self) -> v1::OpenSession {
+        let (seen_revision, age) = self.watches.newest_revision();
         v1::OpenSession {
             session: self.identity.id(),
             nonce: self.identity.nonce(),
@@ -167,14 +168,17 @@ impl Session {
             client: self.settings.name.clone(),
             cell: self.identity.cell().to_owned(),
             give_up: false,
+            seen_revision,
+            seen_ms_ago: age.as_millis() as u64,
         }
     }
 
     fn start_attempt(&mut self, address: String, purpose: Purpose) {
         let request = self.open_request();
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
+        let revision = request.seen_revision;
         let link = Box::pin(link::open(pool, token, address.clone(), request));
-        self.attempt = Some(Attempt { link, address, purpose, revision: self.watches.newest_revision() });
+        self.attempt = Some(Attempt { link, address, purpose, revision });
     }
 
     pub(super) fn cancel_attempt(&mut self) {

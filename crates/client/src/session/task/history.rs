@@ -21,7 +21,9 @@ impl Session {
             Some(revision) if self.identity.has_other_history(opened) => {
                 self.rewind(revision, GapReason::NewHistory, now);
             }
-            Some(revision) if revision < seen => self.rewind(revision, GapReason::WentBack, now),
+            Some(revision) if revision < seen || opened.went_back => {
+                self.rewind(revision, GapReason::WentBack, now)
+            }
             None if seen > 0 && self.identity.id() == 0 => self.read_revision(opened.session, seen, now),
             _ => {}
         }
@@ -66,7 +68,7 @@ impl Session {
 
     fn rewind(&mut self, revision: u64, reason: GapReason, now: Instant) {
         tracing::warn!(revision, "watches have a gap: {reason}");
-        self.watches.rewind(revision, reason);
+        self.watches.rewind(revision, reason, now);
         self.leader = KnownLeader::new(now);
     }
 }

@@ -28,8 +28,7 @@ use crate::check::digests;
 
 /// Each fault strikes once for this many of the plan's seconds.
 const SECONDS_A_ROUND: u64 = 15;
-/// How many revisions a disaster destroys. Clients that return must not make up for them with their own changes,
-/// because nothing shows a rollback once the cell has passed its old revision.
+/// How many revisions a disaster destroys.
 const LOST_REVISIONS: u64 = 60;
 /// No cell is refilled further. The revisions of a restored one are far higher.
 const HIGHEST_REFILL: u64 = 1_000;
@@ -49,6 +48,8 @@ pub(crate) enum Loss {
     Refilled,
     /// All disks are put back to an earlier copy.
     RolledBack,
+    /// The same, and it passes its old revision before its clients return.
+    RolledBackAndRefilled,
 }
 
 impl Storm {
@@ -87,12 +88,12 @@ impl Storm {
         match loss {
             Loss::Restored => self.restore_cell(backup),
             Loss::Wiped | Loss::Refilled => self.replicas.iter_mut().for_each(Replica::install_again),
-            Loss::RolledBack => {
+            Loss::RolledBack | Loss::RolledBackAndRefilled => {
                 self.replicas.iter_mut().zip(disks).for_each(|(replica, disk)| replica.disk = disk)
             }
         }
         (0..self.replicas.len()).for_each(|replica| self.start_if_down(replica));
-        if loss == Loss::Refilled {
+        if matches!(loss, Loss::Refilled | Loss::RolledBackAndRefilled) {
             subscribers.iter().for_each(|subscriber| self.cut_off(subscriber.host, true));
             self.write_until(old_revision + 1);
             subscribers.iter().for_each(|subscriber| self.cut_off(subscriber.host, false));
@@ -105,7 +106,10 @@ impl Storm {
         }
         self.wait_for_recovery(&when);
         self.expect_true_copies(&when);
-        let reason = if loss == Loss::RolledBack { GapReason::WentBack } else { GapReason::NewHistory };
+        let reason = match loss {
+            Loss::RolledBack | Loss::RolledBackAndRefilled => GapReason::WentBack,
+            Loss::Restored | Loss::Wiped | Loss::Refilled => GapReason::NewHistory,
+        };
         // A reader may still be busy with earlier events.
         self.wait_until(CATCH_UP_MS, |_| subscribers.iter().all(|it| it.gaps().contains(&reason)));
         for subscriber in &subscribers {
