@@ -1080,6 +1080,8 @@ type OpenSession struct {
 	Client        string                 `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
 	Cell          string                 `protobuf:"bytes,5,opt,name=cell,proto3" json:"cell,omitempty"`
 	GiveUp        bool                   `protobuf:"varint,6,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
+	SeenRevision  uint64                 `protobuf:"varint,7,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`
+	SeenMsAgo     uint64                 `protobuf:"varint,8,opt,name=seen_ms_ago,json=seenMsAgo,proto3" json:"seen_ms_ago,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1154,6 +1156,20 @@ func (x *OpenSession) GetGiveUp() bool {
 		return x.GiveUp
 	}
 	return false
+}
+
+func (x *OpenSession) GetSeenRevision() uint64 {
+	if x != nil {
+		return x.SeenRevision
+	}
+	return 0
+}
+
+func (x *OpenSession) GetSeenMsAgo() uint64 {
+	if x != nil {
+		return x.SeenMsAgo
+	}
+	return 0
 }
 
 type SessionCall struct {
@@ -1373,6 +1389,7 @@ type Opened struct {
 	Members       []*Member              `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`
 	History       uint64                 `protobuf:"varint,6,opt,name=history,proto3" json:"history,omitempty"`
 	Revision      *uint64                `protobuf:"varint,7,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
+	WentBack      bool                   `protobuf:"varint,8,opt,name=went_back,json=wentBack,proto3" json:"went_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1454,6 +1471,13 @@ func (x *Opened) GetRevision() uint64 {
 		return *x.Revision
 	}
 	return 0
+}
+
+func (x *Opened) GetWentBack() bool {
+	if x != nil {
+		return x.WentBack
+	}
+	return false
 }
 
 type Leader struct {
@@ -7449,14 +7473,16 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aHOLDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06CLOSED\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"\x9d\x01\n" +
+	"\x04LOST\x10\x05\"\xe2\x01\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
 	"\blease_ms\x18\x03 \x01(\rR\aleaseMs\x12\x16\n" +
 	"\x06client\x18\x04 \x01(\tR\x06client\x12\x12\n" +
 	"\x04cell\x18\x05 \x01(\tR\x04cell\x12\x17\n" +
-	"\agive_up\x18\x06 \x01(\bR\x06giveUp\"\x9c\x01\n" +
+	"\agive_up\x18\x06 \x01(\bR\x06giveUp\x12#\n" +
+	"\rseen_revision\x18\a \x01(\x04R\fseenRevision\x12\x1e\n" +
+	"\vseen_ms_ago\x18\b \x01(\x04R\tseenMsAgo\"\x9c\x01\n" +
 	"\vSessionCall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\rR\n" +
@@ -7478,7 +7504,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\vall_handles\x18\v \x01(\bR\n" +
 	"allHandles\x12+\n" +
 	"\x05cache\x18\f \x03(\v2\x15.bramah.v1.CacheReplyR\x05cache\x12*\n" +
-	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\"\xe0\x01\n" +
+	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\"\xfd\x01\n" +
 	"\x06Opened\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\rR\aleaseMs\x12\x12\n" +
@@ -7486,7 +7512,8 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\areplica\x18\x04 \x01(\x04R\areplica\x12+\n" +
 	"\amembers\x18\x05 \x03(\v2\x11.bramah.v1.MemberR\amembers\x12\x18\n" +
 	"\ahistory\x18\x06 \x01(\x04R\ahistory\x12\x1f\n" +
-	"\brevision\x18\a \x01(\x04H\x00R\brevision\x88\x01\x01B\v\n" +
+	"\brevision\x18\a \x01(\x04H\x00R\brevision\x88\x01\x01\x12\x1b\n" +
+	"\twent_back\x18\b \x01(\bR\bwentBackB\v\n" +
 	"\t_revision\"P\n" +
 	"\x06Leader\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x12\n" +
