@@ -2,15 +2,19 @@
 
 import contextlib
 import shutil
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 import bramah
 from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
+from bramah._core.session import Session
 from bramah._core.stream import Stream
+from bramah._options import Options
 from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
 from support import PATIENCE, Relay, eventually, holders, waiters
@@ -284,6 +288,44 @@ def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
         cell.restart(1)
         assert isinstance(watch.next(timeout=PATIENCE), bramah.Gap)
         assert client.set("/file", "new").revision == watch.next(timeout=PATIENCE).revision
+
+
+def test_a_rollback_that_the_cell_has_caught_up_with_is_a_gap(
+    remote: Client, path: str, relay: Relay, skip_time: SkipTime, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watch, inner, open_stream = remote.watch(path), remote._inner, Stream.open
+    requests: list[pb.OpenSession] = []
+
+    async def went_back_once(stream: Stream, request: pb.OpenSession, timeout: float) -> pb.SessionReply:
+        first = await open_stream(stream, request, timeout)
+        first.opened.went_back = not requests
+        requests.append(request)
+        return first
+
+    before = time.monotonic()
+    revision = remote.set(path, "a").revision
+    assert watch.next(timeout=PATIENCE).revision == revision
+    monkeypatch.setattr(Stream, "open", went_back_once)
+    skip_time(20)  # A suspend does not count.
+    inner._runtime.post(inner._session._drop_stream)
+    gap = watch.next(timeout=PATIENCE)
+    assert gap == bramah.Gap(gap.revision, reason=bramah.GapReason.WENT_BACK)
+    assert requests[0].seen_revision >= revision
+    assert requests[0].seen_ms_ago <= (time.monotonic() - before) * 1000
+    assert remote.set(path, "b").revision == watch.next(timeout=PATIENCE).revision
+
+
+def test_a_revision_ages_from_its_first_report_or_a_rewind(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 100
+    monkeypatch.setattr("bramah._core.watches.time", SimpleNamespace(monotonic=lambda: now))
+    session = Session(Options(["127.0.0.1:1"]))
+    for revision, expected in [(0, (0, 0)), (7, (7, 1000)), (7, (7, 2000)), (5, (7, 3000)), (8, (8, 1000))]:
+        session._watches.replied(pb.SessionReply(revision=revision), 0)
+        now += 1
+        request = session._open_request()
+        assert (request.seen_revision, request.seen_ms_ago) == expected
+    session._watches.rewind(8, bramah.GapReason.WENT_BACK)
+    assert session._open_request().seen_ms_ago == 0
 
 
 def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:

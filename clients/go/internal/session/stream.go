@@ -54,13 +54,13 @@ type stream struct {
 func (k *Keeper) dial(address string) {
 	k.router.dialing = true
 	session, open := k.session, k.openRequest()
-	seen := k.watches.newestRevision // The current stream may still bring newer ones.
+	seen := k.watches.seen // The current stream may still bring newer ones.
 	// A slow name server or link gets more time in later rounds.
 	patience := connectTimeout << min(k.router.failedRounds(), 3)
 	k.tasks.Go(func() {
 		ctx, cancel := context.WithCancel(k.ctx)
 		s := &stream{address: address, close: cancel, outbox: make(chan *pb.SessionRequest, 1)}
-		first, err := s.open(ctx, k.config.Dialer, open, patience)
+		first, err := s.open(ctx, k.config.Dialer, open, seen, patience)
 
 		k.mu.Lock()
 		defer k.unlockAndStep()
@@ -72,7 +72,7 @@ func (k *Keeper) dial(address string) {
 			cancel()
 			k.onDialFailure(address, err)
 		default:
-			k.adopt(s, first, seen)
+			k.adopt(s, first, seen.revision)
 		}
 	})
 }
@@ -80,12 +80,13 @@ func (k *Keeper) dial(address string) {
 func (k *Keeper) openRequest() *pb.OpenSession {
 	return &pb.OpenSession{
 		Session: k.session.id, Nonce: k.session.nonce, LeaseMs: uint32(k.config.Lease.Milliseconds()),
-		Client: k.config.Name, Cell: k.cell,
+		Client: k.config.Name, Cell: k.cell, SeenRevision: k.watches.seen.revision, SeenMsAgo: k.watches.seen.ageMs(),
 	}
 }
 
 // open runs without the mutex, and returns the first reply.
-func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, patience time.Duration) (*pb.SessionReply, error) {
+func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, seen sighting, patience time.Duration,
+) (*pb.SessionReply, error) {
 	timeout := time.AfterFunc(patience, s.close)
 	conn, err := dialer.Dial(ctx, s.address)
 	if !timeout.Stop() {
@@ -95,7 +96,7 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 		return nil, err
 	}
 	timeout.Reset(openTimeout)
-	s.openSent = time.Now()
+	s.openSent, open.SeenMsAgo = time.Now(), seen.ageMs() // Connecting may have taken seconds.
 	_ = conn.Send(&pb.SessionRequest{Open: open}) // Recv reports the cause.
 	first, err := conn.Recv()
 	switch {

@@ -211,8 +211,28 @@ type watchSet struct {
 	unsent     []*Watch
 	unwatches  []uint64
 
-	newestRevision uint64 // The highest that the cell has reported.
-	otherCells     bool   // The cell has announced that it knows others.
+	seen       sighting
+	otherCells bool // The cell has announced that it knows others.
+}
+
+// sighting is the highest revision that the cell has reported, and when the client first got it.
+type sighting struct {
+	revision uint64
+	at       time.Time
+}
+
+func (s *sighting) raise(revision uint64) {
+	if revision > s.revision {
+		*s = sighting{revision, time.Now()}
+	}
+}
+
+// ageMs must not be too high, or a replica that has only restarted would seem to have gone back.
+func (s sighting) ageMs() uint64 {
+	if s.revision == 0 {
+		return 0
+	}
+	return uint64(time.Since(s.at).Milliseconds())
 }
 
 func (s *watchSet) add(w *Watch) {
@@ -264,7 +284,7 @@ func (k *Keeper) checkHistory(opened *pb.Opened, seen uint64) {
 	case opened.History != previous && (previous != 0 || session.id == 0 && k.history.count > 0):
 		k.log(slog.LevelWarn, "the cell was founded again, restored or recovered", "revision", *opened.Revision)
 		k.watches.rewind(*opened.Revision, GapNewHistory)
-	case *opened.Revision < seen:
+	case *opened.Revision < seen || opened.WentBack:
 		k.log(slog.LevelWarn, "the cell has lost changes", "revision", *opened.Revision, "previous", seen)
 		k.watches.rewind(*opened.Revision, GapWentBack)
 	}
@@ -284,7 +304,7 @@ func (k *Keeper) readRevision(current *session, seen uint64) {
 
 // rewind starts all watches again after a gap.
 func (s *watchSet) rewind(revision uint64, reason GapReason) {
-	s.unsent, s.newestRevision = nil, revision
+	s.unsent, s.seen = nil, sighting{revision, time.Now()}
 	for _, w := range slices.Collect(maps.Values(s.all)) {
 		w.position = position{known: true, complete: revision}
 		w.deliverGap(revision, reason)
@@ -320,7 +340,7 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 		}
 	}
 	for _, event := range reply.Events {
-		s.newestRevision = max(s.newestRevision, event.Revision)
+		s.seen.raise(event.Revision)
 		if _, known := pb.Event_Kind_name[int32(event.Kind)]; !known || event.Kind == Gap {
 			continue
 		}
@@ -331,7 +351,7 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 		}
 	}
 	if reply.Revision > 0 {
-		s.newestRevision = max(s.newestRevision, reply.Revision)
+		s.seen.raise(reply.Revision)
 		for _, w := range s.all {
 			if w.running {
 				w.position.complete = max(w.position.complete, reply.Revision)
@@ -354,7 +374,7 @@ func (s *watchSet) onState(w *Watch, state *pb.WatchState) {
 		reason, w.position = GapWentBack, position{}
 	}
 	if state.Gap || !w.position.known {
-		s.newestRevision = max(s.newestRevision, state.Revision)
+		s.seen.raise(state.Revision)
 		w.position = position{known: true, complete: max(w.position.complete, state.Revision)}
 	}
 	if state.Gap {

@@ -170,3 +170,25 @@ func TestAFirstHistoryIsAGapIfTheSessionDidNotSurvive(t *testing.T) {
 		Equal(t, taken(w), []string{"50 new history"})
 	})
 }
+
+func TestARollbackThatTheCellHasCaughtUpWithIsAGap(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		w := s.watch()
+		reopen := func(opened string) []uint64 {
+			s.cut()
+			pass(600 * time.Millisecond) // The time to connect counts too.
+			open := s.nextStream()
+			s.reply("opened {session: 1 lease_ms: 12000 %s}", opened)
+			return []uint64{open.SeenRevision, open.SeenMsAgo}
+		}
+		pass(time.Second)
+		s.emit(12, "a")
+		pass(time.Second)
+		s.reply("revision: 12")
+		Equal(t, reopen("revision: 12 went_back: true"), []uint64{12, 1600})
+		s.expectResumeAfter(12)
+		Equal(t, taken(w), []string{"12a", "12 went back"})
+		Equal(t, reopen("revision: 12"), []uint64{12, 600})
+		Equal(t, taken(w), nil)
+	})
+}

@@ -310,6 +310,8 @@ class Session:
             lease_ms=round(self.options.lease * 1000),
             client=self.options.name,
             cell=self.cell or self.options.expect_cell,
+            seen_revision=self._watches.newest_revision,
+            seen_ms_ago=self._watches.seen_ms_ago,
         )
 
     async def _open_on(self, stream: Stream, timeout: float) -> None:
@@ -351,11 +353,11 @@ class Session:
         if previous not in (None, opened.history) and (previous or not self.id):
             log.warning("the cell was founded again, restored or recovered: watches have a gap")
             self._watches.rewind(opened.revision, GapReason.NEW_HISTORY)
-        elif opened.revision < seen:
+        elif opened.revision < seen or opened.went_back:
             self._went_back(seen, opened.revision)
 
     def _went_back(self, seen: int, revision: int) -> None:
-        log.warning("the cell has lost data: its revision went from %d to %d", seen, revision)
+        log.warning("the cell has lost changes up to revision %d, and is now at %d", seen, revision)
         self._watches.rewind(revision, GapReason.WENT_BACK)
 
     def _read_revision(self, seen: int) -> None:

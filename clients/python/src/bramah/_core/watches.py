@@ -1,6 +1,7 @@
 """Tracks the position of each watch, so that it resumes without a lost or repeated event."""
 
 import contextlib
+import time
 from collections.abc import Iterable
 from itertools import islice
 from math import inf
@@ -159,7 +160,17 @@ class Watches:
         self._complete = 0
         self.retry_at = inf
         self.newest_revision = 0  # The highest that the cell has reported.
+        self._seen_at = 0.0  # When it first did.
         self.other_cells_announced = False
+
+    @property
+    def seen_ms_ago(self) -> int:
+        """The age of `newest_revision`. It must not be too high, so its clock does not count a suspend."""
+        return int((time.monotonic() - self._seen_at) * 1000) if self.newest_revision else 0
+
+    def _see(self, revision: int) -> None:
+        if revision > self.newest_revision:
+            self.newest_revision, self._seen_at = revision, time.monotonic()
 
     @property
     def awaits_reply(self) -> bool:
@@ -198,7 +209,7 @@ class Watches:
 
     def rewind(self, revision: int, reason: GapReason) -> None:
         """Starts all watches again after a gap. Their new numbers exclude replies that are under way."""
-        self.newest_revision, self._complete = revision, 0
+        self.newest_revision, self._seen_at, self._complete = revision, time.monotonic(), 0
         for watch in list(self._all.values()):
             self.remove(watch)
             watch.take_gap(Gap(revision, reason=reason))
@@ -221,7 +232,7 @@ class Watches:
             self.other_cells_announced |= state.number == 0
             if watch := self._all.get(state.number):
                 self._take_state(watch, state, now)
-        self.newest_revision = max(self.newest_revision, reply.revision, *(e.revision for e in reply.events))
+        self._see(max([reply.revision, *(event.revision for event in reply.events)]))
         for message in reply.events:
             self._take_event(message)
         if reply.revision:
@@ -243,7 +254,7 @@ class Watches:
         if not state.HasField("failure"):
             self._running.setdefault(watch.number, self._reports)
             if state.gap or not watch.has_position:  # Otherwise the state only repeats the request.
-                self.newest_revision = max(self.newest_revision, state.revision)
+                self._see(state.revision)
             watch.take_state(state)
         elif state.failure.code in TRANSIENT_CODES or state.failure.code == pb.Failure.SESSION_EXPIRED:
             self._running.pop(watch.number, None)
