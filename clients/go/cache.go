@@ -24,8 +24,8 @@ type Cache struct {
 	closed    atomic.Bool
 }
 
-// Cache returns a cache for a node and everything below it. A session can cache up to 16 subtrees, which count
-// until it ends. Those within an earlier one do not count, so cache the parent first if you need many of its children.
+// Cache returns a cache for a node and everything below it. The subtree stays declared until the session ends.
+// "Limits" in docs/caching.md says what happens when a session declares many of them.
 // Nodes that a mount puts into another cell than path are read without the cache.
 func (c *Client) Cache(ctx context.Context, path string) (*Cache, error) {
 	cache := &Cache{client: c, root: c.canonical(path)}
