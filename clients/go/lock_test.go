@@ -191,7 +191,7 @@ func TestALockPassesOnWhenTheWorkOfARevokedSessionHasStopped(t *testing.T) {
 	var ended sync.WaitGroup
 	defer ended.Wait()
 	err := lock.Do(ctx, func(working context.Context) error {
-		ended.Go(func() { command(t, "session", "end", fmt.Sprint(holder.Session().ID)) })
+		ended.Go(func() { endSession(t, Must(holder.SessionFor(ctx, dir)).ID) })
 		<-working.Done()
 		OK(t, client.CheckSequencer(ctx, lock.Sequencer()))
 		return nil

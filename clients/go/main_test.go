@@ -111,11 +111,21 @@ func expireBehindMount(t *testing.T, client *bramah.Client) {
 		return Must(client.SessionFor(ctx, given.Directory))
 	}
 	old := session().ID
-	command(t, "session", "end", fmt.Sprint(old), "--addresses", strings.Join(given.OwnerAddresses, ","))
+	endSession(t, old)
 	Eventually(t, func() bool {
 		status := session()
 		return status.ID != old && status.State == bramah.SessionHealthy
 	})
+}
+
+// endSession ends a session of the cell that has the test's directory.
+func endSession(t *testing.T, id uint64) {
+	t.Helper()
+	args := []string{"session", "end", fmt.Sprint(id)}
+	if len(given.OwnerAddresses) > 0 {
+		args = append(args, "--addresses", strings.Join(given.OwnerAddresses, ","))
+	}
+	command(t, args...)
 }
 
 func awaitContents(t *testing.T, client *bramah.Client, path, want string) {
