@@ -2,6 +2,7 @@ package bramah_test
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"os"
 	"runtime"
@@ -9,9 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"bramah.example/bramah"
 	"bramah.example/bramah/bramahtest"
 	. "bramah.example/bramah/internal/check"
+	"bramah.example/bramah/internal/pb"
+	"bramah.example/bramah/internal/transport"
 )
 
 func TestBadSettingsAreExplained(t *testing.T) {
@@ -141,4 +146,24 @@ func TestCredentials(t *testing.T) {
 	secure.Restart(t, 0)
 	OK(t, bearer.CheckSequencer(ctx, lock.Sequencer()))
 	OK(t, lock.Unlock(ctx))
+}
+
+func TestAReplicaNamesItsCellAfterItHasRefusedASession(t *testing.T) {
+	ctx, client, _ := setUp(t)
+	config := cell.Config()
+	for method, name := range map[string]string{"Status": client.Session().Cell, "Unimplemented": ""} {
+		dialer := &transport.Dialer{CAFile: config.CAFile, CertFile: config.CertFile}
+		if config.CAFile != "" {
+			dialer.TLS = new(tls.Config)
+		}
+		dialer.Options = append(dialer.Options, grpc.WithUnaryInterceptor(func(ctx context.Context, called string,
+			request, reply any, conn *grpc.ClientConn, next grpc.UnaryInvoker, options ...grpc.CallOption,
+		) error {
+			return next(ctx, strings.Replace(called, "Status", method, 1), request, reply, conn, options...)
+		}))
+		conn := Must(dialer.Dial(ctx, cell.Addresses()[0]))
+		OK(t, conn.Send(&pb.SessionRequest{Open: &pb.OpenSession{Session: 1 << 62, Nonce: make([]byte, 16)}}))
+		Equal(t, Must(conn.Recv()).Ended != nil, true)
+		Equal(t, Must(conn.Cell()), name)
+	}
 }

@@ -318,7 +318,7 @@ def test_a_rollback_that_the_cell_has_caught_up_with_is_a_gap(
 def test_a_revision_ages_from_its_first_report_or_a_rewind(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100
     monkeypatch.setattr("bramah._core.watches.time", SimpleNamespace(monotonic=lambda: now))
-    session = Session(Options(["127.0.0.1:1"]))
+    session = Session(Options(["127.0.0.1:1"], "", 1, 1, 1, None, None, None))
     for revision, expected in [(0, (0, 0)), (7, (7, 1000)), (7, (7, 2000)), (5, (7, 3000)), (8, (8, 1000))]:
         session._watches.replied(pb.SessionReply(revision=revision), 0)
         now += 1
@@ -346,8 +346,18 @@ def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
             assert client.get("/here").stat.content_generation > 2
 
 
-def test_a_client_never_moves_to_another_cell() -> None:
-    with Cell() as cell, bramah.connect(cell.addresses, timeout=PATIENCE) as client:
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_client_never_moves_to_another_cell(is_older: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    send = Stream.send
+
+    def hide_the_cell(stream: Stream, request: pb.SessionRequest) -> int:
+        if is_older and request.HasField("open"):
+            request.open.cell = ""
+        return send(stream, request)
+
+    monkeypatch.setattr(Stream, "send", hide_the_cell)
+    with Cell() as cell, bramah.connect(cell.addresses, timeout=PATIENCE, lease=60) as client:
+        lock = client.lock("/lock")
         cell.kill(1)
         shutil.rmtree(cell.folder / "data")
         own, cell.name = cell.name, "staging"
@@ -355,9 +365,35 @@ def test_a_client_never_moves_to_another_cell() -> None:
         eventually(lambda: f"the cell staging, and not to {own}" in client._inner._session.describe())
         with pytest.raises(bramah.TransientError):
             client.set("/file", "x", timeout=0.2)
+        assert lock.status is not LockStatus.LOST
 
 
-def test_watches_outlive_a_session_that_cannot_be_resumed(client: Client, path: str) -> None:
+def test_a_refusal_does_not_count_if_the_replica_does_not_name_its_cell(
+    remote: Client, relay: Relay, path: str
+) -> None:
+    lock, session = remote.lock(path), remote._inner._session
+    nonce, session._nonce = session._nonce, bytes(16)
+    ask_cell, failures = Stream.ask_cell, []
+
+    async def ask_in_vain(stream: Stream, timeout: float) -> str:
+        failures.append(timeout)
+        stream._handle = lambda event: None
+        return await ask_cell(stream, 0.01)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Stream, "ask_cell", ask_in_vain)
+        relay.heal()
+        eventually(lambda: len(failures) > 1 or not lock.held)
+        session._nonce = nonce
+        assert remote.exists(path)
+    assert lock.held
+
+
+@pytest.mark.parametrize("method", ["Status", "Unimplemented"])
+def test_watches_outlive_a_session_that_cannot_be_resumed(
+    client: Client, path: str, method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bramah._core.stream._STATUS_PATH", f"/bramah.v1.Bramah/{method}")
     lock, watch, inner = client.lock(f"{path}-lock"), client.watch(path), client._inner
     inner._session._nonce = bytes(16)
     inner._runtime.post(inner._session._drop_stream)

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -156,4 +157,45 @@ func TestAReplicaOfAnotherCellIsAFailedAddress(t *testing.T) {
 		Equal(t, answerAs("prod").Session, 1)
 		OK(t, s.alive.Err())
 	})
+}
+
+func TestARefusalToResumeCountsOnlyFromTheOwnCell(t *testing.T) {
+	const expired, wrongNonce = "{code: SESSION_EXPIRED}", "{code: UNAUTHENTICATED}"
+	for _, test := range []struct {
+		refusal, status string
+		counts          bool
+	}{
+		{expired, "staging", false}, {wrongNonce, "staging", false}, {expired, "broken", false}, {expired, "silent", false},
+		{expired, "prod", true}, {wrongNonce, "prod", true}, {expired, "", true}, {revoked, "silent", true},
+	} {
+		play(t, func(t *testing.T, s *script) {
+			s.cut()
+			s.nextStream()
+			s.reply(`opened {session: 1 lease_ms: 12000 replica: 1 cell: "prod"}`)
+			trusted := s.hold()
+			s.cut()
+			for range 2 { // Once for each address.
+				s.nextStream()
+				alive, start := s.alive, time.Now()
+				s.status = func() (string, error) {
+					switch test.status {
+					case "silent":
+						<-alive.Done()
+						return "", alive.Err()
+					case "broken":
+						return "", io.EOF
+					}
+					return test.status, nil
+				}
+				pass(time.Second)
+				s.reply("ended %s", test.refusal)
+				if trusted.Err() != nil {
+					break
+				}
+				<-alive.Done()
+				Equal(t, time.Since(start) <= openTimeout, true)
+			}
+			Equal(t, trusted.Err() != nil, test.counts)
+		})
+	}
 }

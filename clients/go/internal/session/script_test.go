@@ -34,6 +34,7 @@ type pipe struct {
 	address string
 	replies chan *pb.SessionReply
 	bytes   atomic.Uint64
+	status  func() (string, error) // If it is nil, the replica refuses the call.
 
 	guard  sync.Mutex
 	seen   *pb.SessionRequest // All requests since the last look, merged.
@@ -79,6 +80,13 @@ func (p *pipe) Recv() (*pb.SessionReply, error) {
 }
 
 func (p *pipe) Received() uint64 { return p.bytes.Load() }
+
+func (p *pipe) Cell() (string, error) {
+	if p.status == nil {
+		return "", nil
+	}
+	return p.status()
+}
 
 func (p *pipe) fallSilent() {
 	p.guard.Lock()

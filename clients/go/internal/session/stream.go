@@ -29,6 +29,8 @@ type Conn interface {
 	Recv() (*pb.SessionReply, error)
 	// Received counts the bytes that have arrived, including those of incomplete replies. It does not block.
 	Received() uint64
+	// Cell calls Status on the same connection, and returns the cell's name, or "" if the replica refuses that call.
+	Cell() (string, error)
 }
 
 // stream is the state that ends with a connection.
@@ -97,22 +99,42 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 	}
 	timeout.Reset(openTimeout)
 	s.openSent, open.SeenMsAgo = time.Now(), seen.ageMs() // Connecting may have taken seconds.
-	_ = conn.Send(&pb.SessionRequest{Open: open}) // Recv reports the cause.
+	_ = conn.Send(&pb.SessionRequest{Open: open})         // Recv reports the cause.
 	first, err := conn.Recv()
+	if err == nil && first.Ended != nil {
+		err = verifyRefusal(conn, open, reported(first.Ended))
+	}
 	switch {
 	case !timeout.Stop():
 		return nil, fmt.Errorf("connected, but got no session within %v", openTimeout)
 	case err != nil:
 		return nil, err
-	case first.Ended != nil:
-		return nil, reported(first.Ended)
 	case first.Opened.GetSession() == 0 || max(first.LeaseMs, first.Opened.LeaseMs) == 0:
 		return nil, errors.New("the first reply has no session or no lease")
 	case open.Cell != "" && first.Opened.Cell != open.Cell: // Older replicas do not check this.
-		return nil, fmt.Errorf("this replica belongs to the cell %s, and not to %s", first.Opened.Cell, open.Cell)
+		return nil, otherCell(first.Opened.Cell, open.Cell)
 	}
 	s.conn, s.replica, s.openedAt = conn, first.Opened.Replica, time.Now()
 	return first, nil
+}
+
+// verifyRefusal returns the refusal of open if it counts. An older replica of another cell refuses to resume a session
+// as if it had expired, which must not cost the client its locks.
+func verifyRefusal(conn Conn, open *pb.OpenSession, refusal *Error) error {
+	if open.Session == 0 || Transient(refusal) || isRevocation(refusal) {
+		return refusal
+	}
+	switch cell, err := conn.Cell(); {
+	case err != nil:
+		return fmt.Errorf("the replica refused the session, and did not name its cell: %s", describe(err))
+	case cell != "" && cell != open.Cell:
+		return otherCell(cell, open.Cell)
+	}
+	return refusal
+}
+
+func otherCell(theirs, ours string) error {
+	return fmt.Errorf("this replica belongs to the cell %s, and not to %s", theirs, ours)
 }
 
 // adopt makes s the current stream. Before it was dialed, the cell had reported the revision seen.

@@ -90,7 +90,7 @@ func (d *Dialer) open(ctx context.Context, address, method string) (*stream, err
 	if err != nil {
 		return nil, socket.explain(err)
 	}
-	return &stream{call, socket}, nil
+	return &stream{call, socket, ctx, channel}, nil
 }
 
 // connect resolves the host anew each time. The connection is closed when the context ends.
@@ -183,7 +183,21 @@ func (s *socket) explain(err error) error {
 
 type stream struct {
 	grpc.ClientStream
-	socket *socket
+	socket  *socket
+	ctx     context.Context // It has the token, and outlasts the stream.
+	channel *grpc.ClientConn
+}
+
+func (s *stream) Cell() (string, error) {
+	reply := new(pb.StatusReply)
+	switch err := s.channel.Invoke(s.ctx, "/bramah.v1.Bramah/Status", new(pb.StatusRequest), reply); status.Code(err) {
+	case codes.OK:
+		return reply.Cell, nil
+	case codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
+		return "", nil
+	default:
+		return "", s.socket.explain(err)
+	}
 }
 
 func (s *stream) Send(request *pb.SessionRequest) error { return s.SendMsg(request) }

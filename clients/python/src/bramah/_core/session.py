@@ -5,6 +5,7 @@ import contextlib
 import contextvars
 import copy
 import secrets
+import time
 from collections.abc import Callable, Coroutine
 from math import inf
 from typing import Protocol
@@ -46,6 +47,12 @@ class HandleListener(Protocol):
     def reported(self, state: pb.HandleState) -> None: ...
     def resync(self, listed: pb.HandleState | None) -> None: ...
     def end(self, error: Error) -> None: ...
+
+
+def _check_cell(request: pb.OpenSession, cell: str) -> None:
+    """Older replicas do not check this."""
+    if request.cell not in ("", cell):
+        raise Unavailable(f"this replica belongs to the cell {cell}, and not to {request.cell}")
 
 
 class Session:
@@ -315,12 +322,16 @@ class Session:
         )
 
     async def _open_on(self, stream: Stream, timeout: float) -> None:
-        request = self._open_request()
+        request, deadline = self._open_request(), time.monotonic() + timeout
         first = await stream.open(request, timeout)
         if first.HasField("ended"):
-            raise from_failure(first.ended)
-        if request.cell not in ("", cell := first.opened.cell):  # Older replicas do not check this.
-            raise Unavailable(f"this replica belongs to the cell {cell}, and not to {request.cell}")
+            error = from_failure(first.ended)
+            is_final = isinstance(error, SessionExpired) or not isinstance(error, TransientError)
+            # An older replica of another cell refuses the session as if it had expired.
+            if request.session and is_final and not isinstance(error, SessionRevoked):
+                _check_cell(request, await stream.ask_cell(deadline - time.monotonic()) or request.cell)
+            raise error
+        _check_cell(request, first.opened.cell)
         if not first.opened.session or not first.opened.lease_ms or self.id not in (0, first.opened.session):
             raise Unavailable("the replica did not open the session that the client asked for")
 

@@ -13,7 +13,7 @@ import ssl
 import struct
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import cast
 from urllib.parse import unquote
 
@@ -31,6 +31,9 @@ from .threads import native
 from .uplink import PING_EVERY, Uplink
 
 _STREAM_ID = 1
+_STATUS_ID = 3
+_STATUS_PATH = "/bramah.v1.Bramah/Status"
+_STATUS_REFUSALS = ("7", "12", "16")  # PERMISSION_DENIED, UNIMPLEMENTED and UNAUTHENTICATED.
 _PREFIX = struct.Struct(">BI")
 _MAX_REPLY_BYTES = 16 << 20
 _RECEIVE_WINDOW = 4 << 20
@@ -57,6 +60,9 @@ class Stream(asyncio.Protocol):
         self._incoming = bytearray()
         self._outgoing = bytearray()
         self._speaks_http2 = False
+        self._has_replied = False
+        self._is_refused = False  # The connection then outlasts the stream, for `ask_cell`.
+        self._cell: str | None = None
         self._transport: asyncio.Transport | None = None
         self._pid = os.getpid()
 
@@ -80,6 +86,24 @@ class Stream(asyncio.Protocol):
         if not self.replies:
             raise self.error or Unavailable(f"no session within {timeout} s; the cell may have no leader")
         return self.replies[0]
+
+    async def ask_cell(self, timeout: float) -> str:
+        """Calls `Status` after a refusal of `open`. Returns the cell's name, or "" if that is refused too."""
+        changes = Changes()
+        self.on_change = changes.notify
+        if not self.error:
+            self._incoming.clear()
+            try:
+                self._http.send_headers(_STATUS_ID, (dict(self._headers) | {":path": _STATUS_PATH}).items())
+                self._http.send_data(_STATUS_ID, _PREFIX.pack(0, 0), end_stream=True)
+            except h2.exceptions.H2Error as error:
+                self.close(Unavailable(f"it takes no further call ({error})"))
+            self._flush()
+        await changes.until(lambda: self._cell is not None or self.error, timeout)
+        if self._cell is None:
+            cause = self.error or "no answer in time"
+            raise Unavailable(f"the replica refused the session, and did not name its cell: {cause}")
+        return self._cell
 
     def close(self, error: Error | None = None) -> None:
         if self.error or not self._transport or self._pid != os.getpid():
@@ -122,12 +146,18 @@ class Stream(asyncio.Protocol):
             case h2.events.PingAckReceived():
                 self.has_moved = True
                 self._uplink.answered(time.monotonic())
+            case _ if self._is_refused and getattr(event, "stream_id", None) == _STREAM_ID:
+                pass
             case h2.events.DataReceived():
                 self.has_moved = True
-                self._http.acknowledge_received_data(event.flow_controlled_length, _STREAM_ID)
-                self._parse(event.data)
+                self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+                for message in self._parse(event.data):
+                    self._take(event.stream_id, message)
             case h2.events.ResponseReceived() | h2.events.TrailersReceived():
-                _check_status({name: value.decode(errors="replace") for name, value in event.headers})
+                headers = {name: value.decode(errors="replace") for name, value in event.headers}
+                if event.stream_id == _STATUS_ID and headers.get(b"grpc-status") in _STATUS_REFUSALS:
+                    self._cell = ""
+                _check_status(headers)
             case h2.events.StreamEnded() | h2.events.StreamReset():
                 raise Unavailable("the replica ended the stream")
             case h2.events.ConnectionTerminated():
@@ -136,7 +166,16 @@ class Stream(asyncio.Protocol):
                     raise TlsRefused("the replica accepts only TLS: pass tls=bramah.Tls(ca_file=...)")
                 raise Unavailable(f"the replica closed the connection {reason}".strip())
 
-    def _parse(self, data: bytes) -> None:
+    def _take(self, stream_id: int, message: bytes) -> None:
+        if stream_id == _STATUS_ID:
+            self._cell = pb.StatusReply.FromString(message).cell
+            return
+        self.replies.append(reply := pb.SessionReply.FromString(message))
+        if not self._has_replied:
+            self._is_refused = reply.HasField("ended")
+            self._has_replied = True
+
+    def _parse(self, data: bytes) -> Iterator[bytes]:
         self._incoming += data
         while len(self._incoming) >= _PREFIX.size:
             compressed, length = _PREFIX.unpack_from(self._incoming)
@@ -145,7 +184,7 @@ class Stream(asyncio.Protocol):
             end = _PREFIX.size + length
             if len(self._incoming) < end:
                 return
-            self.replies.append(pb.SessionReply.FromString(bytes(self._incoming[_PREFIX.size : end])))
+            yield bytes(self._incoming[_PREFIX.size : end])
             del self._incoming[:end]
 
     def _flush(self) -> None:
