@@ -1,5 +1,6 @@
 """Forks, signals and the exit of the interpreter."""
 
+import asyncio
 import gc
 import pickle
 import signal
@@ -174,8 +175,52 @@ def test_an_interrupt_beside_the_block_releases_the_lock(
     eventually(lambda: gc.collect() >= 0 and is_free(client, path))
 
 
-def test_a_dropped_lock_stays_held(client: Client, path: str, caplog: pytest.LogCaptureFixture) -> None:
-    client.lock(path)
+@pytest.mark.parametrize("form", ["direct", "unpacked", "returned", "async"])
+def test_an_interrupt_before_the_block_is_entered_releases_the_lock(
+    client: Client, path: str, form: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise TimeoutError
+
+    def get_lock() -> bramah.Lock:
+        return client.lock(path)
+
+    async def enter() -> None:
+        if form == "direct":
+            with client.lock(path):
+                pass
+        elif form == "unpacked":
+            with client.lock(*[path]):
+                pass
+        elif form == "returned":
+            with get_lock():
+                pass
+        else:
+            async with client._inner.lock(path):
+                pass
+
+    with monkeypatch.context() as patch:
+        patch.setattr(bramah.Lock, "__enter__", interrupt)
+        patch.setattr(bramah.aio.Lock, "__aenter__", interrupt)
+        with pytest.raises(TimeoutError):
+            asyncio.run(enter())
+    eventually(lambda: gc.collect() >= 0 and is_free(client, path))
+
+
+@pytest.mark.parametrize("form", ["direct", "returned", "async"])
+def test_a_dropped_lock_stays_held(
+    client: Client, path: str, form: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def drop() -> None:
+        async with client._inner.lock(f"{path}-outer"):
+            if form == "direct":
+                client.lock(path)
+            elif form == "returned":
+                (lambda: client.lock(path))()
+            else:
+                await client._inner.lock(path)
+
+    asyncio.run(drop())
     eventually(lambda: gc.collect() >= 0 and "was dropped" in caplog.text)
     assert not is_free(client, path)
 

@@ -3,11 +3,13 @@
 import contextvars
 import functools
 import inspect
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 from . import aio
+from ._core.callers import feeds_with_statement
 from ._core.runtime import block_on
 from ._instance import Instance
 from ._sequencer import Elected, Sequencer
@@ -87,7 +89,7 @@ def _opens(
     def open_it(opening: aio.Opening[Any]) -> W:
         wrapper = wrap(inner := block_on(opening))
         if isinstance(inner, aio.Lock):
-            inner._is_loose = True  # No signal handler runs between here and the caller.
+            inner._is_loose = not feeds_with_statement(sys._getframe(1))
         return wrapper
 
     return _adapt(method, open_it, wrap)

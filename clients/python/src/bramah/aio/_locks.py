@@ -19,7 +19,7 @@ from .._sequencer import Elected, Sequencer
 from .._txn import Op
 from .._values import EventKind, LockStatus, to_bytes
 from ..errors import Closed, Forked, InvalidArgument, LockLost, NodeDeleted, TransientError
-from ._resource import Managed, opens
+from ._resource import Managed, is_entering, opens
 from ._streams import Follower
 
 T = TypeVar("T")
@@ -51,7 +51,7 @@ class Lock(Managed):
 
     async def _start(self, operation: str) -> Self:
         await super()._start(operation)
-        self._is_loose = not is_blocking()  # The blocking API has further to go.
+        self._is_loose = not (is_blocking() or is_entering.get())  # The blocking API decides this later.
         return self
 
     def __del__(self) -> None:

@@ -1,6 +1,7 @@
 """How objects that must be closed are opened and used as context managers."""
 
 import contextlib
+import contextvars
 import functools
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar
@@ -18,6 +19,8 @@ class Scope(Protocol):
 
 P = ParamSpec("P")
 S = TypeVar("S", bound=Scope)
+# Whether an `async with` statement waits for the object that is being opened.
+is_entering = contextvars.ContextVar("bramah_entering", default=False)
 
 
 class Opening(Coroutine[Any, Any, S], Generic[S]):
@@ -39,7 +42,11 @@ class Opening(Coroutine[Any, Any, S], Generic[S]):
         self._coroutine.close()
 
     async def __aenter__(self) -> S:
-        self._opened = await self._coroutine
+        try:
+            is_entering.set(True)
+            self._opened = await self._coroutine
+        finally:
+            is_entering.set(False)
         await self._opened.__aenter__()
         return self._opened
 
