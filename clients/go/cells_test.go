@@ -62,6 +62,11 @@ func TestCellsAreReachedByName(t *testing.T) {
 	Is(t, Err(cache.Get(ctx, "/f")), bramah.ErrInvalidArgument)
 	Is(t, Err(client.Get(ctx, "/f")), bramah.ErrNotFound)
 	Says(t, Err(client.Get(ctx, "/ls/nowhere/f")), "not in the list")
+	late, cancel := context.WithTimeout(ctx, 0)
+	defer cancel()
+	for range 20 { // The cell is not to blame for a deadline that has passed already.
+		Equal(t, errors.Is(Err(client.Get(late, path)), bramah.ErrUnavailable), false)
+	}
 
 	Must(client.Election(path).Campaign(ctx, "me"))
 	Equal(t, Must(client.Election(path).Leader(ctx)).Value, "me")

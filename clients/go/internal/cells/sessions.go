@@ -110,10 +110,14 @@ func (r *Router) link(ctx context.Context, cell entry) (*link, error) {
 		}
 		select {
 		case <-l.opened:
+		case <-ctx.Done():
+		}
+		select { // An open session comes first, so that a late caller is not told that the cell is down.
+		case <-l.opened:
 			if !errors.Is(l.err, context.DeadlineExceeded) && r.ctx.Err() == nil {
 				return l, l.err
 			}
-		case <-ctx.Done():
+		default:
 			return nil, interrupted(ctx, "no session in the cell "+cell.name+"; check that it runs at "+cell.addresses)
 		}
 	}
