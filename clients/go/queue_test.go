@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -79,6 +80,28 @@ func TestAConsumerThatIsCancelledDuringTheRemovalGetsItsItem(t *testing.T) {
 	defer consumer.Close()
 	Equal(t, Must(consumer.Queue(dir).Take(taking)).Number, 1)
 	Is(t, taking.Err(), context.Canceled)
+}
+
+func TestAConsumerThatHasLostTheLockTakesNothing(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	Must(client.Queue(dir).Put(ctx, nil))
+	taking, cancel := context.WithCancel(ctx)
+	defer cancel()
+	loseLock := sync.OnceFunc(func() {
+		OK(t, client.Delete(ctx, dir+"/lock"))
+		cancel() // Otherwise the consumer would get the lock again.
+	})
+	config := cell.Config()
+	config.Hooks.Call = func(_ context.Context, call bramah.Call) (string, func(time.Duration, error)) {
+		if call.Operation == "txn" {
+			loseLock()
+		}
+		return "", nil
+	}
+	consumer := Must(bramah.Connect(ctx, config))
+	defer consumer.Close()
+	Is(t, Err(consumer.Queue(dir).Take(taking)), context.Canceled)
+	Equal(t, len(Must(client.List(ctx, dir+"/items"))), 1)
 }
 
 // doubtfulStream turns the answer to each successful transaction into a timeout.

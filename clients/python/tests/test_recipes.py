@@ -6,6 +6,9 @@ import pytest
 
 import bramah
 from bramah import Client, Item
+from bramah._proto import bramah_pb2 as pb
+from bramah._values import to_file
+from bramah.testing import Cell
 from support import PATIENCE, eventually, holders, waiters
 
 
@@ -76,6 +79,20 @@ def test_a_consumer_that_has_lost_the_lock_takes_nothing(
     eventually(lambda: holders(client, path))
     client.delete(f"{path}/lock")
     assert isinstance(waiting.exception(PATIENCE), bramah.NodeDeleted)
+
+
+def test_a_consumer_that_loses_the_lock_after_reading_an_item_leaves_it(
+    cell: Cell, client: Client, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def lose_the_lock(read: pb.Outcome) -> bramah.File:
+        client.delete(f"{path}/lock")
+        return to_file(read)
+
+    client.queue(path).put("kept")
+    monkeypatch.setattr("bramah._core.queue.to_file", lose_the_lock)
+    with cell.connect() as consumer, pytest.raises(bramah.LockLost):
+        consumer.queue(path).take()
+    assert len(client.list(f"{path}/items")) == 1
 
 
 def test_a_stranger_among_the_items_is_named(client: Client, path: str) -> None:
