@@ -298,8 +298,9 @@ def test_a_rollback_that_the_cell_has_caught_up_with_is_a_gap(
 
     async def went_back_once(stream: Stream, request: pb.OpenSession, timeout: float) -> pb.SessionReply:
         first = await open_stream(stream, request, timeout)
-        first.opened.went_back = not requests
-        requests.append(request)
+        if first.opened.session == remote.session:
+            first.opened.went_back = not requests
+            requests.append(request)
         return first
 
     before = time.monotonic()
@@ -377,7 +378,7 @@ def test_a_refusal_does_not_count_if_the_replica_does_not_name_its_cell(
 
     async def ask_in_vain(stream: Stream, timeout: float) -> str:
         failures.append(timeout)
-        stream._handle = lambda event: None
+        patch.setattr(stream, "_handle", lambda event: None)
         return await ask_cell(stream, 0.01)
 
     with pytest.MonkeyPatch.context() as patch:
