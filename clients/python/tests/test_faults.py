@@ -2,15 +2,19 @@
 
 import contextlib
 import shutil
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 import bramah
 from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
+from bramah._core.session import Session
 from bramah._core.stream import Stream
+from bramah._options import Options
 from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
 from support import PATIENCE, Relay, eventually, holders, waiters
@@ -286,6 +290,45 @@ def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
         assert client.set("/file", "new").revision == watch.next(timeout=PATIENCE).revision
 
 
+def test_a_rollback_that_the_cell_has_caught_up_with_is_a_gap(
+    remote: Client, path: str, relay: Relay, skip_time: SkipTime, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watch, inner, open_stream = remote.watch(path), remote._inner, Stream.open
+    requests: list[pb.OpenSession] = []
+
+    async def went_back_once(stream: Stream, request: pb.OpenSession, timeout: float) -> pb.SessionReply:
+        first = await open_stream(stream, request, timeout)
+        if first.opened.session == remote.session:
+            first.opened.went_back = not requests
+            requests.append(request)
+        return first
+
+    before = time.monotonic()
+    revision = remote.set(path, "a").revision
+    assert watch.next(timeout=PATIENCE).revision == revision
+    monkeypatch.setattr(Stream, "open", went_back_once)
+    skip_time(20)  # A suspend does not count.
+    inner._runtime.post(inner._session._drop_stream)
+    gap = watch.next(timeout=PATIENCE)
+    assert gap == bramah.Gap(gap.revision, reason=bramah.GapReason.WENT_BACK)
+    assert requests[0].seen_revision >= revision
+    assert requests[0].seen_ms_ago <= (time.monotonic() - before) * 1000
+    assert remote.set(path, "b").revision == watch.next(timeout=PATIENCE).revision
+
+
+def test_a_revision_ages_from_its_first_report_or_a_rewind(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 100
+    monkeypatch.setattr("bramah._core.watches.time", SimpleNamespace(monotonic=lambda: now))
+    session = Session(Options(["127.0.0.1:1"], "", 1, 1, 1, None, None, None))
+    for revision, expected in [(0, (0, 0)), (7, (7, 1000)), (7, (7, 2000)), (5, (7, 3000)), (8, (8, 1000))]:
+        session._watches.replied(pb.SessionReply(revision=revision), 0)
+        now += 1
+        request = session._open_request()
+        assert (request.seen_revision, request.seen_ms_ago) == expected
+    session._watches.rewind(8, bramah.GapReason.WENT_BACK)
+    assert session._open_request().seen_ms_ago == 0
+
+
 def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
     with Cell() as cell, cell.connect() as client:
         client._inner._session._history = 0  # As in a new cell that has none yet.
@@ -304,8 +347,18 @@ def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:
             assert client.get("/here").stat.content_generation > 2
 
 
-def test_a_client_never_moves_to_another_cell() -> None:
-    with Cell() as cell, bramah.connect(cell.addresses, timeout=PATIENCE) as client:
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_client_never_moves_to_another_cell(is_older: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    send = Stream.send
+
+    def hide_the_cell(stream: Stream, request: pb.SessionRequest) -> int:
+        if is_older and request.HasField("open"):
+            request.open.cell = ""
+        return send(stream, request)
+
+    monkeypatch.setattr(Stream, "send", hide_the_cell)
+    with Cell() as cell, bramah.connect(cell.addresses, timeout=PATIENCE, lease=60) as client:
+        lock = client.lock("/lock")
         cell.kill(1)
         shutil.rmtree(cell.folder / "data")
         own, cell.name = cell.name, "staging"
@@ -313,9 +366,35 @@ def test_a_client_never_moves_to_another_cell() -> None:
         eventually(lambda: f"the cell staging, and not to {own}" in client._inner._session.describe())
         with pytest.raises(bramah.TransientError):
             client.set("/file", "x", timeout=0.2)
+        assert lock.status is not LockStatus.LOST
 
 
-def test_watches_outlive_a_session_that_cannot_be_resumed(client: Client, path: str) -> None:
+def test_a_refusal_does_not_count_if_the_replica_does_not_name_its_cell(
+    remote: Client, relay: Relay, path: str
+) -> None:
+    lock, session = remote.lock(path), remote._inner._session
+    nonce, session._nonce = session._nonce, bytes(16)
+    ask_cell, failures = Stream.ask_cell, []
+
+    async def ask_in_vain(stream: Stream, timeout: float) -> str:
+        failures.append(timeout)
+        patch.setattr(stream, "_handle", lambda event: None)
+        return await ask_cell(stream, 0.01)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Stream, "ask_cell", ask_in_vain)
+        relay.heal()
+        eventually(lambda: len(failures) > 1 or not lock.held)
+        session._nonce = nonce
+        assert remote.exists(path)
+    assert lock.held
+
+
+@pytest.mark.parametrize("method", ["Status", "Unimplemented"])
+def test_watches_outlive_a_session_that_cannot_be_resumed(
+    client: Client, path: str, method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bramah._core.stream._STATUS_PATH", f"/bramah.v1.Bramah/{method}")
     lock, watch, inner = client.lock(f"{path}-lock"), client.watch(path), client._inner
     inner._session._nonce = bytes(16)
     inner._runtime.post(inner._session._drop_stream)

@@ -29,6 +29,8 @@ type Conn interface {
 	Recv() (*pb.SessionReply, error)
 	// Received counts the bytes that have arrived, including those of incomplete replies. It does not block.
 	Received() uint64
+	// Cell calls Status on the same connection, and returns the cell's name, or "" if the replica refuses that call.
+	Cell() (string, error)
 }
 
 // stream is the state that ends with a connection.
@@ -54,13 +56,13 @@ type stream struct {
 func (k *Keeper) dial(address string) {
 	k.router.dialing = true
 	session, open := k.session, k.openRequest()
-	seen := k.watches.newestRevision // The current stream may still bring newer ones.
+	seen := k.watches.seen // The current stream may still bring newer ones.
 	// A slow name server or link gets more time in later rounds.
 	patience := connectTimeout << min(k.router.failedRounds(), 3)
 	k.tasks.Go(func() {
 		ctx, cancel := context.WithCancel(k.ctx)
 		s := &stream{address: address, close: cancel, outbox: make(chan *pb.SessionRequest, 1)}
-		first, err := s.open(ctx, k.config.Dialer, open, patience)
+		first, err := s.open(ctx, k.config.Dialer, open, seen, patience)
 
 		k.mu.Lock()
 		defer k.unlockAndStep()
@@ -72,7 +74,7 @@ func (k *Keeper) dial(address string) {
 			cancel()
 			k.onDialFailure(address, err)
 		default:
-			k.adopt(s, first, seen)
+			k.adopt(s, first, seen.revision)
 		}
 	})
 }
@@ -80,12 +82,13 @@ func (k *Keeper) dial(address string) {
 func (k *Keeper) openRequest() *pb.OpenSession {
 	return &pb.OpenSession{
 		Session: k.session.id, Nonce: k.session.nonce, LeaseMs: uint32(k.config.Lease.Milliseconds()),
-		Client: k.config.Name, Cell: k.cell,
+		Client: k.config.Name, Cell: k.cell, SeenRevision: k.watches.seen.revision, SeenMsAgo: k.watches.seen.ageMs(),
 	}
 }
 
 // open runs without the mutex, and returns the first reply.
-func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, patience time.Duration) (*pb.SessionReply, error) {
+func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, seen sighting, patience time.Duration,
+) (*pb.SessionReply, error) {
 	timeout := time.AfterFunc(patience, s.close)
 	conn, err := dialer.Dial(ctx, s.address)
 	if !timeout.Stop() {
@@ -95,23 +98,43 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 		return nil, err
 	}
 	timeout.Reset(openTimeout)
-	s.openSent = time.Now()
-	_ = conn.Send(&pb.SessionRequest{Open: open}) // Recv reports the cause.
+	s.openSent, open.SeenMsAgo = time.Now(), seen.ageMs() // Connecting may have taken seconds.
+	_ = conn.Send(&pb.SessionRequest{Open: open})         // Recv reports the cause.
 	first, err := conn.Recv()
+	if err == nil && first.Ended != nil {
+		err = verifyRefusal(conn, open, reported(first.Ended))
+	}
 	switch {
 	case !timeout.Stop():
 		return nil, fmt.Errorf("connected, but got no session within %v", openTimeout)
 	case err != nil:
 		return nil, err
-	case first.Ended != nil:
-		return nil, reported(first.Ended)
 	case first.Opened.GetSession() == 0 || max(first.LeaseMs, first.Opened.LeaseMs) == 0:
 		return nil, errors.New("the first reply has no session or no lease")
 	case open.Cell != "" && first.Opened.Cell != open.Cell: // Older replicas do not check this.
-		return nil, fmt.Errorf("this replica belongs to the cell %s, and not to %s", first.Opened.Cell, open.Cell)
+		return nil, otherCell(first.Opened.Cell, open.Cell)
 	}
 	s.conn, s.replica, s.openedAt = conn, first.Opened.Replica, time.Now()
 	return first, nil
+}
+
+// verifyRefusal returns the refusal of open if it counts. An older replica of another cell refuses to resume a session
+// as if it had expired, which must not cost the client its locks.
+func verifyRefusal(conn Conn, open *pb.OpenSession, refusal *Error) error {
+	if open.Session == 0 || Transient(refusal) || isRevocation(refusal) {
+		return refusal
+	}
+	switch cell, err := conn.Cell(); {
+	case err != nil:
+		return fmt.Errorf("the replica refused the session, and did not name its cell: %s", describe(err))
+	case cell != "" && cell != open.Cell:
+		return otherCell(cell, open.Cell)
+	}
+	return refusal
+}
+
+func otherCell(theirs, ours string) error {
+	return fmt.Errorf("this replica belongs to the cell %s, and not to %s", theirs, ours)
 }
 
 // adopt makes s the current stream. Before it was dialed, the cell had reported the revision seen.

@@ -5,6 +5,7 @@ import contextlib
 import contextvars
 import copy
 import secrets
+import time
 from collections.abc import Callable, Coroutine
 from math import inf
 from typing import Protocol
@@ -46,6 +47,12 @@ class HandleListener(Protocol):
     def reported(self, state: pb.HandleState) -> None: ...
     def resync(self, listed: pb.HandleState | None) -> None: ...
     def end(self, error: Error) -> None: ...
+
+
+def _check_cell(request: pb.OpenSession, cell: str) -> None:
+    """Older replicas do not check this."""
+    if request.cell not in ("", cell):
+        raise Unavailable(f"this replica belongs to the cell {cell}, and not to {request.cell}")
 
 
 class Session:
@@ -310,15 +317,21 @@ class Session:
             lease_ms=round(self.options.lease * 1000),
             client=self.options.name,
             cell=self.cell or self.options.expect_cell,
+            seen_revision=self._watches.newest_revision,
+            seen_ms_ago=self._watches.seen_ms_ago,
         )
 
     async def _open_on(self, stream: Stream, timeout: float) -> None:
-        request = self._open_request()
+        request, deadline = self._open_request(), time.monotonic() + timeout
         first = await stream.open(request, timeout)
         if first.HasField("ended"):
-            raise from_failure(first.ended)
-        if request.cell not in ("", cell := first.opened.cell):  # Older replicas do not check this.
-            raise Unavailable(f"this replica belongs to the cell {cell}, and not to {request.cell}")
+            error = from_failure(first.ended)
+            is_final = isinstance(error, SessionExpired) or not isinstance(error, TransientError)
+            # An older replica of another cell refuses the session as if it had expired.
+            if request.session and is_final and not isinstance(error, SessionRevoked):
+                _check_cell(request, await stream.ask_cell(deadline - time.monotonic()) or request.cell)
+            raise error
+        _check_cell(request, first.opened.cell)
         if not first.opened.session or not first.opened.lease_ms or self.id not in (0, first.opened.session):
             raise Unavailable("the replica did not open the session that the client asked for")
 
@@ -351,11 +364,11 @@ class Session:
         if previous not in (None, opened.history) and (previous or not self.id):
             log.warning("the cell was founded again, restored or recovered: watches have a gap")
             self._watches.rewind(opened.revision, GapReason.NEW_HISTORY)
-        elif opened.revision < seen:
+        elif opened.revision < seen or opened.went_back:
             self._went_back(seen, opened.revision)
 
     def _went_back(self, seen: int, revision: int) -> None:
-        log.warning("the cell has lost data: its revision went from %d to %d", seen, revision)
+        log.warning("the cell has lost changes up to revision %d, and is now at %d", seen, revision)
         self._watches.rewind(revision, GapReason.WENT_BACK)
 
     def _read_revision(self, seen: int) -> None:
