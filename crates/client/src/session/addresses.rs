@@ -13,6 +13,8 @@ pub(crate) struct Addresses {
     current: usize,
     /// The index of the address that was tried last in search of a replica other than the current one.
     last_searched: usize,
+    /// Grows whenever an address is left.
+    departures: u64,
 }
 
 struct KnownAddress {
@@ -22,6 +24,8 @@ struct KnownAddress {
     error: Option<String>,
     /// The replica refused this client, and trying again later will not help.
     refused: bool,
+    /// The value of `departures` when it was left; 0: not since a session was opened.
+    left: u64,
     /// The cell named the address; the application did not.
     named_by_cell: bool,
 }
@@ -30,7 +34,8 @@ impl Addresses {
     /// `given` has at least one address. `first` is the index of the one to try first, and may be greater than their
     /// number.
     pub(crate) fn new(given: Vec<String>, first: usize) -> Self {
-        let mut addresses = Self { known: Vec::with_capacity(given.len()), current: 0, last_searched: 0 };
+        let mut addresses =
+            Self { known: Vec::with_capacity(given.len()), current: 0, last_searched: 0, departures: 0 };
         for address in given {
             addresses.learn(&address, 0);
         }
@@ -49,6 +54,7 @@ impl Addresses {
                 replica,
                 error: None,
                 refused: false,
+                left: 0,
                 named_by_cell: true,
             });
         }
@@ -75,17 +81,30 @@ impl Addresses {
         &self.known[index].address
     }
 
-    /// Goes on to the next address.
+    /// Goes on to the next address that it has not left yet, or else to the one that it left longest ago.
     pub(crate) fn advance(&mut self) {
-        self.current = (self.current + 1) % self.known.len();
+        self.note_departure();
+        let following = (1..=self.known.len()).map(|step| (self.current + step) % self.known.len());
+        self.current = following.min_by_key(|index| self.known[*index].left).unwrap_or(0);
     }
 
     /// Goes on to [`Addresses::other_replica`], or to the next address if there is none.
     pub(crate) fn leave_replica(&mut self) {
-        match self.next_other(self.last_searched) {
-            Some(other) => self.current = other,
-            None => self.advance(),
+        let Some(other) = self.next_other(self.last_searched) else { return self.advance() };
+        self.note_departure();
+        self.current = other;
+    }
+
+    /// The other addresses of the same replica have to wait as well, but get their turn before this one.
+    fn note_departure(&mut self) {
+        let replica = self.known[self.current].replica;
+        self.departures += 2;
+        for known in
+            self.known.iter_mut().filter(|known| known.left == 0 && replica != 0 && known.replica == replica)
+        {
+            known.left = self.departures - 1;
         }
+        self.known[self.current].left = self.departures;
     }
 
     /// The address to try in search of a replica other than the current one.
@@ -149,9 +168,9 @@ impl Addresses {
         self.known.iter().all(|known| known.refused)
     }
 
-    /// To be called when a replica has accepted this client: earlier refusals by other replicas no longer count.
-    pub(crate) fn forget_refusals(&mut self) {
-        self.known.iter_mut().for_each(|known| known.refused = false);
+    /// To be called when a replica has accepted this client: earlier refusals and failures no longer count.
+    pub(crate) fn forget_failures(&mut self) {
+        self.known.iter_mut().for_each(|known| (known.refused, known.left) = (false, 0));
     }
 
     /// The last error at each address that had one, for error texts.

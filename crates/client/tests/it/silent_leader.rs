@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bramah_client::Route;
+use bramah_client::{LockStatus, Route};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -60,5 +60,23 @@ async fn a_far_leader_causes_no_look_up_and_neither_does_a_slow_follower() {
         let client = cell.client().addresses(address(replica)).route(Route::Any).connect().await.unwrap();
         client.counter("/c").increment(1).await.unwrap();
         assert!(cell.state().lookups.is_empty());
+    }
+}
+
+/// Guarantee S-11: the silent replicas accept connections, as behind a load balancer.
+#[tokio::test(start_paused = true)]
+async fn the_only_replica_that_answers_is_found_before_the_lease_runs_out() {
+    for (seed, answering) in (0..12).zip((2..=5).cycle()) {
+        let cell = Cell::start(5).await;
+        let client = cell.client().route(Route::Fixed(0)).seed(seed).connect().await.unwrap();
+        let lock = client.lock("/l").await.unwrap();
+        for replica in (1..=5).filter(|replica| *replica != answering) {
+            cell.behave(replica, |replica| replica.stopped = true);
+        }
+        for _ in 0..300 {
+            sleep(Duration::from_millis(100)).await;
+            assert_eq!(lock.status(), LockStatus::Held, "seed {seed}");
+        }
+        assert_eq!(client.session().unwrap().replica, answering);
     }
 }

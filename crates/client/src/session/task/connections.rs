@@ -23,6 +23,9 @@ use crate::session::view::SessionView;
 /// A tenth of the shortest lease.
 const KEEP_ALIVE_STEP: Duration = Duration::from_millis(100);
 
+/// Even with little of the lease left, an attempt to connect runs alone for this long.
+const MIN_HEAD_START: Duration = Duration::from_secs(1);
+
 impl Session {
     pub(super) fn learn_leader(&mut self, leader: v1::Leader, now: Instant) {
         let learned = self.leader.learn(leader, now);
@@ -87,6 +90,10 @@ impl Session {
 
     /// Starts to connect if the session has no connection, or should use another replica.
     pub(super) fn connect(&mut self, now: Instant) {
+        if self.hedge_at().is_some_and(|at| now >= at) {
+            self.hedged.extend(self.attempt.take().map(|slow| Attempt { purpose: Purpose::Hedged, ..slow }));
+            self.addresses.advance();
+        }
         if self.attempt.is_some() || self.end.is_ending() || self.end.is_finished() {
             return;
         }
@@ -115,6 +122,15 @@ impl Session {
             let address = self.addresses.current().to_owned();
             self.start_attempt(address, Purpose::Connect);
         }
+    }
+
+    /// When to try the next address beside a slow one, so that each gets its turn before the lease runs out.
+    fn hedge_at(&self) -> Option<Instant> {
+        let addresses = self.addresses.len();
+        let attempt = self.attempt.as_ref().filter(|attempt| attempt.purpose == Purpose::Connect)?;
+        let rest = self.lease.until()?.checked_duration_since(attempt.began)?;
+        (self.hedged.len() + 1 < addresses)
+            .then(|| attempt.began + (rest / addresses as u32).max(MIN_HEAD_START))
     }
 
     /// The leader's address, if the session should use the leader and `link` leads to another replica.
@@ -178,35 +194,38 @@ impl Session {
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
         let revision = request.seen_revision;
         let link = Box::pin(link::open(pool, token, address.clone(), request));
-        self.attempt = Some(Attempt { link, address, purpose, revision });
+        self.attempt = Some(Attempt { link, address, purpose, revision, began: Instant::now() });
     }
 
     pub(super) fn cancel_attempt(&mut self) {
         self.attempt = None;
+        self.hedged.clear();
     }
 
-    pub(super) fn attempted(&mut self, result: Result<(Link, OpenReply), OpenError>, now: Instant) {
-        let Some(attempt) = self.attempt.take() else {
-            return;
-        };
+    pub(super) fn attempted(
+        &mut self,
+        attempt: &Attempt,
+        result: Result<(Link, OpenReply), OpenError>,
+        now: Instant,
+    ) {
         match result {
-            Ok((link, reply)) => self.install(&attempt, link, reply, now),
-            Err(OpenError::Unreachable(text)) => self.attempt_failed(&attempt, text, now),
+            Ok((link, reply)) => self.install(attempt, link, reply, now),
+            Err(OpenError::Unreachable(text)) => self.attempt_failed(attempt, text, now),
             Err(OpenError::Refused(failure)) => match failure.code() {
                 Code::SessionExpired if self.identity.id() != 0 => {
-                    self.expired_at(attempt.address, &failure, now)
+                    self.expired_at(attempt.address.clone(), &failure, now)
                 }
                 Code::SessionExpired => {
                     // An earlier attempt opened the session, and the session has expired since. Another session needs
                     // another nonce.
                     self.identity.clear(&mut self.random);
-                    self.attempt_failed(&attempt, failure.message, now);
+                    self.attempt_failed(attempt, failure.message, now);
                 }
                 code if is_transient(code) => {
-                    self.attempt_failed(&attempt, failure.message, now);
+                    self.attempt_failed(attempt, failure.message, now);
                     self.reconnect.asked_to_wait(now, Duration::from_millis(failure.retry_after_ms.into()));
                 }
-                _ => self.attempt_refused(&attempt, failure, now),
+                _ => self.attempt_refused(attempt, failure, now),
             },
         }
     }
@@ -231,7 +250,7 @@ impl Session {
         self.addresses.note_error(&attempt.address, text);
         match attempt.purpose {
             Purpose::MoveToLeader => self.leader.move_failed(now),
-            Purpose::Spread => {}
+            Purpose::Spread | Purpose::Hedged => {}
             Purpose::FindMajority => self.leader.search_failed(now, &mut self.random),
             Purpose::Connect => {
                 self.reconnect.attempt_failed();
@@ -246,6 +265,7 @@ impl Session {
         if let Err(text) = self.identity.check(&opened) {
             return self.attempt_failed(attempt, text, now);
         }
+        self.cancel_attempt();
         // This connection replaces any earlier one, so unanswered calls are sent again here.
         self.calls.connection_lost();
         self.watches.connection_lost();
@@ -258,7 +278,7 @@ impl Session {
         self.own_calls.follow_up(self.handles.reported(handles));
         self.own_calls.connected(!self.handles.is_empty(), now);
         self.addresses.set_current(&link.address, link.replica);
-        self.addresses.forget_refusals();
+        self.addresses.forget_failures();
         self.placement.connected(link.replica, &link.address);
         self.learn_members(&opened.members);
         // So that the sessions of one replica do not all leave it for the same one.
@@ -349,7 +369,8 @@ impl Session {
     pub(super) fn connection_due(&self) -> Option<Instant> {
         match &self.link {
             Some(link) => self.link_due(link),
-            None => (self.attempt.is_none() && self.wants_link()).then_some(self.reconnect.next_attempt()),
+            None if self.attempt.is_some() => self.hedge_at(),
+            None => self.wants_link().then_some(self.reconnect.next_attempt()),
         }
     }
 

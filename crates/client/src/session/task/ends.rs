@@ -151,7 +151,7 @@ impl Session {
         self.calls.session_lost(message);
         self.own_calls.clear();
         self.revision_read = None;
-        self.addresses.forget_refusals();
+        self.addresses.forget_failures();
         self.identity.clear(&mut self.random);
         self.lease.clear();
         self.cancel_attempt();

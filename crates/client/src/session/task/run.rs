@@ -3,6 +3,8 @@
 //! Each turn waits for one event (a reply, calls to send, a connection, a time) and then does everything that is due.
 //! So each action has a single place in the code.
 
+use std::task::Poll;
+
 use bramah_wire::limits::MAX_CALLS_PER_MESSAGE;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -26,7 +28,7 @@ const BATCH_BYTES: usize = 256 << 10;
 
 enum Event {
     Reply(Result<Option<v1::SessionReply>, Status>),
-    Attempted(Result<(Link, OpenReply), OpenError>),
+    Attempted(Box<Attempt>, Result<(Link, OpenReply), OpenError>),
     LookedUp(Option<Successor>),
     RevisionRead(Answer),
     Confirmed,
@@ -58,7 +60,7 @@ impl Session {
         tokio::select! {
             biased;
             reply = next_reply(&mut self.link) => Event::Reply(reply),
-            result = next_attempt(&mut self.attempt) => Event::Attempted(result),
+            event = next_attempt(&mut self.attempt, &mut self.hedged) => event,
             found = next_lookup(&mut self.lookup) => Event::LookedUp(found),
             answer = next_revision(&mut self.revision_read) => Event::RevisionRead(answer),
             () = confirmed(&mut self.confirmation), if !self.settings.confirms_on_close => Event::Confirmed,
@@ -74,7 +76,7 @@ impl Session {
             Event::Reply(Ok(Some(reply))) => self.replied(reply, now),
             Event::Reply(Ok(None)) => self.stream_ended("the replica ended the stream".into(), now),
             Event::Reply(Err(status)) => self.stream_ended(link::describe(&status), now),
-            Event::Attempted(result) => self.attempted(result, now),
+            Event::Attempted(attempt, result) => self.attempted(&attempt, result, now),
             Event::LookedUp(found) => self.looked_up(found, now),
             Event::RevisionRead(answer) => {
                 if self.revision_was_read(answer, now) {
@@ -343,11 +345,17 @@ async fn next_reply(link: &mut Option<Link>) -> Result<Option<v1::SessionReply>,
     }
 }
 
-async fn next_attempt(attempt: &mut Option<Attempt>) -> Result<(Link, OpenReply), OpenError> {
-    match attempt {
-        Some(attempt) => (&mut attempt.link).await,
-        None => std::future::pending().await,
-    }
+/// Takes out the first attempt that has a result. Cancel-safe.
+async fn next_attempt(newest: &mut Option<Attempt>, hedged: &mut Vec<Attempt>) -> Event {
+    std::future::poll_fn(|context| {
+        let polled = hedged.iter_mut().chain(&mut *newest).map(|attempt| attempt.link.as_mut().poll(context));
+        let Some((index, Poll::Ready(result))) = polled.enumerate().find(|(_, poll)| poll.is_ready()) else {
+            return Poll::Pending;
+        };
+        let attempt = if index < hedged.len() { Some(hedged.remove(index)) } else { newest.take() };
+        attempt.map_or(Poll::Pending, |attempt| Poll::Ready(Event::Attempted(Box::new(attempt), result)))
+    })
+    .await
 }
 
 async fn next_lookup(lookup: &mut Option<Lookup>) -> Option<Successor> {

@@ -48,6 +48,7 @@ pub(super) struct Attempt {
     pub(super) purpose: Purpose,
     /// The newest revision that the cell had reported when this began. The old connection may bring newer ones.
     pub(super) revision: u64,
+    pub(super) began: Instant,
 }
 
 /// A read of the cell's revision, to compare it with the newest one that the cell had reported.
@@ -61,6 +62,8 @@ pub(super) struct RevisionRead {
 pub(super) enum Purpose {
     /// The session has no connection.
     Connect,
+    /// The same, but this attempt is slow, and a later one runs beside it.
+    Hedged,
     /// The session moves to the leader, and keeps its current connection until then.
     MoveToLeader,
     /// The same for a move to the session's own replica, or away from a slow one.
@@ -103,6 +106,8 @@ pub(crate) struct Session {
     // Its connection.
     pub(super) link: Option<Link>,
     pub(super) attempt: Option<Attempt>,
+    /// Earlier attempts that may still succeed.
+    pub(super) hedged: Vec<Attempt>,
     pub(super) addresses: Addresses,
     pub(super) reconnect: Reconnect,
     pub(super) leader: KnownLeader,
@@ -164,6 +169,7 @@ impl Session {
             confirmation: None,
             link: None,
             attempt: None,
+            hedged: Vec::new(),
             addresses,
             reconnect: Reconnect::new(now),
             leader: KnownLeader::new(now),
