@@ -216,7 +216,7 @@ pub enum SessionCommand {
         #[arg(value_parser = input::number)]
         session: u64,
     },
-    /// End a session as if its lease had expired: its locks become available after their lock-delay
+    /// End a session, and wait until its client has given up its locks or its lease has run out
     End {
         /// The session ID
         #[arg(value_parser = input::number)]

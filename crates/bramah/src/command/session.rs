@@ -27,16 +27,16 @@ pub async fn run(shared: &Shared, command: SessionCommand) -> Result<(), Failure
             printer.answer(describe(&details), json!(details))
         }
         SessionCommand::End { session } => {
-            let (replica, _) = find(shared, session).await?;
-            let details = end(shared, &replica, session).await?;
+            let (replica, details) = find(shared, session).await?;
+            let details = end(shared, &replica, details).await?;
             printer.answer(format!("ended {}", describe(&details)), json!(details))
         }
     }
 }
 
-async fn end(shared: &Shared, replica: &str, session: u64) -> Result<SessionDetails, Error> {
-    let builder = builder(shared, "");
-    let mut ending = std::pin::pin!(builder.end_session(replica, session));
+async fn end(shared: &Shared, replica: &str, details: SessionDetails) -> Result<SessionDetails, Error> {
+    let session = details.session;
+    let mut ending = std::pin::pin!(end_at_any(shared, replica, details));
     if let Ok(ended) = tokio::time::timeout(EXPLAIN_AFTER, &mut ending).await {
         return ended;
     }
@@ -47,6 +47,20 @@ async fn end(shared: &Shared, replica: &str, session: u64) -> Result<SessionDeta
         );
     }
     ending.await
+}
+
+/// A replica may fail during the long wait. The others then continue it, because ending a session twice does no harm.
+async fn end_at_any(shared: &Shared, first: &str, details: SessionDetails) -> Result<SessionDetails, Error> {
+    let builder = builder(shared, "");
+    let ended = builder.end_session(first, details.session).await;
+    if ended.as_ref().is_err_and(|error| error.code() == Code::Unavailable) {
+        for other in shared.addresses.iter().filter(|address| *address != first) {
+            if let Ok(_) | Err(Error::NotFound { .. }) = builder.end_session(other, details.session).await {
+                return Ok(details);
+            }
+        }
+    }
+    ended
 }
 
 /// Asks all replicas, because only that of its client knows where the client is. Also returns the one that has answered.

@@ -235,6 +235,25 @@ fn an_operator_finds_the_holder_of_a_lock_and_ends_its_session() {
     assert_fails(&cell.run(&["session", "show", &session]), 1, &["there is no session"]);
 }
 
+/// The command asks the holder's replica, and a new session is at the leader.
+#[test]
+fn ending_a_session_outlasts_the_replica_that_was_asked() {
+    let mut cell = ProcessCell::start(3);
+    let holder = Running::start(&cell, &["lock", "/stuck", "--", "sleep", "600"]);
+    soon(PATIENCE, "it is held", || lock_of(&cell, "/stuck").is_some());
+    let session = cell.json(&["lock", "ls"])["locks"][0]["holders"][0]["session"].to_string();
+    kill_process(Pid::from_child(&holder.0), Signal::STOP).expect("it runs");
+    let mut ending = Running::start(&cell, &["session", "end", &session]);
+    soon(PATIENCE, "it is revoked", || {
+        let shown = cell.run(&["session", "show", &session]);
+        stdout(&shown).contains("was ended") || stderr(&shown).contains("there is no session")
+    });
+    let leader = cell.wait_for_leader();
+    cell.replicas.remove(leader - 1).kill();
+    kill_process(Pid::from_child(&holder.0), Signal::CONT).expect("it runs");
+    assert!(wait(&mut ending.0, 3 * PATIENCE).success());
+}
+
 /// Without a lock-delay, only the holder's late confirmation keeps the next command out.
 #[test]
 fn the_command_of_an_ended_session_is_gone_before_the_next_one_starts() {

@@ -251,6 +251,8 @@ pub(crate) fn describe(status: &Status) -> String {
                 "the server at this address does not support Bramah's protocol, gRPC over HTTP/2 ({text})"
             )
         }
+        Code::Unavailable if std::error::Error::source(status).is_none() => status.message().to_owned(),
+        Code::Unknown if status.message() == "transport error" => "the connection broke".to_owned(),
         _ => text,
     }
 }
