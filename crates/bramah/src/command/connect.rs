@@ -37,7 +37,9 @@ pub async fn client_for_lock(shared: &Shared, what: &str, lock: &str) -> Result<
     let name = format!("{what} ({}, process {}, {lock})", host_name(), std::process::id());
     // A confirmation would start the lock-delay while the command may still run. Without one, the lock stays until the
     // lease has run out, and the supervisor counts from then.
-    explained(shared, builder(shared, &name).confirm_revocation_on_close().connect().await).await
+    let builder = builder(shared, &name).confirm_revocation_on_close();
+    // A command cannot be paused, so jeopardy ends it.
+    explained(shared, builder.renew_early().connect().await).await
 }
 
 /// The same, with a session that ends after this lease without a message from the client; zero: the default

@@ -82,6 +82,7 @@ pub struct ClientBuilder {
     addresses: Vec<String>,
     cell: String,
     confirms_on_close: bool,
+    renews_early: bool,
     name: String,
     lease: Duration,
     grace: Duration,
@@ -101,6 +102,7 @@ impl Default for ClientBuilder {
             addresses: Vec::new(),
             cell: String::new(),
             confirms_on_close: false,
+            renews_early: false,
             name: String::new(),
             lease: Duration::ZERO,
             grace: GRACE,
@@ -150,6 +152,13 @@ impl ClientBuilder {
     /// client lets them pass on as soon as it has reported them as lost.
     pub fn confirm_revocation_on_close(mut self) -> Self {
         self.confirms_on_close = true;
+        self
+    }
+
+    /// Renews the lease after a sixth of it instead of a third, so that a longer outage passes without jeopardy. This
+    /// is worth the additional messages if the application cannot pause its work, and has to abandon it.
+    pub fn renew_early(mut self) -> Self {
+        self.renews_early = true;
         self
     }
 
@@ -262,6 +271,7 @@ impl ClientBuilder {
             addresses: self.addresses,
             cell: self.cell,
             confirms_on_close: self.confirms_on_close,
+            renews_early: self.renews_early,
             route: self.route,
             name: self.name,
             lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),

@@ -41,6 +41,7 @@ pub(crate) struct Lease {
     stream: Option<Stream>,
     /// The lease ran out, and the client does not know yet whether the session still lives (guarantee S-4).
     jeopardy: bool,
+    renews_early: bool,
 }
 
 /// The state that ends with a stream.
@@ -48,6 +49,7 @@ pub(crate) struct Lease {
 struct Stream {
     /// The length of the latest lease.
     length: Duration,
+    renewals_per_lease: u32,
     /// The keep-alives that may be unanswered, oldest first. An answer does not say which keep-alive it answers.
     unanswered: VecDeque<KeepAlive>,
     last_sent: Instant,
@@ -72,15 +74,20 @@ struct KeepAlive {
 }
 
 impl Lease {
+    pub(crate) fn new(renews_early: bool) -> Self {
+        Self { renews_early, ..Self::default() }
+    }
+
     /// The session is over.
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        *self = Self::new(self.renews_early);
     }
 
     /// A new stream replaces any earlier one. The request that opened it counts as a keep-alive.
     pub(crate) fn opened(&mut self, sent: Instant, length: Duration, now: Instant) {
         self.stream = Some(Stream {
             length,
+            renewals_per_lease: if self.renews_early { 6 } else { 3 },
             unanswered: [KeepAlive { sent, shortest: Duration::MAX }].into(),
             last_sent: sent,
             failing_since: None,
@@ -221,7 +228,7 @@ impl Stream {
     }
 
     fn keep_alive_at(&self, align: impl Fn(Instant) -> Instant) -> Instant {
-        let regular = align(self.last_sent + self.length / 3);
+        let regular = align(self.last_sent + self.length / self.renewals_per_lease);
         let retry = self.failing_since.map(|_| self.last_sent + RETRY_AFTER);
         let probe = self.silent_since.map(|since| since + self.silence_limit * 2 / 5);
         let early = retry.into_iter().chain(probe).filter(|_| self.unanswered.is_empty());

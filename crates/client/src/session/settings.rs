@@ -42,6 +42,7 @@ pub(crate) struct Settings {
     pub(crate) grace: Duration,
     /// Whether a revocation is confirmed only when the client closes.
     pub(crate) confirms_on_close: bool,
+    pub(crate) renews_early: bool,
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
     /// Whether the transport encrypts.

@@ -238,3 +238,14 @@ async fn a_client_never_moves_to_another_cell() {
     let _lock = client.lock("/l").await.unwrap();
     assert_eq!(client.session().unwrap().replica, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_can_renew_twice_as_often() {
+    for (is_early, renewals) in [(false, 3), (true, 6)] {
+        let cell = Cell::start(1).await;
+        let builder = if is_early { cell.client().renew_early() } else { cell.client() };
+        let _client = builder.connect().await.unwrap();
+        sleep(LEASE + LEASE / 12).await;
+        assert_eq!(cell.state().seen.iter().filter(|seen| seen.keep_alive).count(), renewals);
+    }
+}

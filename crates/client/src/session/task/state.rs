@@ -147,6 +147,7 @@ impl Session {
         );
         let addresses = Addresses::new(settings.addresses.clone(), first);
         let identity = Identity::new(settings.cell.clone(), &mut random);
+        let lease = Lease::new(settings.renews_early);
         Self {
             settings,
             random,
@@ -162,7 +163,7 @@ impl Session {
             watches: Watches::default(),
             cache: CacheProtocol::new(cache),
             identity,
-            lease: Lease::default(),
+            lease,
             opening,
             end: EndState::new(now),
             revision_read: None,
