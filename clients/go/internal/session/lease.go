@@ -65,7 +65,11 @@ func (k *Keeper) endSession(reason error) {
 	if s.ended != nil {
 		return
 	}
-	s.ended = Errorf(pb.Failure_SESSION_EXPIRED, "the session expired, and its locks are lost: %s", describe(reason))
+	why := describe(reason)
+	if Code(reason) == pb.Failure_SESSION_EXPIRED && !isRevocation(reason) {
+		why = "the cell has ended it" // Its own message advises a new session, which this client opens by itself.
+	}
+	s.ended = Errorf(pb.Failure_SESSION_EXPIRED, "the session expired, and its locks are lost: %s", why)
 	if isRevocation(reason) {
 		s.ended = Errorf(pb.Failure_SESSION_EXPIRED, "%w, and its locks are lost", ErrRevoked)
 	}
@@ -73,13 +77,14 @@ func (k *Keeper) endSession(reason error) {
 	k.loseHandles(s.ended)
 	k.endEpoch()
 	if s.id != 0 && !k.closed {
-		k.log(slog.LevelWarn, "the session expired", "reason", describe(reason))
+		k.log(slog.LevelWarn, "the session expired", "reason", why)
 		k.publish(Expired, s.ended)
 	}
 }
 
 func (k *Keeper) replaceSession() {
 	k.closeStream()
+	k.router.cancelAttempts()
 	k.carryCallsOver()
 	k.session = newSession()
 	k.validUntil.Store(new(time.Time))

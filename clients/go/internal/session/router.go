@@ -22,6 +22,7 @@ const (
 	leaderlessLimit = time.Second
 	leaderlessRetry = 500 * time.Millisecond
 	suspicion       = 150 * time.Millisecond
+	minHeadStart    = time.Second
 )
 
 // router has the state for choosing a replica.
@@ -32,8 +33,9 @@ type router struct {
 	errors    map[string]error // The last error of each address since the last success.
 	refusal   error            // Set once all addresses have refused the client.
 
-	dialing  bool
-	failures int // Consecutive failed attempts and short-lived streams.
+	attempts map[string]*attempt // By address.
+	failing  []string            // The addresses that have failed since the last stream was opened, with the latest last.
+	failures int                 // Consecutive failed attempts and short-lived streams.
 	nextDial time.Time
 	nextMove time.Time
 	nextAsk  time.Time
@@ -42,19 +44,43 @@ type router struct {
 	writesSince time.Time
 }
 
-func newRouter(addresses []string) router {
-	return router{addresses: addresses, cursor: rand.N(len(addresses)), errors: map[string]error{}}
+// attempt is a stream that is not open yet.
+type attempt struct {
+	cancel context.CancelFunc
+	slowAt time.Time // From then on, another address may be tried beside it.
 }
 
-func (r *router) next() string {
-	r.cursor = (r.cursor + 1) % len(r.addresses)
-	return r.addresses[r.cursor]
+func newRouter(addresses []string) router {
+	return router{
+		addresses: addresses, cursor: rand.N(len(addresses)), errors: map[string]error{}, attempts: map[string]*attempt{},
+	}
+}
+
+// next returns an address that has not failed, or else the one that failed longest ago. It skips current and those that
+// are being tried, and returns "" if none is left.
+func (r *router) next(current string) (best string) {
+	for offset := range r.addresses {
+		address := r.addresses[(r.cursor+1+offset)%len(r.addresses)]
+		if address != current && r.attempts[address] == nil &&
+			(best == "" || slices.Index(r.failing, address) < slices.Index(r.failing, best)) {
+			best = address
+		}
+	}
+	return best
+}
+
+func (r *router) cancelAttempts() {
+	for _, a := range r.attempts {
+		a.cancel()
+	}
+	clear(r.attempts)
 }
 
 func (r *router) failedRounds() int { return r.failures / len(r.addresses) }
 
 func (r *router) failed(address string, err error) {
-	r.errors[address], r.cursor = err, slices.Index(r.addresses, address)
+	r.errors[address] = err
+	r.failing = append(slices.DeleteFunc(r.failing, func(a string) bool { return a == address }), address)
 	var pause time.Duration
 	if r.failures++; r.failures%len(r.addresses) == 0 {
 		pause = Backoff(r.failedRounds()-1, 10*time.Millisecond, 500*time.Millisecond)
@@ -101,19 +127,14 @@ func (r *router) busy(now time.Time) bool {
 func (k *Keeper) route(clock *clock) {
 	r, s, leader := &k.router, k.stream, k.session.leader
 	switch {
-	case r.dialing || k.session.ended != nil || k.closed && k.session.id == 0:
+	case k.session.ended != nil || k.closed && k.session.id == 0:
 	case s == nil:
-		if clock.reached(r.nextDial) {
-			k.dial(r.next())
-		}
+		k.dialNext(clock, "")
 	case !s.leaderlessSince.IsZero() || !k.session.renewal.failingSince.IsZero():
-		if len(r.addresses) > 1 && k.isUnserved(clock) && clock.reached(r.nextDial) {
-			address := r.next()
-			if address == s.address {
-				address = r.next()
-			}
-			k.dial(address)
+		if len(r.addresses) > 1 && k.isUnserved(clock) {
+			k.dialNext(clock, s.address)
 		}
+	case len(r.attempts) > 0:
 	case leader.GetReplica() == s.replica:
 		// The cell batches KeepAlives, so only a late answer to a call is suspicious this early.
 		waits, roundTrip := len(k.session.window.calls) > 0, s.openedAt.Sub(s.openSent)
@@ -126,6 +147,20 @@ func (k *Keeper) route(clock *clock) {
 			r.nextMove = clock.now.Add(moveInterval)
 			k.dial(leader.Address)
 		}
+	}
+}
+
+// dialNext tries the next address if that is due. Silent addresses must not use up the lease, so it does not wait for
+// slow attempts while the lease lasts.
+func (k *Keeper) dialNext(clock *clock, current string) {
+	r := &k.router
+	for _, a := range r.attempts {
+		if !clock.now.Before(k.session.renewal.validUntil) || !clock.reached(a.slowAt) {
+			return
+		}
+	}
+	if address := r.next(current); address != "" && clock.reached(r.nextDial) {
+		k.dial(address)
 	}
 }
 
@@ -150,7 +185,7 @@ func (k *Keeper) askForSuccessor() {
 		successor, err := k.config.Dialer.AwaitLeader(ctx, others[rand.N(len(others))].ClientAddress, term)
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if err == nil && k.stream == s && !k.router.dialing && successor.Replica != s.replica &&
+		if err == nil && k.stream == s && len(k.router.attempts) == 0 && successor.Replica != s.replica &&
 			slices.Contains(k.router.addresses, successor.Address) {
 			k.dial(successor.Address)
 		}

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +22,72 @@ func TestASilentReplicaIsLeftButASlowCallIsNot(t *testing.T) {
 		Is(t, s.alive.Err(), context.Canceled)
 		s.accept(1, "")
 		Equal(t, s.address, "b")
+	})
+}
+
+func (s *script) learnFiveReplicas() {
+	s.reply(`members [{client_address: "a"}, {client_address: "b"}, {client_address: "c"}, {client_address: "d"},
+		{client_address: "e"}]`)
+}
+
+func TestFourSilentReplicasOfFiveCauseNoJeopardy(t *testing.T) {
+	for _, trouble := range []func(*script){(*script).fallSilent, func(s *script) { s.reply("leader {}") }} {
+		play(t, func(t *testing.T, s *script) {
+			s.learnFiveReplicas()
+			trusted, silent := s.hold(), []*pipe{s.pipe}
+			trouble(s)
+			var due time.Time
+			for range 4 {
+				s.nextStream()
+				Equal(t, slices.ContainsFunc(silent, func(p *pipe) bool { return p.address == s.address }), false)
+				Equal(t, due.IsZero() || time.Until(due) == 0, true)
+				leaseEnd := *s.validUntil.Load()
+				due, silent = time.Now().Add(max(time.Until(leaseEnd)/5, time.Second)), append(silent, s.pipe)
+			}
+			s.reply("opened {session: 1 lease_ms: 12000} leader {replica: 1 term: 1} handles {handle: 1 place: HOLDING lock_generation: 1}")
+			for _, loser := range silent[:4] {
+				Is(t, loser.alive.Err(), context.Canceled)
+			}
+			pass(time.Minute)
+			OK(t, trusted.Err())
+		})
+	}
+}
+
+func TestAttemptsOverlapOnlyWhileTheLeaseLasts(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.learnFiveReplicas()
+		leaseEnd, earlier := *s.validUntil.Load(), []*pipe{s.pipe}
+		s.fallSilent()
+		for range 20 {
+			s.nextStream()
+			for _, p := range earlier {
+				if p.alive.Err() == nil && (p.address == s.address || time.Now().After(leaseEnd)) {
+					t.Fatalf("%s was tried beside %s", s.address, p.address)
+				}
+			}
+			earlier = append(earlier, s.pipe)
+		}
+	})
+}
+
+func TestTheNextAddressHasNotFailedOrFailedLongestAgo(t *testing.T) {
+	r := newRouter([]string{"a", "b", "c", "d"})
+	for _, address := range []string{"c", "d", "a"} {
+		r.failed(address, io.EOF)
+	}
+	for _, want := range []string{"b", "c", "d", "a", "b"} {
+		Equal(t, r.next(""), want)
+		r.failed(want, io.EOF)
+	}
+	Equal(t, r.next("c"), "d")
+}
+
+func TestAnExpiryGivesNoAdviceToOpenASession(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		trusted := s.hold()
+		s.reply(`ended {code: SESSION_EXPIRED message: "open another one"}`)
+		Says(t, context.Cause(trusted), "its locks are lost: the cell has ended it")
 	})
 }
 

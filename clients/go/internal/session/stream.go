@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"bramah.example/bramah/internal/pb"
@@ -54,19 +55,26 @@ type stream struct {
 
 // dial starts an attempt to open or resume the session at an address. Any current stream stays until it succeeds.
 func (k *Keeper) dial(address string) {
-	k.router.dialing = true
+	r := &k.router
+	ctx, cancel := context.WithCancel(k.ctx)
+	headStart := max(time.Until(k.session.renewal.validUntil)/time.Duration(len(r.addresses)), minHeadStart)
+	this := &attempt{cancel, time.Now().Add(headStart)}
+	r.attempts[address], r.cursor = this, slices.Index(r.addresses, address)
+	signal(k.wake) // The next step sets the timer for slowAt.
 	session, open := k.session, k.openRequest()
 	seen := k.watches.seen // The current stream may still bring newer ones.
 	// A slow name server or link gets more time in later rounds.
-	patience := connectTimeout << min(k.router.failedRounds(), 3)
+	patience := connectTimeout << min(r.failedRounds(), 3)
 	k.tasks.Go(func() {
-		ctx, cancel := context.WithCancel(k.ctx)
 		s := &stream{address: address, close: cancel, outbox: make(chan *pb.SessionRequest, 1)}
 		first, err := s.open(ctx, k.config.Dialer, open, seen, patience)
 
 		k.mu.Lock()
 		defer k.unlockAndStep()
-		k.router.dialing = false
+		if r.attempts[address] != this {
+			return // It was cancelled.
+		}
+		delete(r.attempts, address)
 		switch {
 		case session.ended != nil || k.ctx.Err() != nil:
 			cancel()
@@ -140,11 +148,13 @@ func otherCell(theirs, ours string) error {
 // adopt makes s the current stream. Before it was dialed, the cell had reported the revision seen.
 func (k *Keeper) adopt(s *stream, first *pb.SessionReply, seen uint64) {
 	k.closeStream()
+	k.router.cancelAttempts()
 	k.watches.resumeAll()
 	k.checkHistory(first.Opened, seen)
 	k.stream, k.session.id, k.cell = s, first.Opened.Session, first.Opened.Cell
 	k.log(slog.LevelDebug, "connected", "address", s.address)
 	clear(k.router.errors)
+	k.router.failing = nil
 	k.tasks.Go(func() { k.send(s) })
 	k.tasks.Go(func() { k.receive(s) })
 	k.plantBug()
