@@ -61,6 +61,7 @@ func (q Queue) Take(ctx context.Context) (Item, error) {
 }
 
 // TryTake is like Take, but returns false if the queue is empty. It waits only for consumers that are taking an item.
+// If it is still not its turn at the deadline, as behind a consumer that was killed, it also returns false.
 func (q Queue) TryTake(ctx context.Context) (item Item, taken bool, err error) {
 	ctx, cancel := q.client.keeper.WithTimeout(ctx)
 	defer cancel()
@@ -80,6 +81,9 @@ func (q Queue) TryTake(ctx context.Context) (item Item, taken bool, err error) {
 		item, taken, err = q.takeInTurn(ctx, waiting, q.first)
 		if stop(); ctx.Err() == nil && errors.Is(err, context.Canceled) {
 			err = nil
+		}
+		if errors.Is(err, ErrLockHeld) {
+			return item, false, nil
 		}
 	}
 	return item, taken, wrap("take from", q.path, err)

@@ -2,6 +2,7 @@ package bramah_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -62,6 +63,23 @@ func TestTryTakeStopsWaitingWhenAnotherConsumerHasEmptiedTheQueue(t *testing.T) 
 	Must(wanted.Next(ctx))
 	OK(t, client.DeleteTree(ctx, dir+"/items"))
 	Equal(t, Must(result()), false)
+}
+
+func TestTryTakeFindsNoItemBehindAStuckConsumer(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	Must(client.Queue(dir).Put(ctx, nil))
+	Must(client.Lock(ctx, dir+"/lock"))
+	// A deadline that comes before the cell's answers is still an error.
+	for limit := 100 * time.Millisecond; ; limit *= 2 {
+		limited, cancel := context.WithTimeout(ctx, limit)
+		_, taken, err := client.Queue(dir).TryTake(limited)
+		cancel()
+		if !errors.Is(err, bramah.ErrUnavailable) || ctx.Err() != nil {
+			OK(t, err)
+			Equal(t, taken, false)
+			return
+		}
+	}
 }
 
 func TestAConsumerThatIsCancelledDuringTheRemovalGetsItsItem(t *testing.T) {
