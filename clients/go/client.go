@@ -26,12 +26,13 @@ type Client struct {
 }
 
 // Connect opens a session. It keeps trying while the cell is unreachable, until the context's deadline or else for
-// the configured Timeout. It fails at once if all replicas refuse the credentials.
+// the configured Timeout, unless WaitForCell is set. It fails at once if all replicas refuse the credentials.
 func Connect(ctx context.Context, config Config) (*Client, error) {
 	resolved, err := config.resolve()
 	if err != nil {
 		return nil, wrap("connect", "", err)
 	}
+	resolved.WaitForCell = config.WaitForCell // Sessions in other cells keep their timeout.
 	keeper, err := session.Connect(ctx, resolved)
 	if err != nil {
 		return nil, wrap("connect", "", err)

@@ -38,6 +38,9 @@ type Config struct {
 	// ExpectCell is the name of the cell. A replica of another cell counts as a failed address. By default, the client
 	// stays with the first cell that it reaches.
 	ExpectCell string
+	// WaitForCell lets [Connect] wait for as long as its context lasts, so that a worker can start during an outage.
+	// It logs a warning after each Timeout.
+	WaitForCell bool
 
 	// CAFile has the cell's certificate authority in PEM. The default is the system's trust store. This field and
 	// each of the next four enable TLS. The files are read for each connection, so renewing them needs no restart.

@@ -190,11 +190,16 @@ func (l *Lock) Sequencer() Sequencer { return l.sequencer }
 // reason. Calling it again is harmless.
 //
 // The context limits only the wait for the cell's confirmation. The release continues in the background, so
-// "defer lock.Unlock(ctx)" works even if ctx has been cancelled.
+// "defer lock.Unlock(ctx)" works even if ctx has been cancelled. Unlock then does not wait, and that is no error.
 func (l *Lock) Unlock(ctx context.Context) error {
 	ctx, cancel, _ := l.distrust(ctx)
 	defer cancel()
-	return wrap("unlock", l.sequencer.Path, l.handle.Close(ctx))
+	waits := ctx.Err() != context.Canceled
+	err := l.handle.Close(ctx)
+	if !waits && errors.Is(err, context.Canceled) {
+		return nil
+	}
+	return wrap("unlock", l.sequencer.Path, err)
 }
 
 // UnlockAndDelete is like Unlock, but deletes the node, so that nobody else gets the lock. Waiters fail with [ErrLost].

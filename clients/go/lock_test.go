@@ -40,7 +40,7 @@ func TestLocksAreFairAmongGoroutinesAndSkipCancelledWaiters(t *testing.T) {
 	OK(t, client.CheckSequencer(ctx, holder.Sequencer()))
 	Is(t, client.CheckSequencer(ctx, first.Sequencer()), bramah.ErrStaleSequencer)
 
-	holder.Unlock(cancelled())
+	OK(t, holder.Unlock(cancelled()))
 	OK(t, Must(third()).Context().Err())
 }
 

@@ -37,6 +37,28 @@ func (r *retries) Handle(_ context.Context, record slog.Record) error {
 	return nil
 }
 
+func TestAClientCanWaitForTheCellToStart(t *testing.T) {
+	t.Parallel()
+	own, waiting := bramahtest.Start(t), make(chan struct{})
+	own.Kill(0)
+	config := own.Config()
+	config.Timeout, config.WaitForCell = 50*time.Millisecond, true
+	warned := sync.OnceFunc(func() { close(waiting) })
+	config.Logger = slog.New(slog.NewTextHandler(logTrigger{"still waiting for the cell", warned}, nil))
+	ctx, cancel := context.WithCancel(t.Context()) // A deadline would replace the Timeout.
+	defer context.AfterFunc(Context(t), cancel)()
+	connected := Async(func() (*bramah.Client, error) {
+		defer warned()
+		return bramah.Connect(ctx, config)
+	})
+	<-waiting
+	Is(t, Err(bramah.Connect(cancelled(), config)), context.Canceled)
+	own.Restart(t, 0)
+	client, err := connected()
+	OK(t, err)
+	client.Close()
+}
+
 func TestWaitsThatBeginInAnOutageOutlastIt(t *testing.T) {
 	t.Parallel()
 	own, logged := bramahtest.Start(t), &retries{Handler: slog.DiscardHandler}

@@ -31,6 +31,7 @@ func TestReadmeWorker(t *testing.T) {
 		config := cell.Config()
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
+		config.WaitForCell = true // It may start during an outage.
 		client, err := bramah.Connect(ctx, config)
 		if err != nil {
 			return err

@@ -36,7 +36,7 @@ func TestASemaphoreGrantsOnlyItsPermits(t *testing.T) {
 	Equal(t, third.Sequencer().Path, second.Sequencer().Path)
 
 	// The waiters have left the queue of the other permit, and the last user frees the number.
-	OK(t, first.Release(ctx))
+	OK(t, first.Release(cancelled()))
 	OK(t, Must(semaphore.Acquire(ctx)).Release(ctx))
 	OK(t, third.Release(ctx))
 	Eventually(t, func() bool { return !Must(client.Exists(ctx, dir+"/s/permits")) })

@@ -27,6 +27,7 @@ type Config struct {
 	Dialer                Dialer
 	Addresses             []string
 	FixedAddresses        bool
+	WaitForCell           bool   // Timeout does not limit Connect.
 	Cell                  string // If set, replicas of other cells are failed addresses.
 	Name                  string
 	Lease, Grace, Timeout time.Duration
@@ -104,14 +105,7 @@ func Connect(ctx context.Context, config Config) (*Keeper, error) {
 	k.tasks.Go(k.run)
 	k.tasks.Go(k.writeLogs)
 
-	ctx, cancel := k.WithTimeout(ctx)
-	defer cancel()
-	var refusal error
-	err := k.await(ctx, nil, func() bool {
-		refusal = k.router.refusal
-		return k.history.count > 0 || refusal != nil
-	})
-	if err = cmp.Or(refusal, err); err != nil {
+	if err := k.awaitFirstSession(ctx); err != nil {
 		_ = k.Close() // A session that has opened just now holds nothing.
 		return nil, err
 	}
@@ -123,6 +117,23 @@ func Connect(ctx context.Context, config Config) (*Keeper, error) {
 		}()
 	}
 	return k, nil
+}
+
+// awaitFirstSession runs without the mutex.
+func (k *Keeper) awaitFirstSession(ctx context.Context) error {
+	for {
+		var refusal error
+		limited, cancel := k.WithTimeout(ctx)
+		err := k.await(limited, nil, func() bool {
+			refusal = k.router.refusal
+			return k.history.count > 0 || refusal != nil
+		})
+		cancel()
+		if err == nil || !k.config.WaitForCell || ctx.Err() != nil {
+			return cmp.Or(refusal, err)
+		}
+		k.config.Logger.WarnContext(ctx, "bramah: still waiting for the cell", "reason", describe(err))
+	}
 }
 
 // Close ends the session, and waits for the Keeper's goroutines.
