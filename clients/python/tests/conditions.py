@@ -45,7 +45,7 @@ class GivenCell(testing.Cell):
         for client in [client for client in self._clients if owner and client.session == session]:
             client.exists(directory)
             behind = client.session_for(directory).session
-            self.run("session", "end", str(behind), "--timeout=60s", f"--addresses={owner}")
+            self._end_session(GIVEN["owner"], behind, f"--addresses={owner}")
             with contextlib.suppress(bramah.SessionExpired):
                 client.txn(when=[bramah.Guard.exists(directory)])
         super().expire(session)

@@ -185,6 +185,18 @@ def test_a_replica_without_a_leader_is_left_for_a_learned_member() -> None:
     assert (addresses.attempt_at(inf), addresses.next(), addresses.next()) == (6, "b:1", "b:1")
 
 
+def test_the_next_address_has_not_failed_or_failed_longest_ago() -> None:
+    addresses, error = Addresses(["a:1", "b:1", "c:1", "d:1"]), bramah.Unavailable("silent")
+    addresses.connected("c:1", 0)
+    addresses.disconnected(error)
+    for address in ("d:1", "a:1"):
+        addresses.failed(address, error, 0, refused=False)
+    for expected in ["b:1", "c:1", "d:1", "a:1", "b:1"]:
+        assert addresses.next() == expected
+        addresses.failed(expected, error, 0, refused=False)
+    assert addresses.next({"c:1"}) == "d:1"
+
+
 def test_fixed_addresses_learn_no_members() -> None:
     addresses = Addresses(["a:1"], fixed=True)
     addresses.learn_members([pb.Member(client_address="b:1")])

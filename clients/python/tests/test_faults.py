@@ -96,6 +96,36 @@ def test_a_leader_that_stopped_in_a_passing_jeopardy_leads_again(
     assert len(terms) == 2
 
 
+def test_a_leader_whose_fenced_write_fails_campaigns_again(
+    client: Client, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    terms = []
+
+    def work(leadership: bramah.Leadership) -> None:
+        terms.append(leadership.term)
+        if len(terms) == 1:  # Only the cell knows of the loss.
+            monkeypatch.setattr(leadership._inner._core._handle, "reported", lambda state: None)
+            client.delete(path)
+            client.txn(when=[bramah.Guard.held(leadership.sequencer)]).check()
+        if len(terms) == 2:
+            client.delete(path)
+            assert leadership.wait_untrusted(timeout=PATIENCE)
+        client.txn(when=[bramah.Guard.exists(f"{path}-missing")]).check()
+
+    with pytest.raises(bramah.GuardFailed):
+        client.election(path).run("me", work)
+    assert len(terms) == 3
+
+
+def test_an_expiry_gives_no_advice_to_open_a_session(client: Client, path: str) -> None:
+    lock, inner = client.lock(path), client._inner
+    ended = pb.Failure(code=pb.Failure.SESSION_EXPIRED, message="session 1 has ended; open another one")
+    inner._runtime.post(lambda: inner._session._take_reply(pb.SessionReply(ended=ended), 0))
+    assert lock.wait_untrusted(timeout=PATIENCE)
+    with pytest.raises(bramah.LockLost, match=r"has expired \(the cell has ended it\)$"):
+        lock.check()
+
+
 def test_events_survive_a_broken_connection(client: Client, remote: Client, relay: Relay, path: str) -> None:
     watch = remote.watch(path)
     relay.lose_replies()

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from ._blocking import Client, connect
+from ._core.session import simulated_expiries
 from ._core.stream import TlsRefused
 from ._options import Tls
 from .errors import InvalidArgument, SessionExpired, Unauthenticated, Unavailable
@@ -88,13 +89,21 @@ class Cell:
     def expire(self, session: int) -> None:
         """Ends a session, such as `client.session`, as if its lease had run out.
 
-        A client from this cell's `connect` notices at once, and any other with its next keep-alive or write.
+        Unlike `bramah session end`, this does not wait for the work that this process does under the
+        session's locks, so you can call it in their `with` blocks.
         """
-        self.run("session", "end", str(session), f"--timeout={_TIMEOUT}s")
+        self._end_session(self.name, session)
         for client in list(self._clients):
             if client.session == session:
                 with contextlib.suppress(SessionExpired):
                     client.txn()
+
+    def _end_session(self, cell: str, session: int, *flags: str) -> None:
+        simulated_expiries.add((cell, session))
+        try:
+            self.run("session", "end", str(session), f"--timeout={_TIMEOUT}s", *flags)
+        finally:
+            simulated_expiries.discard((cell, session))
 
     def kill(self, replica: int) -> None:
         """Kills a replica. They are numbered from 1."""

@@ -2,7 +2,7 @@
 
 import random
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from math import inf
 
 from .._proto import bramah_pb2 as pb
@@ -22,9 +22,14 @@ class Addresses:
         self._errors: dict[str, Error] = {}
         self._refusals: dict[str, Error] = {}
         self._failures = 0
+        # The addresses that have failed since the last stream was opened, with the latest last.
+        self._failed: list[str] = []
         self._not_before = -inf
         self._leaderless_since = inf
         self.current: str | None = None
+
+    def __len__(self) -> int:
+        return len(self._order)
 
     @property
     def failed_rounds(self) -> int:
@@ -48,17 +53,24 @@ class Addresses:
     def refusal(self) -> Error | None:
         return next(iter(self._refusals.values()), None)
 
-    def next(self) -> str:
-        self._order.rotate(-1)
-        if self._order[0] == self.current:
-            self._order.rotate(-1)
-        return self._order[0]
+    def candidates(self, busy: Container[str]) -> list[str]:
+        """Returns the addresses that may be tried, the best first. `busy` are being tried already."""
+        others = [address for address in self._order if address != self.current] or self._order
+        rank = {address: index for index, address in enumerate(self._failed)}
+        return sorted((a for a in others if a not in busy), key=lambda address: rank.get(address, -1))
+
+    def next(self, busy: Container[str] = ()) -> str:
+        address = self.candidates(busy)[0]
+        self._order.remove(address)
+        self._order.append(address)
+        return address
 
     def connected(self, address: str, now: float) -> None:
         self.current, self._failures, self._leaderless_since = address, 0, inf
         # A replica that ends each stream at once must not cause a busy loop.
         self._not_before = now + 0.1
         self._errors.clear()
+        self._failed.clear()
         self.forget_refusals()
 
     def forget_refusals(self) -> None:
@@ -66,11 +78,15 @@ class Addresses:
 
     def disconnected(self, error: Error | None) -> None:
         if self.current and error:
-            self._errors[self.current] = error
+            self._note(self.current, error)
         self.current = None
 
-    def failed(self, address: str, error: Error, now: float, *, refused: bool) -> None:
+    def _note(self, address: str, error: Error) -> None:
         self._errors[address] = error
+        self._failed = [*(other for other in self._failed if other != address), address]
+
+    def failed(self, address: str, error: Error, now: float, *, refused: bool) -> None:
+        self._note(address, error)
         self._refusals.pop(address, None)
         if refused:
             self._refusals[address] = error

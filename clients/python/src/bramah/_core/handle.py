@@ -27,6 +27,8 @@ class Handle:
         self.resyncs = 0
         self.error: Error | None = None
         self.close_result: Result | None = None
+        # What the application is doing under the lock. Any thread may add to it, and must then read `error`.
+        self.work: set[object] = set()
         session.handles[self.number] = self
 
     @property
@@ -37,6 +39,11 @@ class Handle:
         if self.error or self.lock_generation is None:
             return LockStatus.LOST
         return LockStatus.HELD if trusted else LockStatus.IN_JEOPARDY
+
+    def end_work(self, work: object) -> None:
+        if work in self.work:
+            self.work.remove(work)
+            self._session.work_ended()
 
     def check(self) -> None:
         if self.error:

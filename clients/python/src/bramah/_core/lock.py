@@ -5,10 +5,10 @@ from math import inf
 
 from .._options import check_seconds, check_wait
 from .._proto import bramah_pb2 as pb
-from .._sequencer import Sequencer
+from .._sequencer import Sequencer, to_message
 from .._txn import Guard, Op, to_operation
 from .._values import LockStatus
-from ..errors import Closed, Error, LockHeld, LockLost, WrongKind
+from ..errors import Closed, Error, LockHeld, LockLost, SequencerInvalid, SessionRevoked, WrongKind
 from .cells import is_refusal
 from .handle import Handle
 from .inbox import Changes
@@ -17,6 +17,7 @@ from .router import Router
 from .runtime import log
 
 _FIRST_ASKS = 4
+_UNTIL_STOP = object()
 
 
 def lock_request(
@@ -58,6 +59,19 @@ class Acquisition(Resource):
     def lost_error(self) -> LockLost:
         cause = self._handle and self._last_status is not LockStatus.IN_JEOPARDY and self._handle.error
         return LockLost(f"another client may hold the lock {self.sequencer}: {cause or 'the lease ran out'}")
+
+    def begin_work(self, work: object = _UNTIL_STOP) -> bool:
+        """Delays the confirmation of a revocation until `end_work`, or by default until `stop`.
+
+        Any thread may call this. It returns False if that confirmation may have been sent already.
+        """
+        assert self._handle
+        self._handle.work.add(work)
+        return not isinstance(self._handle.error, SessionRevoked)
+
+    def end_work(self, work: object) -> None:
+        if self._handle:
+            self._handle.end_work(work)
 
     def check_handle(self) -> None:
         assert self._handle
@@ -136,6 +150,7 @@ class Acquisition(Resource):
     def stop(self) -> None:
         self._last_status = self._last_status or self.status
         self.close_handles()
+        self.end_work(_UNTIL_STOP)
 
     def close_handles(self) -> None:
         if self._handle:
@@ -169,6 +184,15 @@ class Campaign(Acquisition):
     async def start(self) -> None:
         await super().start()
         await self.proclaim(self._value, None)
+
+    async def is_over(self) -> bool:
+        """Asks the cell, which may know of a loss that it has not reported yet."""
+        check = pb.CheckSequencer(sequencer=to_message(self.sequencer))
+        try:
+            await self._router.call(pb.Operation(check_sequencer=check))
+        except Error as error:
+            return isinstance(error, SequencerInvalid)
+        return False
 
     async def proclaim(self, value: bytes, timeout: float | None) -> None:
         write = Op.set(self.sequencer.path, b"term %d\n%b" % (self.sequencer.generation, value))

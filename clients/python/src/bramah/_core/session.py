@@ -8,7 +8,7 @@ import secrets
 import time
 from collections.abc import Callable, Coroutine
 from math import inf
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from .._options import Options, check_timeout
 from .._proto import bramah_pb2 as pb
@@ -38,15 +38,26 @@ from .watches import Watch, Watches
 _END_TIMEOUT = 2.0
 _GIVE_UP_TIMEOUT = 3.0
 _REFUSAL_GRACE = 0.5
+_MIN_HEAD_START = 1.0
 _REVOKED = "an operator ended the session"
+_ENDED = "the cell has ended it"  # Its own message advises a new session, which this client opens by itself.
+
+# The cells and numbers of the sessions that `testing.Cell.expire` is ending. An expiry waits for no work.
+simulated_expiries: set[tuple[str, int]] = set()
 
 
 class HandleListener(Protocol):
     changes: Changes
+    work: set[object]
 
     def reported(self, state: pb.HandleState) -> None: ...
     def resync(self, listed: pb.HandleState | None) -> None: ...
     def end(self, error: Error) -> None: ...
+
+
+class _Attempt(NamedTuple):
+    task: "asyncio.Task[None]"
+    slow_at: float  # From then on, another address may be tried beside it.
 
 
 def _check_cell(request: pb.OpenSession, cell: str) -> None:
@@ -73,8 +84,9 @@ class Session:
         self._addresses = Addresses(options.addresses, fixed=options.fixed_addresses)
         self._changes = Changes()
         self._stream: Stream | None = None
-        self._attempt: asyncio.Task[None] | None = None
-        self._giving_up: asyncio.Task[None] | None = None
+        self._attempts: dict[str, _Attempt] = {}
+        self._still_working: list[HandleListener] = []  # Handles that ended during the application's work.
+        self._confirmations: set[asyncio.Task[None]] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._turn_scheduled = False
@@ -140,7 +152,7 @@ class Session:
         await asyncio.sleep(0.001)
 
     def _has_ended(self) -> bool:
-        if self._giving_up and not self._giving_up.done():
+        if self._confirmations:
             return False
         return not self.id or self._addresses.failed_rounds > 0
 
@@ -267,15 +279,15 @@ class Session:
             if self._stream:
                 self._send(self._stream, now)
                 self._renew(now)
-            if now >= self._attempt_at():
-                self._attempt = self.spawn(self._connect(self._addresses.next()))
+            if now >= self._attempt_at(now):
+                self._begin_attempt(now)
             self._set_timer(now)
         except Exception as error:
             self._crash(error)
         self._changes.notify()
 
     def _set_timer(self, now: float) -> None:
-        times = [self._attempt_at(), self._expires_at(), self._calls.retry_at, self._watches.retry_at]
+        times = [self._attempt_at(now), self._expires_at(), self._calls.retry_at, self._watches.retry_at]
         if self._reported is SessionState.HEALTHY:
             times.append(self.lease.valid_until)
         times.append(self.lease.next_step_at(now))
@@ -286,11 +298,26 @@ class Session:
 
     # Streams
 
-    def _attempt_at(self) -> float:
-        busy = self._attempt and not self._attempt.done()
-        if busy or (self._closed and not self.id):
+    def _attempt_at(self, now: float) -> float:
+        self._attempts = {address: it for address, it in self._attempts.items() if not it.task.done()}
+        if self._closed and not self.id:
             return inf
-        return self._addresses.attempt_at(self.lease.search_at)
+        due = self._addresses.attempt_at(self.lease.search_at)
+        if not self._attempts:
+            return due
+        # Silent addresses must not use up the lease. Without one, more attempts would only add load.
+        if not self.lease.is_valid(now) or not self._addresses.candidates(self._attempts):
+            return inf
+        return max(due, *(attempt.slow_at for attempt in self._attempts.values()))
+
+    def _begin_attempt(self, now: float) -> None:
+        address = self._addresses.next(self._attempts)
+        head_start = max((self.lease.valid_until - now) / len(self._addresses), _MIN_HEAD_START)
+        self._attempts[address] = _Attempt(self.spawn(self._connect(address)), now + head_start)
+
+    def _cancel_attempts(self) -> None:
+        while self._attempts:
+            self._attempts.popitem()[1].task.cancel()
 
     async def _connect(self, address: str) -> None:
         # The first rounds skip a dead host quickly. Later ones allow for a slow link.
@@ -303,7 +330,7 @@ class Session:
             self._install(stream, address, asked, seen)
         except SessionExpired as error:
             self._addresses.failed(address, error, clock.now(), refused=False)
-            self._expire(str(error), revoked_at=address if isinstance(error, SessionRevoked) else None)
+            self._expire(_ENDED, revoked_at=address if isinstance(error, SessionRevoked) else None)
         except Error as error:
             self._attempt_failed(address, error)
         finally:
@@ -339,6 +366,7 @@ class Session:
         now, first = clock.now(), stream.replies[0]
         log.debug("session %d is connected to %s", first.opened.session, address)
         self._report_lease(now)
+        self._cancel_attempts()
         self._drop_stream()
         self._stream, self._end_sent = stream, False
         stream.on_change = self._wake
@@ -466,7 +494,8 @@ class Session:
                 self._drop_stream(error)
             else:  # After an invalid message, a resumed session would send that message again.
                 revoked_at = self._last_address if isinstance(error, SessionRevoked) else None
-                self._expire(reply.ended.message, revoked_at=revoked_at)
+                reason = _ENDED if isinstance(error, SessionExpired) else reply.ended.message
+                self._expire(reason, revoked_at=revoked_at)
 
     def _take_handles(self, reply: pb.SessionReply) -> None:
         for state in reply.handles:
@@ -514,7 +543,7 @@ class Session:
         reason, revoked = "no replica extended its lease in time", self._calls.session_revoked
         if self._calls.session_refused:
             # Only the calls wait for their remaining answers. The locks may have new holders already.
-            reason = "the cell has ended it"
+            reason = _ENDED
             self._end_handles(self._expiry(reason, revoked=revoked))
             self._refused_at = min(self._refused_at, now)
         if now >= self._expires_at():
@@ -529,15 +558,36 @@ class Session:
         """`revoked_at` is the address of the replica that has reported a revocation."""
         error = self._expiry(reason, revoked=bool(revoked_at))
         self._end_handles(error)
+        working, self._still_working = self._still_working, []
         if revoked_at and self.id:
             reason = _REVOKED
-            self._giving_up = self.spawn(self._give_up(revoked_at, self._open_request()))
+            if (self.cell, self.id) in simulated_expiries:
+                working = []
+            task = self.spawn(self._confirm(revoked_at, self._open_request(), working, self.lease))
+            self._confirmations.add(task)
+            task.add_done_callback(self._confirmations.discard)
         self._drop_stream()
         self._calls.session_lost(error)
         self._report(SessionState.EXPIRED, reason)
         self.id, self.lease, self._nonce, self._refused_at = 0, Lease(), secrets.token_bytes(16), inf
-        if self._attempt:
-            self._attempt.cancel()
+        self._cancel_attempts()
+
+    async def _confirm(
+        self, address: str, request: pb.OpenSession, working: list[HandleListener], lease: Lease
+    ) -> None:
+        """Gives up a revoked session once the work under its locks has ended, so that no holders overlap."""
+
+        def has_stopped() -> bool:
+            # Closing a client releases its locks in any case.
+            return isinstance(self._closed, Closed) or not any(handle.work for handle in working)
+
+        if await self._changes.until(has_stopped, max(lease.valid_until - clock.now(), 0)):
+            await self._give_up(address, request)
+        else:
+            log.warning("the work under the locks of session %d has outlasted its lease", request.session)
+
+    def work_ended(self) -> None:
+        self._changes.notify()
 
     async def _give_up(self, address: str, request: pb.OpenSession) -> None:
         """Lets the locks of a revoked session pass on now. If this fails, they wait for its lease."""
@@ -552,6 +602,8 @@ class Session:
         handles, self.handles = self.handles, {}
         for handle in handles.values():
             handle.end(error)
+            if handle.work:  # Work that begins later sees the error.
+                self._still_working.append(handle)
 
     def _fail_all(self, error: Error) -> None:
         self._end_handles(error)
@@ -567,8 +619,7 @@ class Session:
     def _stop(self) -> None:
         self._stopped, self.id = True, 0
         self._drop_stream()
-        if self._attempt:
-            self._attempt.cancel()
+        self._cancel_attempts()
 
     def _crash(self, error: BaseException) -> None:
         """After a bug the state cannot be trusted, and nobody may be left waiting."""

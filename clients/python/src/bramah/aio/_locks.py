@@ -24,6 +24,7 @@ from ._streams import Follower
 
 T = TypeVar("T")
 _LONGEST_PAUSE = 1.0
+_PASSING = (LockLost, NodeDeleted, TransientError)
 _ELECTION_EVENTS = (
     EventKind.CREATED,
     EventKind.CONTENTS_MODIFIED,
@@ -35,6 +36,9 @@ _ELECTION_EVENTS = (
 
 class Lock(Managed):
     """One acquisition of a lock. As a context manager, it calls `release` at the end of the block.
+
+    If an operator ends the session, the lock passes on only when its `with` block and `protect` have ended,
+    or the lease has run out. A lock that is used without them passes on at once.
 
     A lock that you drop without a `with` block or a `release` stays held until its client is closed.
     """
@@ -123,9 +127,16 @@ class Lock(Managed):
 
         It ends only after the task has, however often it is cancelled. Only the asyncio API has this method.
         """
-        if not self.held:
-            work.close()
-            raise self._core.lost_error()
+        token = object()
+        try:
+            if not (self._core.begin_work(token) and self.held):
+                work.close()
+                raise self._core.lost_error()
+            return await self._run_while_trusted(work)
+        finally:
+            self._runtime.post(functools.partial(self._core.end_work, token))
+
+    async def _run_while_trusted(self, work: Coroutine[Any, Any, T]) -> T:
         task, alarm = asyncio.create_task(work), asyncio.create_task(self.wait_untrusted())
         try:
             done, _ = await asyncio.wait([task, alarm], return_when=asyncio.FIRST_COMPLETED)
@@ -162,6 +173,9 @@ class Lock(Managed):
         # Code that treats this like a `threading.Lock` would otherwise run unprotected.
         if self._closed or not self._entered.acquire(blocking=False):
             raise RuntimeError("a Lock is one acquisition: call client.lock() for each `with` block")
+        if not self._core.begin_work():
+            self._abandon()
+            raise self._core.lost_error()
         return self
 
 
@@ -197,6 +211,13 @@ class Leadership(Lock):
         """Lets the next candidate lead. It is the same as `release`."""
         await self.release(timeout=timeout)
 
+    async def _was_taken_away(self) -> bool:
+        """Whether the term was lost or in doubt, other than by the application's own doing."""
+        if self._closed or self._runtime.is_forked:
+            return False
+        is_over = self.held and not self._was_untrusted and await self._runtime.run(self._core.is_over)
+        return is_over or not self.held or self._was_untrusted
+
 
 class Election:
     """An election. Candidates lead one at a time, in the order in which they began to campaign."""
@@ -220,9 +241,10 @@ class Election:
 
         With asyncio, `work` is cancelled as soon as the leadership is in doubt. In the blocking API it is a
         plain function, which must then return: let it loop `while not leadership.wait_untrusted(...)`.
-        If it raises `LockLost` or a `TransientError`, the client resigns and campaigns again too.
+        If it raises `LockLost` or a `TransientError`, the client resigns and campaigns again too. So it does
+        after any other exception, such as `GuardFailed`, if the leadership turns out to be lost or in doubt.
 
-        This resigns and ends when `work` returns as the leader or raises another exception, when the caller
+        This resigns and ends when `work` returns or raises another exception as the leader, when the caller
         is cancelled or interrupted, or when the client is closed.
         """
         await self._run(value, lambda leadership: leadership.protect(work(leadership)))
@@ -241,10 +263,19 @@ class Election:
         """Returns whether the work is done."""
         try:
             async with self.campaign(value) as leadership:
-                await lead(leadership)
+                try:
+                    await lead(leadership)
+                except _PASSING:
+                    raise
+                except Exception as error:
+                    if self._router.local.is_closed or not await leadership._was_taken_away():
+                        raise
+                    raise LockLost(
+                        f"term {leadership.term} is over, and its work raised {error!r}"
+                    ) from error
                 # The work may have returned because of a jeopardy that is over by now.
                 return leadership.held and not leadership._was_untrusted
-        except (LockLost, NodeDeleted, TransientError) as error:
+        except _PASSING as error:
             if not self._router.local.is_closed:
                 log.warning("campaigning for %s again: %s", self._path, error)
             return False

@@ -1,0 +1,110 @@
+"""When the locks of a session pass on after an operator has ended it."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import bramah
+from bramah import Client
+from bramah._core.session import Session
+from bramah._proto import bramah_pb2 as pb
+from bramah.testing import Cell
+from conditions import GIVEN
+from support import PATIENCE, eventually
+
+Revoke = Callable[[int], None]
+
+
+@pytest.fixture
+def confirmed(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The sessions whose confirmation has begun."""
+    give_up, sessions = Session._give_up, []
+
+    async def note(session: Session, address: str, request: pb.OpenSession) -> None:
+        sessions.append(request.session)
+        await give_up(session, address, request)
+
+    monkeypatch.setattr(Session, "_give_up", note)
+    return sessions
+
+
+@pytest.fixture
+def revoke(cell: Cell, pool: ThreadPoolExecutor) -> Iterator[Revoke]:
+    """Starts `bramah session end` in the cell that has the test's path."""
+    owner = [f"--addresses={','.join(GIVEN['owner_addresses'])}"] if GIVEN.get("owner") else []
+    commands = []
+
+    def start(session: int) -> None:
+        commands.append(pool.submit(cell.run, "session", "end", str(session), "--timeout=60s", *owner))
+
+    yield start
+    for command in commands:
+        command.result(2 * PATIENCE)
+
+
+@pytest.mark.parametrize("kind", ["lock", "permit", "run"])
+def test_the_confirmation_waits_for_the_block(
+    client: Client, path: str, revoke: Revoke, confirmed: list[int], kind: str
+) -> None:
+    revoked: list[int] = []
+
+    def work(lock: bramah.Lock) -> None:
+        if not revoked:
+            revoked.append(client.session_for(path).session)
+            revoke(revoked[0])
+            assert lock.wait_untrusted(timeout=PATIENCE)
+            client.exists(path)  # The new session does not wait.
+            if confirmed:
+                pytest.fail("the client confirmed during the work")
+
+    if kind == "run":
+        client.election(path).run("me", work)
+    else:
+        lock = client.lock(path) if kind == "lock" else client.semaphore(path, 2).acquire()
+        with pytest.raises(bramah.LockLost, match="operator"), lock:
+            work(lock)
+    eventually(lambda: confirmed == revoked)
+
+
+def test_the_confirmation_waits_for_a_cancelled_task(
+    cell: Cell, path: str, revoke: Revoke, confirmed: list[int]
+) -> None:
+    seen = []
+
+    async def work(client: bramah.aio.Client) -> None:
+        try:
+            revoke((await client.session_for(path)).session)
+            await asyncio.sleep(PATIENCE)
+        finally:
+            await client.exists(path)
+            seen.append(list(confirmed))
+
+    async def main() -> None:
+        async with bramah.aio.connect(cell.addresses, timeout=PATIENCE, lease=60) as client:
+            lock = await client.lock(path)
+            with pytest.raises(bramah.LockLost, match="operator"):
+                await lock.protect(work(client))
+            eventually(lambda: confirmed)
+
+    asyncio.run(main())
+    assert seen == [[]]
+
+
+def test_no_block_begins_after_the_confirmation(cell: Cell, client: Client, path: str) -> None:
+    lock = client.lock(path)
+    cell.expire(client.session)
+    assert lock.wait_untrusted(timeout=PATIENCE)
+    with pytest.raises(bramah.LockLost, match="operator"), lock:
+        pytest.fail("the block ran")
+
+
+def test_a_test_can_expire_a_session_in_a_block(
+    cell: Cell, client: Client, path: str, confirmed: list[int]
+) -> None:
+    with contextlib.suppress(bramah.LockLost), client.lock(path):
+        session = client.session_for(path).session
+        cell.expire(client.session)
+        assert session in confirmed
