@@ -3,12 +3,24 @@
 import asyncio
 import re
 import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
 from .._options import check_wait
 from .._proto import bramah_pb2 as pb
 from .._txn import Guard, Op, to_operation
 from .._values import EventKind, Item, to_file
-from ..errors import Closed, Error, InvalidArgument, LockHeld, NotFound, QueueEmpty
+from ..errors import (
+    Closed,
+    Error,
+    InvalidArgument,
+    LockHeld,
+    LockLost,
+    NodeDeleted,
+    NotFound,
+    QueueEmpty,
+    TransientError,
+)
 from .addresses import backoff
 from .cells import Deadline
 from .lock import Acquisition, lock_request
@@ -18,7 +30,10 @@ from .router import Router
 from .runtime import log
 from .watches import Watch
 
-_CHECK_AGAIN = 0.1
+T = TypeVar("T")
+_PASSING = (TransientError, LockLost, NodeDeleted, NotFound)
+_LONGEST_PAUSE = 1.0
+_SHORTEST_TRY = 0.1
 _PUT_BACK_FOR = 60.0
 
 
@@ -48,46 +63,83 @@ class Taking(Resource):
         self._path = path
         self._timeout = check_wait(timeout)
         self._began = time.monotonic()
-        self._lock = Acquisition(router, lock_request(f"{path}/lock"), None)
-        self._watch = Watch(f"{path}/items", subtree=True, kinds=[EventKind.CREATED], buffer=1)
+        self._is_stopped = False
+        self.is_in_doubt = False  # A deletion of the item may have happened.
+        self._prepare_turn()
+
+    def _prepare_turn(self) -> None:
+        self._lock = Acquisition(self._router, lock_request(f"{self._path}/lock"), self._left)
+        self._watch = Watch(f"{self._path}/items", subtree=True, kinds=[EventKind.CREATED], buffer=1)
         self._watch.inbox.changes = self._lock.changes
         self._deletion: asyncio.Task[None] | None = None
-        self._is_stopped = False
 
     @property
     def _left(self) -> float | None:
         return None if self._timeout is None else max(self._began + self._timeout - time.monotonic(), 0)
 
     async def start(self) -> None:
-        await self._acquire()
+        failures = 0
+        while True:
+            try:
+                return await self._take_in_turn()
+            except Error as error:
+                if self.is_in_doubt or self._left == 0 or not isinstance(error, _PASSING):
+                    raise
+                self._router.unwatch(self._watch)
+                self._lock.stop()
+                failures += 1
+                await self._pause(failures, error)
+            self._prepare_turn()
+
+    async def _pause(self, failures: int, error: Error) -> None:
+        log.warning("still waiting for an item of %s: %s", self._path, error)
+        pause, left = backoff(failures, _LONGEST_PAUSE), self._left
+        await asyncio.sleep(pause if left is None else min(pause, left))
+
+    async def _outlast_outage(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        failures = 0
+        while True:
+            try:
+                return await attempt()
+            except TransientError as error:
+                if self._left == 0:
+                    raise
+                failures += 1
+                await self._pause(failures, error)
+
+    async def _take_in_turn(self) -> None:
+        try:
+            await self._lock.start()
+        except LockHeld:
+            raise QueueEmpty(f"{self._empty()}, or an earlier consumer still holds its lock") from None
         name = await self._first() or await self._wait_for_first()
         self._item_path = path = f"{self._watch.path}/{name}"
         if not re.fullmatch(r"[0-9]{1,20}", name):
             raise InvalidArgument(f"{path} is not a queue item: delete it")
         file = to_file(await self._router.call(pb.Operation(get_contents=pb.GetContents(path=path))))
         self.item = Item(int(name), file.contents)
-        # Its outcome is needed even if the caller leaves.
-        self._deletion = asyncio.create_task(self._lock.while_held([Op.delete(path)], None))
+        try:
+            await self._outlast_outage(self._await_deletion)
+        except LockLost:
+            # No earlier deletion can pass its guard now. If the item is gone, nobody knows who took it.
+            if self.is_in_doubt:
+                remaining = await self._outlast_outage(lambda: read_file(self._router, path))
+                self.is_in_doubt = remaining is None
+            raise
+
+    async def _await_deletion(self) -> None:
+        self._deletion = asyncio.create_task(self._delete())  # Its outcome is needed if the caller leaves.
         await asyncio.wait([self._deletion])
         self._deletion.result()
 
-    async def _acquire(self) -> None:
-        """A consumer keeps the lock of an empty queue. With an item, it is about to let go."""
-        wait, patience = self._left, None
-        while True:
-            self._lock = Acquisition(
-                self._router, lock_request(self._lock.path), wait, changes=self._lock.changes
-            )
-            try:
-                return await self._lock.start()
-            except LockHeld:
-                self._lock.stop()
-                patience = patience or self._router.deadline(None)
-                if not await self._first():
-                    raise self._empty() from None
-                if patience.left < _CHECK_AGAIN:
-                    raise
-            wait = _CHECK_AGAIN
+    async def _delete(self) -> None:
+        try:
+            await self._lock.while_held([Op.delete(self._item_path)], None)
+        except Error as error:
+            # The guard has held if the item is missing, so only this client can have deleted it.
+            if not (isinstance(error, NotFound) and self.is_in_doubt):
+                self.is_in_doubt |= error.may_have_been_done
+                raise
 
     async def _first(self) -> str | None:
         read = pb.ReadDirectory(path=self._watch.path, limit=1)
@@ -131,8 +183,8 @@ class Taking(Resource):
         """Keeps the lock meanwhile, so that nobody takes a later item first."""
         try:
             await deletion
-        except Error as error:
-            if error.may_have_been_done:
+        except Error:
+            if self.is_in_doubt:
                 await self._put_back(is_certain=False)
         else:
             await self._put_back(is_certain=True)
@@ -150,9 +202,9 @@ class Taking(Resource):
                     log.warning("the queue item %s is gone: another client has taken it, or it is lost", path)
                 return
             except Error as error:
-                if isinstance(error, Closed) or deadline.left < _CHECK_AGAIN:
+                if isinstance(error, Closed) or deadline.left < _SHORTEST_TRY:
                     log.error("cannot return the unclaimed item %s to its queue: %s", path, error)
                     return
                 is_certain &= not error.may_have_been_done
             tries += 1
-            await asyncio.sleep(backoff(tries, 1))
+            await asyncio.sleep(backoff(tries, _LONGEST_PAUSE))

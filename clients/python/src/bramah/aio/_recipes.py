@@ -6,7 +6,7 @@ from .._core import queue
 from .._core.semaphore import MAX_PERMITS, Permit
 from .._options import check_seconds
 from .._values import Item, to_bytes
-from ..errors import InvalidArgument
+from ..errors import Error, InvalidArgument
 from ._locks import Lock
 from ._resource import opens
 
@@ -53,13 +53,20 @@ class Queue:
     async def take(self, *, timeout: float | None = None) -> Item:
         """Takes the item with the lowest number. Raises `QueueEmpty` after waiting `timeout` for one.
 
-        0 does not wait, and None has no limit. A cancellation leaves the item in its place. Once this has
-        returned, the item is gone, even if the process dies before it has dealt with it.
+        0 does not wait, and None has no limit. The wait for earlier consumers counts too, so the queue may
+        have items although this raises `QueueEmpty`. While time is left, it goes on through outages and
+        expired sessions. Each call to the cell has the client's own timeout.
+
+        A cancellation leaves the item in its place, and so does an error without `may_have_been_done`. Once
+        this has returned, the item is gone, even if the process dies before it has dealt with it.
         """
         runtime, taking = self._client._runtime, queue.Taking(self._client._router, self._path, timeout)
         try:
             await runtime.call("take", self._path, taking.start)
             taking.is_delivered = True
             return taking.item
+        except Error as error:
+            error.may_have_been_done = taking.is_in_doubt  # Whichever call has failed last.
+            raise
         finally:
             runtime.post(taking.stop)
