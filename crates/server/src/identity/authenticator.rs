@@ -215,14 +215,16 @@ impl Authenticator {
         .await
     }
 
-    /// Wakes open streams when a token is revoked or a key is removed. Returns at once if there are no tokens.
+    /// Wakes open streams when a token is revoked, a key is removed, or the clock jumps ahead. Their clients can then try
+    /// other replicas. Returns at once if there are no tokens.
     pub(crate) async fn follow_revocations(&self) {
         let path = Path::parse(REVOKED_TOKENS).expect("a valid name");
-        let mut known = None;
+        let (mut known, mut last_ms) = (None, self.clock.now_ms());
         while self.accepts_tokens() {
             let revision = self.look(|state| state.node(&path).map(|node| node.modified_revision));
             let now = Some((revision, self.policy.keys.of_folder()));
-            if now != known {
+            let before_ms = std::mem::replace(&mut last_ms, self.clock.now_ms());
+            if now != known || Duration::from_millis(last_ms.saturating_sub(before_ms)) > CHECK_CLOCK {
                 known = now;
                 self.revocations.send_replace(());
             }
@@ -387,6 +389,17 @@ mod tests {
         sleep(CHECK_REVOKED * 3).await;
         assert!(!stream.is_finished());
         stream
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_ends_soon_after_the_clock_has_jumped_past_its_token() {
+        let now_ms = Arc::new(Mutex::new(0));
+        let clock = Arc::clone(&now_ms);
+        let clock = WallClock::from_fn(move || *clock.lock());
+        let open = Arc::new(Authenticator::new(policy(Some(key())), |look| look(&State::new()), clock));
+        let stream = stream(&open, &key().create("ann", Some(DAY.as_secs())).expect("a name")).await;
+        *now_ms.lock() = 2 * DAY.as_millis() as u64;
+        timeout(CHECK_REVOKED * 2, stream).await.expect("it is woken").expect("no panic");
     }
 
     /// Guarantee A-7.
