@@ -44,11 +44,10 @@ pub fn serving(cell: &Cell) -> Serving {
     cell.serving()
 }
 
-/// Whether the cell has lost a revision that it had `age` ago, even if it has passed that number again. A rollback restarts
-/// all replicas, so their first barriers show it. Call this after a barrier.
+/// Whether the cell has lost a revision that it had `age` ago, even if it has passed that number again. Call this after a
+/// barrier.
 pub fn has_lost(cell: &Cell, revision: u64, age: Duration) -> bool {
-    let replica = cell.as_replica();
-    replica.started.elapsed() < age && replica.first_revision.get().is_some_and(|first| *first < revision)
+    cell.as_replica().network.first_read.get().is_some_and(|(first, ago)| first < revision && ago < age)
 }
 
 /// Waits until the state of this replica meets a condition, which is checked after each log entry.

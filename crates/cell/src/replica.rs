@@ -54,9 +54,6 @@ pub(crate) struct Replica {
     pub(crate) stop: watch::Sender<bool>,
     /// Why this replica has ended by itself.
     pub(crate) ended_because: OnceLock<String>,
-    pub(crate) started: Instant,
-    /// The revision after the first barrier.
-    pub(crate) first_revision: OnceLock<u64>,
     /// Keeps other processes from using the folder while this replica runs.
     pub(crate) folder: DataFolder,
 }
@@ -146,7 +143,7 @@ impl Replica {
                 Err(ProposeError::Stopping { why: "it is shutting down".to_owned(), under_way: false })
             }
             Ok(Ok(passed)) => passed.inspect(|_| {
-                self.first_revision.get_or_init(|| self.machine.read(State::revision));
+                self.network.first_read.note_own(|| self.machine.read(State::revision));
             }),
             Ok(Err(_)) => Err(ProposeError::stopping(false)),
             Err(_) => Err(ProposeError::NoLeader { waited: asked.elapsed(), members: members() }),

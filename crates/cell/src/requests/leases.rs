@@ -136,8 +136,10 @@ impl Table {
 
     /// Gives every session the longest lease that it may still have.
     fn restart(&mut self, tenure: Tenure, state: &State, now: Instant) {
-        self.announcements =
-            state.sessions().filter_map(|(id, session)| Announcement::read(id, session, tenure)).collect();
+        self.announcements = state
+            .sessions()
+            .filter_map(|(id, session)| Announcement::read(id, session, tenure, state.version()))
+            .collect();
         let mut rests = Vec::new();
         for announcement in self.announcements.clone() {
             let rest = self.start(announcement.id, announcement.most_extra(), tenure, state, now);
@@ -191,7 +193,7 @@ impl Table {
     /// Gives the sessions that it does not know yet their first lease.
     fn admit_new(&mut self, tenure: Tenure, state: &State, now: Instant) {
         for (id, session) in state.sessions_after(self.newest) {
-            let announcement = Announcement::read(id, session, tenure);
+            let announcement = Announcement::read(id, session, tenure, state.version());
             let is_own = announcement.is_some_and(|it| it.is_own);
             if is_own {
                 tracing::info!(name = %session.client, "KeepAlive responses are late: leases may be extended");

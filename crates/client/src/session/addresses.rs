@@ -199,6 +199,19 @@ mod tests {
         of.map(member).into()
     }
 
+    #[test]
+    fn the_address_that_was_left_first_is_tried_again_last() {
+        for searches in 0..3 {
+            let mut addresses = Addresses::new(["a", "b", "c"].map(String::from).into(), 0);
+            (0..searches).for_each(|_| addresses.advance_search());
+            addresses.leave_replica();
+            addresses.advance();
+            assert_ne!(addresses.current(), "a");
+            addresses.advance();
+            assert_eq!(addresses.current(), "a");
+        }
+    }
+
     /// After a failure the client tries another replica, not another address of the same replica.
     #[test]
     fn another_name_is_no_other_replica() {

@@ -136,7 +136,9 @@ impl Storm {
             self.fired_if(fault, succession.led_ms.is_some());
             self.engine.kill(succession.next.host);
             (succession.next, succession.led_ms) = (self.start_heir(lease_ms), Some(0));
-        } else if let Some(led_ms) = succession.led_ms.as_mut().filter(|_| self.has_followed_leader()) {
+        } else if let Some(led_ms) =
+            succession.led_ms.as_mut().filter(|_| self.has_followed_leader() && !self.has_longer_leases())
+        {
             *led_ms += STEP_MS;
         }
         let limit_ms = MOST_LEASES * lease_ms + LOCK_DELAY_MS + SLACK_MS;

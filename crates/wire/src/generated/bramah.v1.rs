@@ -2738,6 +2738,11 @@ pub struct BarrierAnswer {
     /// The others of the sessions asked about have a lease of at least this length now, in milliseconds.
     #[prost(uint32, tag = "5")]
     pub granted_ms: u32,
+    /// The earliest revision that the leader knows its cell to have had, and at most how many milliseconds ago.
+    #[prost(uint64, optional, tag = "6")]
+    pub first_revision: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "7")]
+    pub first_revision_ms_ago: u64,
 }
 /// Generated client implementations.
 pub mod peer_client {

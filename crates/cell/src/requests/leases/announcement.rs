@@ -4,11 +4,12 @@
 //! announcement covers the sessions that are older than itself, and its client name says how much extra time they
 //! may get. The leader keeps it open until no lease has more time left than its session asked for.
 //!
-//! Earlier programs take any announcement as permission to give every session the longest lease. So the limit
-//! in the name counts only if no other leader came between its author and the reader.
+//! Earlier programs take any announcement as permission to give every session the longest lease. Until the cell
+//! version rules them out, the limit in the name counts only if no other leader came between its author and the reader.
 
 use std::time::Duration;
 
+use bramah_machine::internal::LAPSE_VERSION;
 use bramah_machine::{MAX_LEASE_MS, Session, SessionId};
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use tokio::time::Instant;
@@ -58,16 +59,17 @@ impl Announcement {
     }
 
     /// Returns `None` for the session of a client.
-    pub(super) fn read(id: SessionId, session: &Session, tenure: Tenure) -> Option<Self> {
+    pub(super) fn read(id: SessionId, session: &Session, tenure: Tenure, version: u32) -> Option<Self> {
         if !is_announcement(session) {
             return None;
         }
-        let limit_by = |leader| {
-            let seconds = session.client.strip_prefix(&name_prefix(leader))?.strip_suffix(" s")?;
-            Some(Duration::from_secs(seconds.parse().ok()?).min(LONGEST_LEASE))
-        };
-        let own = limit_by(tenure.leader);
-        Some(Self { id, limit: own.or_else(|| limit_by(tenure.predecessor?)), is_own: own.is_some() })
+        let is_by = |leader| session.client.starts_with(&name_prefix(leader));
+        let is_own = is_by(tenure.leader);
+        let counts = is_own || version >= LAPSE_VERSION || tenure.predecessor.is_some_and(is_by);
+        let seconds = || session.client.rsplit_once('+')?.1.strip_suffix(" s")?.parse().ok();
+        let limit =
+            seconds().filter(|_| counts).map(|seconds| Duration::from_secs(seconds).min(LONGEST_LEASE));
+        Some(Self { id, limit, is_own })
     }
 
     /// The most extra time that any lease may have under this announcement.

@@ -414,7 +414,15 @@ async fn a_handover_shortens_no_lease_that_was_renewed_after_it() {
     }
 }
 
-/// Guarantee S-10: each of these leaders finds an announcement whose limit does not count.
+/// Guarantee S-10.
+#[tokio::test(start_paused = true)]
+async fn every_limit_counts_once_no_earlier_program_can_lead() {
+    let mut cell = Succession::new();
+    let announcement = stall(&cell.leases, &mut cell.state, Duration::from_secs(2)).await;
+    assert_eq!(inherited(&cell.state, 3, [cell.session, announcement]).await, [36, 24]);
+}
+
+/// Guarantee S-10: the announcement has no limit, but its end is recorded.
 #[tokio::test(start_paused = true)]
 async fn a_lease_outlasts_an_inherited_announcement_only_by_its_own_length() {
     let mut cell = Succession::new();
