@@ -84,8 +84,9 @@ pub(crate) async fn open(
     pool: Arc<Pool>,
     token: Token,
     address: String,
-    request: v1::OpenSession,
+    mut request: v1::OpenSession,
 ) -> Result<(Link, OpenReply), OpenError> {
+    let began = Instant::now();
     // A session may outlive a certificate that is renewed too late, but a new client learns at once what is wrong.
     let is_new = request.session == 0;
     let connection = pool.connection(&address);
@@ -99,6 +100,7 @@ pub(crate) async fn open(
             "other sessions of this connection were not opened in time".into(),
         ));
     };
+    request.seen_ms_ago += began.elapsed().as_millis() as u64;
     let opening = open_session(Arc::clone(&connection), connected, signed, address, request);
     let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await.unwrap_or_else(|_| {
         let seconds = OPEN_TIMEOUT.as_secs();

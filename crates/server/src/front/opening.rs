@@ -42,6 +42,7 @@ pub(crate) async fn open(
     first: &v1::SessionRequest,
     deadline: Instant,
 ) -> Result<(SessionId, v1::SessionReply), v1::Failure> {
+    let arrived = Instant::now();
     let open = first
         .open
         .as_ref()
@@ -75,8 +76,11 @@ pub(crate) async fn open(
         members: members(cell),
         history: if planted::is(Bug::HistoryNotReported) { 0 } else { history },
         revision: revision.filter(|_| !planted::is(Bug::RollbackUnnoticed)),
-        went_back: has_lost(cell, open.seen_revision, Duration::from_millis(open.seen_ms_ago))
-            && !planted::is(Bug::RollbackUnnoticed),
+        went_back: has_lost(
+            cell,
+            open.seen_revision,
+            Duration::from_millis(open.seen_ms_ago) + arrived.elapsed(),
+        ) && !planted::is(Bug::RollbackUnnoticed),
     };
     let head = v1::SessionReply {
         opened: Some(opened),

@@ -34,6 +34,8 @@ const LOST_REVISIONS: u64 = 60;
 const HIGHEST_REFILL: u64 = 1_000;
 /// How long the cell is down: briefly, or for longer than a lease.
 const DOWN_MS: [u64; 3] = [100, 3_000, 15_000];
+/// An `open` may be on its way for this long, so the age in it cannot tell a quicker rollback from an earlier start.
+const LEAST_ROLLBACK_MS: u64 = 3_000;
 /// Within this time, the clients of a healthy cell know its state.
 const CATCH_UP_MS: u64 = 30_000;
 
@@ -84,7 +86,11 @@ impl Storm {
         self.move_on();
         let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
         subscribers.iter().for_each(Subscriber::forget_gaps);
-        let down_ms = self.stop_cell();
+        let mut down_ms = self.stop_cell();
+        if loss == Loss::RolledBackAndRefilled && down_ms < LEAST_ROLLBACK_MS {
+            self.run_for(LEAST_ROLLBACK_MS - down_ms);
+            down_ms = LEAST_ROLLBACK_MS;
+        }
         match loss {
             Loss::Restored => self.restore_cell(backup),
             Loss::Wiped | Loss::Refilled => self.replicas.iter_mut().for_each(Replica::install_again),
