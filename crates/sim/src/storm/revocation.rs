@@ -89,7 +89,10 @@ impl Storm {
     }
 
     fn start_operator(&mut self, sessions: Vec<(u64, SharedTimes)>) -> HostId {
+        // A replica that waits to be added answers only at the deadline.
+        let addresses = self.members().map(|replica| replica.member().1.client_address).collect();
         self.start_client(None, |application| async move {
+            let application = Application { addresses, ..application };
             for (session, times) in sessions {
                 tokio::spawn(end_session(application.clone(), session, times));
             }
