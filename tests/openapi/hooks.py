@@ -118,9 +118,12 @@ def before_call(context, case, kwargs):
     wait = str(case.query.get("wait_ms"))
     if wait.isdecimal() and 1 < int(wait) <= LONGEST_MS:
         case.query["wait_ms"] = 1
-    # Ending a session waits for its lease.
-    if operation_id(case) == "expire_session" and is_valid(case, case.path_parameters, "id"):
-        case.path_parameters["id"] = str(ask("POST", "sessions?lease_ms=1000")["id"])
+    # Earlier sessions may have expired, and ending one waits for its lease.
+    lease_ms = {"show_session": LONGEST_MS, "expire_session": 1000}.get(operation_id(case))
+    if lease_ms and case.meta.generation.mode.is_positive and operation_id(case) not in succeeded:
+        case.path_parameters["id"] = ask("POST", f"sessions?lease_ms={lease_ms}")["id"]
+    elif lease_ms and re.fullmatch(r"[1-9][0-9]{0,5}", str(case.path_parameters.get("id"))):
+        case.path_parameters["id"] = 10**9
     # The fuzzing phase keeps its random names and sessions.
     if case.meta.phase.name == "coverage":
         name = f"node-{next(numbers)}"
