@@ -34,8 +34,8 @@ type LockOption func(*lockSettings)
 // Shared acquires the lock together with other shared holders, like the read lock of a [sync.RWMutex].
 func Shared() LockOption { return func(s *lockSettings) { s.shared = true } }
 
-// WithLockDelay keeps the lock unavailable for up to a minute if the holder's session expires, so that the holder's
-// last requests can arrive before a new holder starts. Unlock is never delayed.
+// WithLockDelay keeps the lock unavailable for up to a minute if the holder's session expires or the lock is taken
+// away, so that the holder's last requests can arrive before a new holder starts. Unlock of a held lock is never delayed.
 func WithLockDelay(delay time.Duration) LockOption { return func(s *lockSettings) { s.delay = delay } }
 
 // MustExist fails with [ErrNotFound] instead of creating a missing node.
@@ -132,7 +132,9 @@ func (c *Client) open(ctx context.Context, wait bool, request *pb.OpenNode) (*se
 // of work. If the trust has ended meanwhile, the error also matches the reason, even if work returned nil.
 // It does not release the lock.
 //
-// If an operator ends the session, the lock passes on only when work has returned or the lease has run out.
+// If an operator ends the session, the lock passes on only when work has returned or the lease has run out. If another
+// session deletes the node, or an ACL change takes the lock away, a cell of version 6 waits up to a minute for work to
+// return or for Unlock.
 func (l *Lock) Do(ctx context.Context, work func(context.Context) error) error {
 	distrust, err := l.do(ctx, work)
 	if distrust == nil || errors.Is(err, distrust) {
@@ -165,7 +167,7 @@ func (l *Lock) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 // the cell, that happens before anybody else can get the lock. [context.Cause] then matches [ErrJeopardy],
 // [ErrSessionExpired], [ErrLost], or [ErrClosed] after Unlock.
 //
-// If somebody deletes the node, the cell does not wait for this context to end.
+// If the lock is taken away, it can pass on as soon as this context has ended. Only [Lock.Do] also waits for the work.
 //
 // Its Err and Done methods check the lease against the clock, so they are right even just after the process was
 // paused. Contexts derived from it follow a moment later. It has the values of the context that acquired the lock,

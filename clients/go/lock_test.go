@@ -200,3 +200,24 @@ func TestALockPassesOnWhenTheWorkOfARevokedSessionHasStopped(t *testing.T) {
 	Says(t, err, "an operator ended the session")
 	OK(t, Err(waiter()))
 }
+
+func TestADeletedLockPassesOnWhenItsWorkHasStopped(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	holder := cell.Client(t)
+	// Without a confirmation, the cell would wait for a minute.
+	soon, cancel := context.WithTimeout(ctx, 35*time.Second)
+	defer cancel()
+	for path, do := range map[string]func(context.Context, func(context.Context) error) error{
+		dir + "/lock":      Must(holder.Lock(ctx, dir+"/lock")).Do,
+		dir + "/semaphore": Must(holder.Semaphore(dir+"/semaphore", 2).Acquire(ctx)).Do,
+	} {
+		Is(t, do(ctx, func(working context.Context) error {
+			OK(t, client.DeleteTree(ctx, path))
+			<-working.Done()
+			Must(holder.Set(ctx, path, nil)) // An early confirmation would arrive with this.
+			Is(t, Err(client.TryLock(ctx, path)), bramah.ErrLockHeld)
+			return nil
+		}), bramah.ErrLost)
+		OK(t, Err(client.Lock(soon, path)))
+	}
+}

@@ -72,7 +72,7 @@ func (s Semaphore) acquire(ctx context.Context, settings lockSettings) (*Permit,
 	}
 	// Other permits may have been granted too. They must be free again before the caller tells anybody of this one.
 	closeAll(ctx, slices.DeleteFunc(nodes.permits, func(h *session.Handle) bool { return h == lock.handle }))
-	return &Permit{lock, []*session.Handle{nodes.directory, nodes.number}}, nil
+	return &Permit{lock, nodes.directory, nodes.number}, nil
 }
 
 func (s Semaphore) permitPath(index int) string { return s.path + "/" + strconv.Itoa(index) }
@@ -177,12 +177,15 @@ func closeAll(ctx context.Context, handles []*session.Handle) {
 
 // Permit is one permit of a [Semaphore]. Do the limited work in [Permit.Do], and always call [Permit.Release].
 type Permit struct {
-	lock   *Lock
-	shared []*session.Handle
+	lock              *Lock
+	directory, number *session.Handle // They are nil if an ACL denies them.
 }
 
 // Do runs work for as long as ctx lasts and the permit can be trusted. See [Lock.Do].
 func (p *Permit) Do(ctx context.Context, work func(context.Context) error) error {
+	if p.directory != nil { // The work relies on its shared lock too.
+		defer p.directory.BeginWork()()
+	}
 	return p.lock.Do(ctx, work)
 }
 
@@ -199,6 +202,6 @@ func (p *Permit) Sequencer() Sequencer { return p.lock.sequencer }
 func (p *Permit) Release(ctx context.Context) error {
 	ctx, cancel, _ := p.lock.distrust(ctx)
 	defer cancel()
-	closeAll(ctx, append([]*session.Handle{p.lock.handle}, p.shared...))
+	closeAll(ctx, []*session.Handle{p.lock.handle, p.directory, p.number})
 	return p.lock.Unlock(ctx)
 }

@@ -2,10 +2,8 @@
 
 import contextlib
 import shutil
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -321,7 +319,7 @@ def test_watches_report_a_gap_and_continue_in_a_wiped_cell() -> None:
 
 
 def test_a_rollback_that_the_cell_has_caught_up_with_is_a_gap(
-    remote: Client, path: str, relay: Relay, skip_time: SkipTime, monkeypatch: pytest.MonkeyPatch
+    remote: Client, path: str, relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     watch, inner, open_stream = remote.watch(path), remote._inner, Stream.open
     requests: list[pb.OpenSession] = []
@@ -329,34 +327,36 @@ def test_a_rollback_that_the_cell_has_caught_up_with_is_a_gap(
     async def went_back_once(stream: Stream, request: pb.OpenSession, timeout: float) -> pb.SessionReply:
         first = await open_stream(stream, request, timeout)
         if first.opened.session == remote.session:
-            first.opened.went_back = not requests
+            first.opened.went_back, first.timeline = not requests, 0
             requests.append(request)
         return first
 
-    before = time.monotonic()
     revision = remote.set(path, "a").revision
     assert watch.next(timeout=PATIENCE).revision == revision
     monkeypatch.setattr(Stream, "open", went_back_once)
-    skip_time(20)  # A suspend does not count.
     inner._runtime.post(inner._session._drop_stream)
     gap = watch.next(timeout=PATIENCE)
     assert gap == bramah.Gap(gap.revision, reason=bramah.GapReason.WENT_BACK)
     assert requests[0].seen_revision >= revision
-    assert requests[0].seen_ms_ago <= (time.monotonic() - before) * 1000
+    assert requests[0].seen_timeline
+    assert inner._session._open_request().seen_timeline == 0  # The rewind took that of the new stream.
     assert remote.set(path, "b").revision == watch.next(timeout=PATIENCE).revision
 
 
-def test_a_revision_ages_from_its_first_report_or_a_rewind(monkeypatch: pytest.MonkeyPatch) -> None:
-    now = 100
-    monkeypatch.setattr("bramah._core.watches.time", SimpleNamespace(monotonic=lambda: now))
+def test_a_revision_keeps_the_timeline_of_its_first_report_or_a_rewind() -> None:
     session = Session(Options(["127.0.0.1:1"], "", 1, 1, 1, None, None, None))
-    for revision, expected in [(0, (0, 0)), (7, (7, 1000)), (7, (7, 2000)), (5, (7, 3000)), (8, (8, 1000))]:
-        session._watches.replied(pb.SessionReply(revision=revision), 0)
-        now += 1
+    for revision, timeline, expected in [
+        (0, 1, (0, 0)),
+        (7, 2, (7, 2)),
+        (7, 3, (7, 2)),
+        (8, 0, (8, 3)),
+        (5, 4, (8, 3)),
+    ]:
+        session._watches.replied(pb.SessionReply(revision=revision, timeline=timeline), 0)
         request = session._open_request()
-        assert (request.seen_revision, request.seen_ms_ago) == expected
+        assert (request.seen_revision, request.seen_timeline) == expected
     session._watches.rewind(8, bramah.GapReason.WENT_BACK)
-    assert session._open_request().seen_ms_ago == 0
+    assert session._open_request().seen_timeline == 4
 
 
 def test_ephemeral_files_and_watches_work_in_a_restored_cell() -> None:

@@ -1,4 +1,4 @@
-"""When the locks of a session pass on after an operator has ended it."""
+"""When a lock passes on after an operator has ended its session, or somebody has deleted it."""
 
 import asyncio
 import contextlib
@@ -93,11 +93,15 @@ def test_the_confirmation_waits_for_a_cancelled_task(
     assert seen == [[]]
 
 
-def test_no_block_begins_after_the_confirmation(cell: Cell, client: Client, path: str) -> None:
+@pytest.mark.parametrize("reason", ["operator", "deleted"])
+def test_no_block_begins_after_the_confirmation(cell: Cell, client: Client, path: str, reason: str) -> None:
     lock = client.lock(path)
-    cell.expire(client.session)
+    if reason == "operator":
+        cell.expire(client.session)
+    else:
+        client.delete(path)
     assert lock.wait_untrusted(timeout=PATIENCE)
-    with pytest.raises(bramah.LockLost, match="operator"), lock:
+    with pytest.raises(bramah.LockLost, match=reason), lock:
         pytest.fail("the block ran")
 
 
@@ -108,3 +112,33 @@ def test_a_test_can_expire_a_session_in_a_block(
         session = client.session_for(path).session
         cell.expire(client.session)
         assert session in confirmed
+
+
+@pytest.mark.parametrize("kind", ["lock", "permit"])
+@pytest.mark.parametrize("way", ["block", "protect"])
+def test_a_deleted_lock_passes_on_when_its_work_has_stopped(
+    cell: Cell, client: Client, path: str, kind: str, way: str
+) -> None:
+    async def work(holder: bramah.aio.Client, lock: bramah.aio.Lock) -> None:
+        client.delete_tree(path)
+        with contextlib.suppress(asyncio.CancelledError):  # `protect` cancels the work.
+            await (lock.wait_untrusted(timeout=PATIENCE) if way == "block" else asyncio.sleep(PATIENCE))
+        await holder.set(path, "")  # An early confirmation would arrive before this.
+        with pytest.raises(bramah.LockHeld):
+            client.lock(path, timeout=0)
+        checked.append(path)
+
+    async def block(holder: bramah.aio.Client, lock: bramah.aio.Lock) -> None:
+        async with lock:
+            await work(holder, lock)
+
+    async def main() -> None:
+        async with bramah.aio.connect(cell.addresses, timeout=PATIENCE, lease=60) as holder:
+            lock = await (holder.lock(path) if kind == "lock" else holder.semaphore(path, 2).acquire())
+            with pytest.raises(bramah.LockLost, match="was deleted"):
+                await (block(holder, lock) if way == "block" else lock.protect(work(holder, lock)))
+            client.lock(path, timeout=30).release()  # Without a confirmation, the cell would wait for 60 s.
+
+    checked: list[str] = []
+    asyncio.run(main())
+    assert checked

@@ -1081,7 +1081,7 @@ type OpenSession struct {
 	Cell          string                 `protobuf:"bytes,5,opt,name=cell,proto3" json:"cell,omitempty"`
 	GiveUp        bool                   `protobuf:"varint,6,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
 	SeenRevision  uint64                 `protobuf:"varint,7,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`
-	SeenMsAgo     uint64                 `protobuf:"varint,8,opt,name=seen_ms_ago,json=seenMsAgo,proto3" json:"seen_ms_ago,omitempty"`
+	SeenTimeline  uint64                 `protobuf:"fixed64,9,opt,name=seen_timeline,json=seenTimeline,proto3" json:"seen_timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1165,9 +1165,9 @@ func (x *OpenSession) GetSeenRevision() uint64 {
 	return 0
 }
 
-func (x *OpenSession) GetSeenMsAgo() uint64 {
+func (x *OpenSession) GetSeenTimeline() uint64 {
 	if x != nil {
-		return x.SeenMsAgo
+		return x.SeenTimeline
 	}
 	return 0
 }
@@ -1255,6 +1255,7 @@ type SessionReply struct {
 	AllHandles      bool                   `protobuf:"varint,11,opt,name=all_handles,json=allHandles,proto3" json:"all_handles,omitempty"`
 	Cache           []*CacheReply          `protobuf:"bytes,12,rep,name=cache,proto3" json:"cache,omitempty"`
 	KeepAliveFailed bool                   `protobuf:"varint,13,opt,name=keep_alive_failed,json=keepAliveFailed,proto3" json:"keep_alive_failed,omitempty"`
+	Timeline        uint64                 `protobuf:"fixed64,14,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1378,6 +1379,13 @@ func (x *SessionReply) GetKeepAliveFailed() bool {
 		return x.KeepAliveFailed
 	}
 	return false
+}
+
+func (x *SessionReply) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
 }
 
 type Opened struct {
@@ -7473,7 +7481,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aHOLDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06CLOSED\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"\xe2\x01\n" +
+	"\x04LOST\x10\x05\"\xe7\x01\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
@@ -7481,14 +7489,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x06client\x18\x04 \x01(\tR\x06client\x12\x12\n" +
 	"\x04cell\x18\x05 \x01(\tR\x04cell\x12\x17\n" +
 	"\agive_up\x18\x06 \x01(\bR\x06giveUp\x12#\n" +
-	"\rseen_revision\x18\a \x01(\x04R\fseenRevision\x12\x1e\n" +
-	"\vseen_ms_ago\x18\b \x01(\x04R\tseenMsAgo\"\x9c\x01\n" +
+	"\rseen_revision\x18\a \x01(\x04R\fseenRevision\x12#\n" +
+	"\rseen_timeline\x18\t \x01(\x06R\fseenTimeline\"\x9c\x01\n" +
 	"\vSessionCall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\rR\n" +
 	"deadlineMs\x122\n" +
 	"\toperation\x18\x03 \x01(\v2\x14.bramah.v1.OperationR\toperation\x12 \n" +
-	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\"\xa6\x04\n" +
+	"\vtraceparent\x18\x04 \x01(\tR\vtraceparent\"\xc2\x04\n" +
 	"\fSessionReply\x12)\n" +
 	"\x06opened\x18\x01 \x01(\v2\x11.bramah.v1.OpenedR\x06opened\x12+\n" +
 	"\aanswers\x18\x02 \x03(\v2\x11.bramah.v1.AnswerR\aanswers\x12\x19\n" +
@@ -7504,7 +7512,8 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\vall_handles\x18\v \x01(\bR\n" +
 	"allHandles\x12+\n" +
 	"\x05cache\x18\f \x03(\v2\x15.bramah.v1.CacheReplyR\x05cache\x12*\n" +
-	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\"\xfd\x01\n" +
+	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\x12\x1a\n" +
+	"\btimeline\x18\x0e \x01(\x06R\btimeline\"\xfd\x01\n" +
 	"\x06Opened\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\rR\aleaseMs\x12\x12\n" +

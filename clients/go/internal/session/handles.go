@@ -30,6 +30,7 @@ type Handle struct {
 	doubtful   bool // Reports may have been lost since the last question about the lock was sent.
 	verifying  bool
 	trust      *trust // It is nil while the lock cannot be trusted.
+	working    int    // See BeginWork.
 
 	closed   chan struct{} // It is nil until closing begins.
 	closeErr error
@@ -185,7 +186,10 @@ func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 	}
 }
 
+// revoke ends the trust at once. Closing the handle lets the lock pass on, so that waits for the application's work.
 func (h *Handle) revoke(reason string) {
 	h.lose(fmt.Errorf("%w: %s", ErrLost, reason))
-	h.close()
+	if h.working == 0 {
+		h.close()
+	}
 }

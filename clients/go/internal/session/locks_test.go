@@ -121,3 +121,22 @@ func TestOnlyItsContextLimitsAWait(t *testing.T) {
 		Equal(t, time.Since(start) > s.config.Timeout, true)
 	})
 }
+
+func TestALossIsConfirmedAfterTheLastWorkOrByAClose(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		play(t, func(t *testing.T, s *script) {
+			h, _ := s.request()
+			s.answer(holding)
+			endFirst, finish := h.BeginWork(), h.BeginWork()
+			s.reply("handles {handle: 7 place: CLOSED}")
+			endFirst()
+			s.expectNumbers()
+			Equal(t, s.Idle(), false)
+			if closes {
+				finish = h.Discard
+			}
+			finish()
+			Equal(t, s.answer("done {}").GetCloseHandles().Handles, []uint64{7})
+		})
+	}
+}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"errors"
 
 	"bramah.example/bramah/internal/pb"
 )
@@ -43,11 +44,14 @@ func (k *Keeper) giveUp(address string, open *pb.OpenSession) {
 }
 
 // BeginWork notes that the application works under the handle's lock, and returns the function that ends this.
-// The client does not confirm a revocation meanwhile.
+// The client confirms neither a revocation nor the loss of this lock meanwhile.
 func (h *Handle) BeginWork() (end func()) {
 	count := func(change int) {
 		h.keeper.mu.Lock()
 		defer h.keeper.mu.Unlock()
+		if h.working += change; h.working == 0 && errors.Is(h.err, ErrLost) {
+			h.close()
+		}
 		if h.session.working += change; h.session.working == 0 {
 			broadcast(&h.session.workEnded)
 		}

@@ -73,11 +73,11 @@ func (k *Keeper) KnowsOtherCells() bool {
 	return k.watches.otherCells
 }
 
-// Idle reports whether the session has no handles and no unfinished calls.
+// Idle reports whether the session has no handles, no work under a lost lock, and no unfinished calls.
 func (k *Keeper) Idle() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return len(k.session.handles)+k.waiting.Len()+len(k.session.window.unfinished()) == 0
+	return len(k.session.handles)+k.session.working+k.waiting.Len()+len(k.session.window.unfinished()) == 0
 }
 
 // Statuses yields the current status and then each change of state, until the context ends or the Keeper is closed.

@@ -62,12 +62,11 @@ func (k *Keeper) dial(address string) {
 	r.attempts[address], r.cursor = this, slices.Index(r.addresses, address)
 	signal(k.wake) // The next step sets the timer for slowAt.
 	session, open := k.session, k.openRequest()
-	seen := k.watches.seen // The current stream may still bring newer ones.
 	// A slow name server or link gets more time in later rounds.
 	patience := connectTimeout << min(r.failedRounds(), 3)
 	k.tasks.Go(func() {
 		s := &stream{address: address, close: cancel, outbox: make(chan *pb.SessionRequest, 1)}
-		first, err := s.open(ctx, k.config.Dialer, open, seen, patience)
+		first, err := s.open(ctx, k.config.Dialer, open, patience)
 
 		k.mu.Lock()
 		defer k.unlockAndStep()
@@ -82,7 +81,7 @@ func (k *Keeper) dial(address string) {
 			cancel()
 			k.onDialFailure(address, err)
 		default:
-			k.adopt(s, first, seen.revision)
+			k.adopt(s, first, open.SeenRevision) // The current stream may have brought newer ones.
 		}
 	})
 }
@@ -90,13 +89,12 @@ func (k *Keeper) dial(address string) {
 func (k *Keeper) openRequest() *pb.OpenSession {
 	return &pb.OpenSession{
 		Session: k.session.id, Nonce: k.session.nonce, LeaseMs: uint32(k.config.Lease.Milliseconds()),
-		Client: k.config.Name, Cell: k.cell, SeenRevision: k.watches.seen.revision, SeenMsAgo: k.watches.seen.ageMs(),
+		Client: k.config.Name, Cell: k.cell, SeenRevision: k.watches.seen.revision, SeenTimeline: k.watches.seen.timeline,
 	}
 }
 
 // open runs without the mutex, and returns the first reply.
-func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, seen sighting, patience time.Duration,
-) (*pb.SessionReply, error) {
+func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, patience time.Duration) (*pb.SessionReply, error) {
 	timeout := time.AfterFunc(patience, s.close)
 	conn, err := dialer.Dial(ctx, s.address)
 	if !timeout.Stop() {
@@ -106,8 +104,8 @@ func (s *stream) open(ctx context.Context, dialer Dialer, open *pb.OpenSession, 
 		return nil, err
 	}
 	timeout.Reset(openTimeout)
-	s.openSent, open.SeenMsAgo = time.Now(), seen.ageMs() // Connecting may have taken seconds.
-	_ = conn.Send(&pb.SessionRequest{Open: open})         // Recv reports the cause.
+	s.openSent = time.Now()
+	_ = conn.Send(&pb.SessionRequest{Open: open}) // Recv reports the cause.
 	first, err := conn.Recv()
 	if err == nil && first.Ended != nil {
 		err = verifyRefusal(conn, open, reported(first.Ended))
@@ -150,6 +148,7 @@ func (k *Keeper) adopt(s *stream, first *pb.SessionReply, seen uint64) {
 	k.closeStream()
 	k.router.cancelAttempts()
 	k.watches.resumeAll()
+	k.watches.timeline = first.Timeline
 	k.checkHistory(first.Opened, seen)
 	k.stream, k.session.id, k.cell = s, first.Opened.Session, first.Opened.Cell
 	k.log(slog.LevelDebug, "connected", "address", s.address)

@@ -211,28 +211,18 @@ type watchSet struct {
 	unsent     []*Watch
 	unwatches  []uint64
 
+	timeline   uint64 // The cell reported it last.
 	seen       sighting
 	otherCells bool // The cell has announced that it knows others.
 }
 
-// sighting is the highest revision that the cell has reported, and when the client first got it.
-type sighting struct {
-	revision uint64
-	at       time.Time
-}
+// sighting is the highest revision that the cell has reported, and the timeline in which it first did.
+type sighting struct{ revision, timeline uint64 }
 
-func (s *sighting) raise(revision uint64) {
-	if revision > s.revision {
-		*s = sighting{revision, time.Now()}
+func (s *watchSet) see(revision uint64) {
+	if revision > s.seen.revision {
+		s.seen = sighting{revision, s.timeline}
 	}
-}
-
-// ageMs must not be too high, or a replica that has only restarted would seem to have gone back.
-func (s sighting) ageMs() uint64 {
-	if s.revision == 0 {
-		return 0
-	}
-	return uint64(time.Since(s.at).Milliseconds())
 }
 
 func (s *watchSet) add(w *Watch) {
@@ -304,7 +294,7 @@ func (k *Keeper) readRevision(current *session, seen uint64) {
 
 // rewind starts all watches again after a gap.
 func (s *watchSet) rewind(revision uint64, reason GapReason) {
-	s.unsent, s.seen = nil, sighting{revision, time.Now()}
+	s.unsent, s.seen = nil, sighting{revision, s.timeline}
 	for _, w := range slices.Collect(maps.Values(s.all)) {
 		w.position = position{known: true, complete: revision}
 		w.deliverGap(revision, reason)
@@ -333,6 +323,9 @@ func (s *watchSet) takeChanges(clock *clock) (watches []*pb.Watch, unwatches []u
 }
 
 func (s *watchSet) onReply(reply *pb.SessionReply) {
+	if reply.Timeline != 0 {
+		s.timeline = reply.Timeline
+	}
 	for _, state := range reply.Watches {
 		s.otherCells = s.otherCells || state.Number == 0
 		if w := s.all[state.Number]; w != nil && w.sent {
@@ -340,7 +333,7 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 		}
 	}
 	for _, event := range reply.Events {
-		s.seen.raise(event.Revision)
+		s.see(event.Revision)
 		if _, known := pb.Event_Kind_name[int32(event.Kind)]; !known || event.Kind == Gap {
 			continue
 		}
@@ -351,7 +344,7 @@ func (s *watchSet) onReply(reply *pb.SessionReply) {
 		}
 	}
 	if reply.Revision > 0 {
-		s.seen.raise(reply.Revision)
+		s.see(reply.Revision)
 		for _, w := range s.all {
 			if w.running {
 				w.position.complete = max(w.position.complete, reply.Revision)
@@ -374,7 +367,7 @@ func (s *watchSet) onState(w *Watch, state *pb.WatchState) {
 		reason, w.position = GapWentBack, position{}
 	}
 	if state.Gap || !w.position.known {
-		s.seen.raise(state.Revision)
+		s.see(state.Revision)
 		w.position = position{known: true, complete: max(w.position.complete, state.Revision)}
 	}
 	if state.Gap {

@@ -174,21 +174,23 @@ func TestAFirstHistoryIsAGapIfTheSessionDidNotSurvive(t *testing.T) {
 func TestARollbackThatTheCellHasCaughtUpWithIsAGap(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		w := s.watch()
-		reopen := func(opened string) []uint64 {
+		reopen := func(opened string, timeline int) sighting {
 			s.cut()
-			pass(600 * time.Millisecond) // The time to connect counts too.
 			open := s.nextStream()
-			s.reply("opened {session: 1 lease_ms: 12000 %s}", opened)
-			return []uint64{open.SeenRevision, open.SeenMsAgo}
+			s.reply("opened {session: 1 lease_ms: 12000 %s} timeline: %d", opened, timeline)
+			return sighting{open.SeenRevision, open.SeenTimeline}
 		}
-		pass(time.Second)
+		s.reply("timeline: 5")
 		s.emit(12, "a")
-		pass(time.Second)
-		s.reply("revision: 12")
-		Equal(t, reopen("revision: 12 went_back: true"), []uint64{12, 1600})
+		s.reply("timeline: 6 revision: 12")
+		Equal(t, reopen("revision: 12 went_back: true", 7), sighting{12, 5})
 		s.expectResumeAfter(12)
 		Equal(t, taken(w), []string{"12a", "12 went back"})
-		Equal(t, reopen("revision: 12"), []uint64{12, 600})
+		Equal(t, reopen("revision: 12", 8), sighting{12, 7})
 		Equal(t, taken(w), nil)
+		s.reply("timeline: 9 revision: 13")
+		Equal(t, reopen("revision: 13", 0), sighting{13, 9})
+		s.reply("revision: 14")
+		Equal(t, reopen("revision: 14", 0), sighting{14, 0})
 	})
 }

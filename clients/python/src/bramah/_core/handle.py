@@ -18,6 +18,7 @@ class Handle:
         self._session = session
         self._lease = session.lease
         self._verified = True
+        self._has_ended = False
         self.cell = session.cell
         self.path = canonical(path.removeprefix(f"/ls/_mount.{session.cell}"), session.cell)
         self.number, self.instance, self.created = opened.handle, opened.instance, opened.created
@@ -43,6 +44,8 @@ class Handle:
     def end_work(self, work: object) -> None:
         if work in self.work:
             self.work.remove(work)
+            if self.error and not self.work:
+                self.end(self.error)
             self._session.work_ended()
 
     def check(self) -> None:
@@ -58,9 +61,9 @@ class Handle:
             self.lock_generation = state.lock_generation
             self.changes.notify()
         elif state.place == pb.HandleState.LOST:
-            self.end(NodeDeleted(f"{self.path} was deleted"))
+            self._lose(NodeDeleted(f"{self.path} was deleted"))
         elif state.place == pb.HandleState.CLOSED:
-            self.end(UnknownHandle(f"the ACL of {self.path} no longer allows this client"))
+            self._lose(UnknownHandle(f"the ACL of {self.path} no longer allows this client"))
 
     def resync(self, listed: pb.HandleState | None) -> None:
         self.resyncs += 1
@@ -72,19 +75,26 @@ class Handle:
 
     def _take_verdict(self, result: Result) -> None:
         if isinstance(result, Error):
-            self.end(result)
+            self._lose(result)
         else:
             self._verified = True
             self.changes.notify()
+
+    def _lose(self, error: Error) -> None:
+        """Stops trusting the handle. Closing it lets the lock pass on, so that waits for the work."""
+        self.error = self.error or error
+        if not self.work:
+            self.end(error)
+        self.changes.notify()
 
     def close(self) -> None:
         self.end(Closed("it was released"))
 
     def end(self, error: Error) -> None:
         """Stops trusting the handle, and closes it in the background."""
-        if self.error:
+        if self._has_ended:
             return
-        self.error = error
+        self._has_ended, self.error = True, self.error or error
         if not self._session.handles.pop(self.number, None):
             self.close_result = error
         elif self.lock_generation is None:

@@ -8,7 +8,17 @@ from .._proto import bramah_pb2 as pb
 from .._sequencer import Sequencer, to_message
 from .._txn import Guard, Op, to_operation
 from .._values import LockStatus
-from ..errors import Closed, Error, LockHeld, LockLost, SequencerInvalid, SessionRevoked, WrongKind
+from ..errors import (
+    Closed,
+    Error,
+    LockHeld,
+    LockLost,
+    NodeDeleted,
+    SequencerInvalid,
+    SessionRevoked,
+    UnknownHandle,
+    WrongKind,
+)
 from .cells import is_refusal
 from .handle import Handle
 from .inbox import Changes
@@ -17,7 +27,7 @@ from .router import Router
 from .runtime import log
 
 _FIRST_ASKS = 4
-_UNTIL_STOP = object()
+UNTIL_STOP = object()
 
 
 def lock_request(
@@ -60,14 +70,14 @@ class Acquisition(Resource):
         cause = self._handle and self._last_status is not LockStatus.IN_JEOPARDY and self._handle.error
         return LockLost(f"another client may hold the lock {self.sequencer}: {cause or 'the lease ran out'}")
 
-    def begin_work(self, work: object = _UNTIL_STOP) -> bool:
-        """Delays the confirmation of a revocation until `end_work`, or by default until `stop`.
+    def begin_work(self, work: object = UNTIL_STOP) -> bool:
+        """Delays the confirmation of a revocation or a loss until `end_work`, or by default until `stop`.
 
         Any thread may call this. It returns False if that confirmation may have been sent already.
         """
         assert self._handle
         self._handle.work.add(work)
-        return not isinstance(self._handle.error, SessionRevoked)
+        return not isinstance(self._handle.error, SessionRevoked | NodeDeleted | UnknownHandle)
 
     def end_work(self, work: object) -> None:
         if self._handle:
@@ -150,7 +160,7 @@ class Acquisition(Resource):
     def stop(self) -> None:
         self._last_status = self._last_status or self.status
         self.close_handles()
-        self.end_work(_UNTIL_STOP)
+        self.end_work(UNTIL_STOP)
 
     def close_handles(self) -> None:
         if self._handle:

@@ -8,7 +8,7 @@ import time
 from .._proto import bramah_pb2 as pb
 from ..errors import InvalidArgument, LockHeld, PermissionDenied, WrongKind
 from .handle import Handle
-from .lock import Acquisition, lock_request
+from .lock import UNTIL_STOP, Acquisition, lock_request
 from .router import Router
 
 MAX_PERMITS = 64
@@ -34,6 +34,16 @@ class Permit(Acquisition):
     @property
     def _left(self) -> float | None:
         return None if self._timeout is None else max(self._began + self._timeout - time.monotonic(), 0)
+
+    def begin_work(self, work: object = UNTIL_STOP) -> bool:
+        if self._directory:  # The work relies on its shared lock too.
+            self._directory.begin_work(work)
+        return super().begin_work(work)
+
+    def end_work(self, work: object) -> None:
+        if self._directory:
+            self._directory.end_work(work)
+        super().end_work(work)
 
     async def _attempt(self) -> None:
         await self._open_directory()

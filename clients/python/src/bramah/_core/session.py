@@ -345,7 +345,7 @@ class Session:
             client=self.options.name,
             cell=self.cell or self.options.expect_cell,
             seen_revision=self._watches.newest_revision,
-            seen_ms_ago=self._watches.seen_ms_ago,
+            seen_timeline=self._watches.seen_timeline,
         )
 
     async def _open_on(self, stream: Stream, timeout: float) -> None:
@@ -370,6 +370,7 @@ class Session:
         self._drop_stream()
         self._stream, self._end_sent = stream, False
         stream.on_change = self._wake
+        self._watches.timeline = first.timeline
         self._check_history(first.opened, seen)
         self.id, self.cell, self._last_address = first.opened.session, first.opened.cell, address
         self._addresses.connected(address, now)

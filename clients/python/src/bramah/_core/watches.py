@@ -1,7 +1,6 @@
 """Tracks the position of each watch, so that it resumes without a lost or repeated event."""
 
 import contextlib
-import time
 from collections.abc import Iterable
 from itertools import islice
 from math import inf
@@ -160,17 +159,13 @@ class Watches:
         self._complete = 0
         self.retry_at = inf
         self.newest_revision = 0  # The highest that the cell has reported.
-        self._seen_at = 0.0  # When it first did.
+        self.seen_timeline = 0  # The value of `timeline` when it first did.
+        self.timeline = 0
         self.other_cells_announced = False
-
-    @property
-    def seen_ms_ago(self) -> int:
-        """The age of `newest_revision`. It must not be too high, so its clock does not count a suspend."""
-        return int((time.monotonic() - self._seen_at) * 1000) if self.newest_revision else 0
 
     def _see(self, revision: int) -> None:
         if revision > self.newest_revision:
-            self.newest_revision, self._seen_at = revision, time.monotonic()
+            self.newest_revision, self.seen_timeline = revision, self.timeline
 
     @property
     def awaits_reply(self) -> bool:
@@ -209,7 +204,7 @@ class Watches:
 
     def rewind(self, revision: int, reason: GapReason) -> None:
         """Starts all watches again after a gap. Their new numbers exclude replies that are under way."""
-        self.newest_revision, self._seen_at, self._complete = revision, time.monotonic(), 0
+        self.newest_revision, self.seen_timeline, self._complete = revision, self.timeline, 0
         for watch in list(self._all.values()):
             self.remove(watch)
             watch.take_gap(Gap(revision, reason=reason))
@@ -228,6 +223,7 @@ class Watches:
         return [self._all[number].request() for number in numbers], ended
 
     def replied(self, reply: pb.SessionReply, now: float) -> None:
+        self.timeline = reply.timeline or self.timeline
         for state in reply.watches:
             self.other_cells_announced |= state.number == 0
             if watch := self._all.get(state.number):

@@ -38,7 +38,9 @@ class Lock(Managed):
     """One acquisition of a lock. As a context manager, it calls `release` at the end of the block.
 
     If an operator ends the session, the lock passes on only when its `with` block and `protect` have ended,
-    or the lease has run out. A lock that is used without them passes on at once.
+    or the lease has run out. If another session deletes the node, or an ACL change takes the lock away, a
+    cell of version 6 waits up to a minute for them or for `release`. A lock that is used without them passes
+    on at once.
 
     A lock that you drop without a `with` block or a `release` stays held until its client is closed.
     """
