@@ -44,12 +44,6 @@ pub fn serving(cell: &Cell) -> Serving {
     cell.serving()
 }
 
-/// Whether the cell has lost a revision that it had `age` ago, even if it has passed that number again. Call this after a
-/// barrier.
-pub fn has_lost(cell: &Cell, revision: u64, age: Duration) -> bool {
-    cell.as_replica().network.first_read.get().is_some_and(|(first, ago)| first < revision && ago < age)
-}
-
 /// Waits until the state of this replica meets a condition, which is checked after each log entry.
 pub async fn until_state(cell: &Cell, condition: impl Fn(&State) -> bool) {
     let mut entries = AwaitedEntries::of(cell);

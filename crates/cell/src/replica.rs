@@ -142,16 +142,14 @@ impl Replica {
             Ok(Ok(_)) if self.is_stopping() => {
                 Err(ProposeError::Stopping { why: "it is shutting down".to_owned(), under_way: false })
             }
-            Ok(Ok(passed)) => passed.inspect(|_| {
-                self.network.first_read.note_own(|| self.machine.read(State::revision));
-            }),
+            Ok(Ok(passed)) => passed,
             Ok(Err(_)) => Err(ProposeError::stopping(false)),
             Err(_) => Err(ProposeError::NoLeader { waited: asked.elapsed(), members: members() }),
         }
     }
 
-    /// Passes a barrier with each new leader, even if no client asks for one. The first one finds the revision before
-    /// writes can hide a rollback. Each carries the handover of leases, if this replica led before.
+    /// Passes a barrier with each new leader, even if no client asks for one. It carries the handover of leases, if
+    /// this replica led before.
     pub(crate) async fn meet_leaders(self: Arc<Self>) {
         let (mut leadership, mut met) = (self.leadership.clone(), 0);
         while let Ok(term) =

@@ -131,7 +131,8 @@ impl State {
             | Op::SetCapacity(_)
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
-            | Op::RecordLapses(_) => false,
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => false,
         };
         batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
@@ -292,7 +293,7 @@ impl State {
             Op::Plain(_) | Op::WriteMap(_) => Ok(()),
             Op::Mirror(_) | Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
             // They are as old as tagged commands.
-            Op::RevokeSession(_) | Op::RecordLapses(_) => Ok(()),
+            Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_) => Ok(()),
         }
     }
 
@@ -311,6 +312,10 @@ impl State {
             Op::NameHistory { raise, id } => Reply::Plain(raise.apply_with_history(id, self)?),
             Op::RevokeSession(revoke) => revoke.apply(self)?,
             Op::RecordLapses(record) => record.apply(self),
+            Op::BeginTimeline(begin) => {
+                self.timelines.begin(begin.id, self.revision());
+                Reply::DONE
+            }
         })
     }
 

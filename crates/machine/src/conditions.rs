@@ -114,9 +114,11 @@ impl State {
             }
             Op::Mirror(_) | Op::MalformedMirror => self.check_token(conditions),
             // The leader sends these for no client.
-            Op::SetCapacity(_) | Op::NameHistory { .. } | Op::RevokeSession(_) | Op::RecordLapses(_) => {
-                Ok(())
-            }
+            Op::SetCapacity(_)
+            | Op::NameHistory { .. }
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => Ok(()),
         }
     }
 

@@ -74,7 +74,11 @@ impl Request {
         let Request { identity, command } = self;
         let Some(op) = disguised(&identity, &command) else { return (identity, Op::Plain(command)) };
         let sender = match op {
-            Op::Plain(_) | Op::WriteMap(_) | Op::RevokeSession(_) | Op::RecordLapses(_) => identity,
+            Op::Plain(_)
+            | Op::WriteMap(_)
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => identity,
             // No answer is kept, because the position of the mirror reveals a duplicate.
             Op::Mirror(_) | Op::MalformedMirror => match identity {
                 Identity::Known { principal, .. } => Identity::Known { principal, key: None },

@@ -16,5 +16,6 @@ pub use crate::reply::{MirrorEnd, Renewal};
 pub use crate::secrets::batch_without_secrets;
 pub use crate::session::Lapse;
 pub use crate::tagged::Tagged;
+pub use crate::timeline::{BeginTimeline, Timelines};
 pub use crate::version::LAPSE_VERSION;
 pub use crate::{caching, mirror, planted};

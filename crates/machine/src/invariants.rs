@@ -313,6 +313,10 @@ impl State {
         let locks = self.locks.table.len();
         ensure(locks == self.locks.named(), || format!("not all of the {locks} locks can be found by name"))?;
         ensure(delays == self.locks.delays.len(), || "a lock-delay belongs to no lock".to_owned())?;
+        let mut former_holders = self.locks.former_holders.by_handle.keys();
+        ensure(former_holders.all(|(session, _)| self.session(*session).is_some()), || {
+            "the session of a former holder does not exist".to_owned()
+        })?;
         let orphaned_delays = self.locks.orphaned_delays.by_path.len();
         ensure(orphaned_delays <= MAX_ORPHANED_DELAYS, || {
             "there are too many lock-delays of deleted nodes".to_owned()

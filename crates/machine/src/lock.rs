@@ -7,6 +7,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use crate::former_holders::FormerHolders;
 use crate::lock_delay::OrphanedDelays;
 use crate::planted::{self, Bug};
 use crate::{Event, HandleId, Path, SessionId};
@@ -103,8 +104,9 @@ pub(crate) struct Locks {
     pub(crate) delays: OrdSet<(u64, u64)>,
     /// The latest number that a waiter got.
     pub(crate) tickets: u64,
-    /// The lock-delays of deleted nodes.
+    /// The lock-delays of deleted nodes. The root cannot be deleted, so its entry is the lock-delay of all nodes.
     pub(crate) orphaned_delays: OrphanedDelays,
+    pub(crate) former_holders: FormerHolders,
     /// The [`Change::LockWanted`](crate::Change::LockWanted) events of the command that is being applied: the instance,
     /// whether the lock would be shared, and the index among the events.
     pub(crate) wanted: Vec<(u64, bool, usize)>,

@@ -6,8 +6,6 @@ use crate::Path;
 
 /// Maximum number of lock-delays of deleted nodes.
 pub(crate) const MAX_ORPHANED_DELAYS: usize = 10_000;
-/// How many ended lock-delays are forgotten with each command.
-const CLEARED_PER_COMMAND: usize = 16;
 
 /// The paths of the nodes, and the time of the cell at which each lock-delay ends. Both tables have the same entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,16 +28,10 @@ impl OrphanedDelays {
         Some(end_ms)
     }
 
-    /// Forgets some of those that have ended.
-    pub(crate) fn clear_over(&mut self, now_ms: u64) {
-        for _ in 0..CLEARED_PER_COMMAND {
-            match self.by_end.get_min() {
-                Some((end_ms, path)) if *end_ms <= now_ms => {
-                    let path = path.clone();
-                    self.take(&path);
-                }
-                _ => return,
-            }
-        }
+    /// Removes the lock-delay that ends first, if it has ended by then, and returns its path.
+    pub(crate) fn take_ended(&mut self, now_ms: u64) -> Option<Path> {
+        let (_, path) = self.by_end.get_min().filter(|(end_ms, _)| *end_ms <= now_ms)?.clone();
+        self.take(&path);
+        Some(path)
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::keys::Keys;
+use crate::timeline::Timelines;
 use crate::{
     Command, ExpireSession, HISTORY_VERSION, History, Identity, Moment, Refusal, Request, SessionId, State,
 };
@@ -81,6 +82,7 @@ impl State {
             self.apply(Request { identity: Identity::Anonymous, command }, moment, &mut Vec::new())?;
         }
         self.nonces = Keys::of_openings();
+        self.timelines = Timelines::default();
         self.close_mounts();
         // The ends of the sessions have counted, too.
         let count = count.max(self.highest_count() + 2);

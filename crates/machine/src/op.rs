@@ -3,6 +3,7 @@
 use crate::command::{RecordLapses, RevokeSession};
 use crate::map_change::WriteMap;
 use crate::mirror::MirrorCommand;
+use crate::timeline::BeginTimeline;
 use crate::{Command, RaiseVersion};
 
 /// Everything that a request can ask for. Unlike the released [`Command`], this type can get more variants. Code that
@@ -26,4 +27,5 @@ pub(crate) enum Op<C = Command> {
     },
     RevokeSession(RevokeSession),
     RecordLapses(RecordLapses),
+    BeginTimeline(BeginTimeline),
 }

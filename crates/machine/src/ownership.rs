@@ -87,7 +87,8 @@ impl State {
             | Op::SetCapacity(_)
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
-            | Op::RecordLapses(_) => Ok(()),
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => Ok(()),
         }
     }
 

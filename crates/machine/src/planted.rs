@@ -59,6 +59,10 @@ pub enum Bug {
     LockGenerationStays,
     /// A lock is free immediately after its holder dies.
     LockDelayIgnored,
+    /// A lock that a deletion or an ACL change has taken away is free before its holder knows that.
+    LossUnconfirmed,
+    /// A restored cell grants locks at once.
+    RestoredLocksFree,
     /// An ephemeral node stays when the last session that had it open dies.
     EphemeralStays,
     /// A sequencer stays valid when somebody else holds the lock.
@@ -140,7 +144,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 65] = [
+pub const ALL: [(Bug, &str); 67] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -167,6 +171,8 @@ pub const ALL: [(Bug, &str); 65] = [
     (Bug::ExclusiveBesideShared, "exclusive-beside-shared"),
     (Bug::LockGenerationStays, "lock-generation-stays"),
     (Bug::LockDelayIgnored, "lock-delay-ignored"),
+    (Bug::LossUnconfirmed, "loss-unconfirmed"),
+    (Bug::RestoredLocksFree, "restored-locks-free"),
     (Bug::EphemeralStays, "ephemeral-stays"),
     (Bug::SequencerGenerationIgnored, "sequencer-generation-ignored"),
     (Bug::TxnHalfDone, "txn-half-done"),

@@ -115,7 +115,8 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::SetCapacity(_)
         | Op::NameHistory { .. }
         | Op::RevokeSession(_)
-        | Op::RecordLapses(_) => return Ok(None),
+        | Op::RecordLapses(_)
+        | Op::BeginTimeline(_) => return Ok(None),
     };
     Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)
 }

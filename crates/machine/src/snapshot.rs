@@ -32,6 +32,7 @@ mod keyspace;
 mod declarations;
 mod past;
 mod lapses;
+mod former_holders;
 mod summary;
 
 use std::io::{self, Read, Write};
@@ -56,9 +57,7 @@ use crate::quota::{Quota, Quotas};
 use crate::session::{Session, Sessions};
 use crate::tree::{Revisions, Tree};
 use crate::version::{CACHING_VERSION, LAPSE_VERSION};
-use crate::{
-    HISTORY_VERSION, History, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, SECRET_BYTES, SessionId, State,
-};
+use crate::{HISTORY_VERSION, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, SECRET_BYTES, SessionId, State};
 
 const MAGIC: [u8; 8] = *b"bramahST";
 const VERSION: u32 = 3;
@@ -242,6 +241,7 @@ impl State {
         }
         if self.version >= LAPSE_VERSION {
             lapses::write(&self.sessions, &mut records)?;
+            former_holders::write(&self.locks.former_holders, &mut records)?;
         }
         records.finish()
     }
@@ -353,12 +353,13 @@ impl State {
             CACHING_VERSION.. => declarations::read(&mut records)?,
             _ => Declarations::default(),
         };
-        let history = match rules.version {
+        let (history, timelines) = match rules.version {
             HISTORY_VERSION.. => past::read(&mut records, rules.version, &mut tree)?,
-            _ => History::default(),
+            _ => Default::default(),
         };
         if rules.version >= LAPSE_VERSION {
             lapses::read(&mut records, &mut sessions)?;
+            locks.former_holders = former_holders::read(&mut records)?;
         }
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
@@ -375,6 +376,7 @@ impl State {
             highest_term,
             version: rules.version,
             history,
+            timelines,
             cell_map: Arc::default(),
             mirrors: Default::default(),
             work_left: 0,

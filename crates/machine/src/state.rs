@@ -18,6 +18,7 @@ use crate::keyspace::{COMPARES_PER_ENTRY, Keyspace};
 use crate::lock::Locks;
 use crate::mirror_table::Mirrors;
 use crate::session::Sessions;
+use crate::timeline::Timelines;
 use crate::tree::Tree;
 use crate::version::LAPSE_VERSION;
 use crate::{
@@ -54,6 +55,7 @@ pub struct State {
     /// The version of the rules that apply.
     pub(crate) version: u32,
     pub(crate) history: History,
+    pub(crate) timelines: Timelines,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
     /// Derived from their files in the tree.
@@ -89,6 +91,7 @@ impl State {
             highest_term: 0,
             version: OLDEST_VERSION,
             history: History::default(),
+            timelines: Timelines::default(),
             cell_map: Arc::default(),
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
@@ -148,6 +151,12 @@ impl State {
     /// The history that this state belongs to.
     pub fn history(&self) -> History {
         self.history
+    }
+
+    /// The timelines that led to this state.
+    #[doc(hidden)]
+    pub fn timelines(&self) -> &Timelines {
+        &self.timelines
     }
 
     /// Makes new nodes begin with the generation of the root, if the rules say so. Only a restore changes that

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::Identity;
 use crate::command::{RecordLapses, RevokeSession};
 use crate::op::Op;
+use crate::timeline::BeginTimeline;
 
 /// From this cell version on, a request may have a tagged command.
 pub(crate) const TAGGED_VERSION: u32 = 6;
@@ -35,12 +36,17 @@ impl Tagged for RecordLapses {
     const TAG: u32 = 2;
 }
 
+impl Tagged for BeginTimeline {
+    const TAG: u32 = 3;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
 const COMMANDS: &[(u32, Decoder)] = &[
     (RevokeSession::TAG, |bytes| arguments(bytes).map(Op::RevokeSession)),
     (RecordLapses::TAG, |bytes| arguments(bytes).map(Op::RecordLapses)),
+    (BeginTimeline::TAG, |bytes| arguments(bytes).map(Op::BeginTimeline)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
 ];

@@ -14,6 +14,6 @@ pub(crate) const CACHING_VERSION: u32 = 4;
 /// From this version on, a cell knows its [`History`](crate::History), and log entries record the wall-clock
 /// time.
 pub const HISTORY_VERSION: u32 = 5;
-/// From this version on, sessions can be revoked, leaders record lapses, lock generations survive a deletion, which
-/// begins the lock-delay, and a session can cache any number of subtrees.
+/// From this version on, sessions can be revoked, leaders record lapses, lock generations survive a deletion, locks wait
+/// for their former holders, the cell knows its timelines, and a session can cache any number of subtrees.
 pub const LAPSE_VERSION: u32 = 6;

@@ -161,7 +161,7 @@ impl<'a> TestCell<'a> {
         leave_a_past(&original)?;
         self.command(&original, "snapshot save backup")?;
         drop(original);
-        self.cluster().options += " --restore-from ../backup";
+        self.cluster().options += " --restore-from ../backup --restore-lock-delay 0s";
         self.run()?;
         self.wait_until_settled()?;
         self.find_the_past()?;

@@ -1,6 +1,7 @@
 //! `bramah member`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
@@ -55,6 +56,10 @@ pub struct RecoverArgs {
     /// The data folder of a replica that is not running
     #[arg(long, env = "BRAMAH_DATA", value_parser = parse_path())]
     pub data: PathBuf,
+    /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 60s, plus the
+    /// longest lock-delay in use]
+    #[arg(long, value_parser = input::restore_lock_delay)]
+    pub lock_delay: Option<Duration>,
     /// Do not ask for confirmation; for scripts
     #[arg(long)]
     pub yes: bool,

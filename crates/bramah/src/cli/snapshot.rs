@@ -1,6 +1,7 @@
 //! `bramah snapshot …`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bramah_server::backup::Until;
 use clap::{Args, Subcommand};
@@ -114,6 +115,10 @@ pub struct RestoreArgs {
     /// Name of the new cell [default: the name of the old one]
     #[arg(long, value_name = "NAME", value_parser = parse_cell)]
     pub cell: Option<String>,
+    /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 60s, plus the
+    /// longest lock-delay in use]
+    #[arg(long, value_parser = input::restore_lock_delay)]
+    pub lock_delay: Option<Duration>,
     /// Do not ask for confirmation; for scripts
     #[arg(long)]
     pub yes: bool,

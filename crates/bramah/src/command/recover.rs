@@ -33,7 +33,7 @@ pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
         Printer { json: false }.answer(describe(remains, &living, &args.data), json!(null))?;
         confirm(&remains.owner.cell)?;
     }
-    let done = survivor.begin_new_cell().await?;
+    let done = survivor.begin_new_cell_with_lock_delay(args.lock_delay).await?;
     tell(shared, &done)
 }
 
@@ -140,7 +140,7 @@ fn tell(shared: &Shared, done: &Succession) -> Result<(), Failure> {
     let Succession { owner, before } = done;
     let text = format!(
         "replica {} is now a cell of its own: start it in the usual way, then add others with `bramah member \
-         add`\nits previous data is in {}; remove that folder once all is well",
+         add`. Locks wait for --lock-delay, by default about a minute\nits previous data is in {}; remove that folder once all is well",
         owner.replica,
         before.display()
     );

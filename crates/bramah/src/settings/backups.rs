@@ -71,6 +71,8 @@ pub struct RestoreSettings {
     pub until: Until,
     /// The history, if it is chosen.
     pub history: Option<u64>,
+    /// How long the new cell grants no locks, if it is chosen.
+    pub lock_delay: Option<Duration>,
 }
 
 impl RestoreSettings {
@@ -81,6 +83,10 @@ impl RestoreSettings {
         let history = values
             .get("restore.history")
             .map(|_| values.parse("restore.history", input::history))
+            .transpose()?;
+        let lock_delay = values
+            .get("restore.lock_delay")
+            .map(|_| values.parse("restore.lock_delay", input::restore_lock_delay))
             .transpose()?;
         let Some(from) = values.get("restore.from") else {
             return match until.is_some() || history.is_some() {
@@ -95,7 +101,7 @@ impl RestoreSettings {
         }
         let from = BackupPlace::of_setting(&from.value, values)
             .map_err(|why| SettingError::new(format!("`restore.from`: {why}")))?;
-        Ok(Some(Self { from, until: until.unwrap_or_default(), history }))
+        Ok(Some(Self { from, until: until.unwrap_or_default(), history, lock_delay }))
     }
 }
 

@@ -467,6 +467,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "The history to restore, as `bramah snapshot list` shows it",
     },
     Setting {
+        key: "restore.lock_delay",
+        kind: Kind::Duration,
+        default: Default::Derived("60s, plus the longest lock-delay in use"),
+        help: "How long the restored cell grants no locks, because clients of the old cell may still hold them. At most 10m",
+    },
+    Setting {
         key: "stop_timeout",
         kind: Kind::Duration,
         default: Default::Value("10s"),

@@ -182,6 +182,8 @@ fn a_cell_is_restored_by_its_settings_to_the_moment_before_a_deletion() {
     assert_eq!(stdout(&cell.run(&["get", "/apps/shop"])).trim_end(), "precious");
     cell.wait_until_well();
     assert_ne!(cell.json(&["status"])["history"], old["history"]);
+    // Guarantee L-9.
+    assert_eq!(cell.run(&["lock", "--wait", "0s", "/lock", "--", "true"]).status.code(), Some(1));
 }
 
 /// A service manager does not start the replica again after this exit code.

@@ -25,7 +25,7 @@ use crate::election::Elections;
 use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, Reconfiguration, Versions, identify};
-use crate::peers::{FirstRead, Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
+use crate::peers::{Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
 use crate::policy::archive_hold_bytes;
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, follow_server_state, has_history};
 use crate::replica::Replica;
@@ -193,7 +193,6 @@ async fn build(
         links: Arc::new(Links::new(local)),
         resigned: Arc::default(),
         confirmations: Arc::default(),
-        first_read: Arc::new(FirstRead::new()),
         snapshots,
         addresses: PeerAddresses::new(&config.members, &config.join),
         log: log.clone(),
@@ -252,6 +251,7 @@ async fn build(
                 incoming,
             ),
             proposed: ProposedBatches::default(),
+            timeline: rand::random_range(1..=u64::MAX),
             pause_until: Instant::now(),
             version_attempted: cell.reconfiguration.versions().attempted(),
             stop: replica.stop.subscribe(),

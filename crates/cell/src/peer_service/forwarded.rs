@@ -36,7 +36,7 @@ const OUTCOMES_PER_PART: usize = 256;
 const MAX_WHOLE_BYTES: usize = MAX_MESSAGE_BYTES - (64 << 10);
 
 /// About how many bytes the numbers and tags of one answer take.
-const ANSWER_BYTES: usize = 60;
+const ANSWER_BYTES: usize = 40;
 
 enum Answer {
     Batch(ForwardedOutcomes),
@@ -55,12 +55,6 @@ impl Answer {
 }
 
 impl PeerService {
-    fn begin_answer(&self, id: u64) -> v1::BarrierAnswer {
-        let (first_revision, ago) = self.network.first_read.get().unzip();
-        let first_revision_ms_ago = ago.map_or(0, |ago| ago.as_millis() as u64 + 1);
-        v1::BarrierAnswer { id, first_revision, first_revision_ms_ago, ..v1::BarrierAnswer::default() }
-    }
-
     /// The read index, if the follower's vote is enough to confirm it.
     async fn confirm_by_vote(&self, barrier: &v1::Barrier) -> Option<u64> {
         // Leases are renewed by the task behind the intake.
@@ -128,11 +122,11 @@ async fn submit_all(
             if let Ok(handover) = postcard::from_bytes(&barrier.handover) {
                 leader.leases.receive(handover);
             }
-            let answer = leader.begin_answer(barrier.id);
             if let Some(index) = leader.confirm_by_vote(&barrier).await {
-                let _ = answers.send(Answer::Barrier(v1::BarrierAnswer { index, ..answer }));
+                let answer = v1::BarrierAnswer { id: barrier.id, index, ..v1::BarrierAnswer::default() };
+                let _ = answers.send(Answer::Barrier(answer));
             } else {
-                tokio::spawn(answer_barrier(leader.intake.clone(), barrier, answer, answers.clone()));
+                tokio::spawn(answer_barrier(leader.intake.clone(), barrier, answers.clone()));
             }
         }
     }
@@ -211,12 +205,7 @@ fn whole(id: u64, list: &[Outcome], submitted: Instant) -> ForwardedOutcomes {
     }
 }
 
-async fn answer_barrier(
-    intake: Intake,
-    barrier: v1::Barrier,
-    mut answer: v1::BarrierAnswer,
-    answers: mpsc::UnboundedSender<Answer>,
-) {
+async fn answer_barrier(intake: Intake, barrier: v1::Barrier, answers: mpsc::UnboundedSender<Answer>) {
     let (done, passed) = oneshot::channel();
     intake.barrier(BarrierRequest {
         sessions_alive: barrier.sessions_alive.into_iter().map(SessionId).collect(),
@@ -226,6 +215,7 @@ async fn answer_barrier(
         done,
         _place: None,
     });
+    let mut answer = v1::BarrierAnswer { id: barrier.id, ..v1::BarrierAnswer::default() };
     match passed.await.unwrap_or(Err(ProposeError::NotLeader)) {
         Ok(passed) => {
             (answer.index, answer.granted_ms) = (passed.index, passed.granted_ms);

@@ -13,14 +13,12 @@ mod resolver;
 mod dialer;
 mod keeper;
 mod links;
-mod first_read;
 mod network;
 mod introduction;
 mod reports;
 
 pub(crate) use addresses::PeerAddresses;
 pub(crate) use connection::{Local, Target};
-pub(crate) use first_read::FirstRead;
 pub(crate) use gossip::Gossip;
 pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, unlinked, who_is_at};
 pub(crate) use keeper::PROBE_INTERVAL;

@@ -33,7 +33,6 @@ pub(crate) use self::confirmations::Confirmations;
 use self::heartbeats::HeartbeatStream;
 use super::addresses::PeerAddresses;
 use super::codec::MAX_MESSAGE_BYTES;
-use super::first_read::FirstRead;
 use super::keeper::RECONNECT_PAUSE;
 use super::link::Lane;
 use super::links::Links;
@@ -54,7 +53,6 @@ pub(crate) struct PeerNetwork {
     /// Whether this replica has resigned as the leader. Its messages then say so.
     pub(crate) resigned: Arc<AtomicBool>,
     pub(crate) confirmations: Arc<Confirmations>,
-    pub(crate) first_read: Arc<FirstRead>,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) addresses: PeerAddresses,
     /// Holds this replica's own votes, and says how far its entries have come.

@@ -11,13 +11,14 @@ mod roll_call;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_machine::{NEWEST_VERSION, Refusal, State};
 use futures_util::TryStreamExt;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use self::beginning::InitialState;
-pub use self::restore::{Restored, rehearse, restore};
+pub use self::restore::{Restored, rehearse, restore, restore_with_lock_delay};
 pub use self::roll_call::{RestorePart, roll_call};
 use crate::clock::WallClock;
 use crate::consensus::{Members, ReplicaId};
@@ -162,14 +163,25 @@ impl Survivor {
     }
 
     /// Turns the folder into that of a new cell with this replica as its only member. The old contents are
-    /// kept next to it.
+    /// kept next to it. The new cell grants no lock until all leases of the old one must have run out.
     ///
     /// # Errors
     /// Before anything was changed, or during the last steps, which [`finish`] can repeat.
     pub async fn begin_new_cell(self) -> Result<Succession, RecoveryError> {
+        self.begin_new_cell_with_lock_delay(None).await
+    }
+
+    /// The same, but the new cell grants no lock for this long, if that is given.
+    ///
+    /// # Errors
+    /// As [`Survivor::begin_new_cell`].
+    pub async fn begin_new_cell_with_lock_delay(
+        self,
+        lock_delay: Option<Duration>,
+    ) -> Result<Succession, RecoveryError> {
         let Survivor { folder, log, applied, remains: SurvivingData { owner, members, .. } } = self;
         log.close().await;
-        let state = blocking(move || begin_history(applied.state)).await?;
+        let state = blocking(move || begin_history(applied.state, lock_delay)).await?;
         let member = members.into_iter().find(|(id, ..)| *id == owner.replica);
         let (Some((_, member, _)), Some(after)) = (member, applied.last) else {
             return Err(RecoveryError::Empty { replica: owner.replica });
@@ -192,7 +204,8 @@ pub async fn has_data(path: &Path) -> Result<bool, RecoveryError> {
 }
 
 /// Blocks.
-fn begin_history(mut state: State) -> Result<State, RecoveryError> {
+fn begin_history(mut state: State, lock_delay: Option<Duration>) -> Result<State, RecoveryError> {
+    state.delay_all_locks(lock_delay.map(|delay| delay.as_millis().try_into().unwrap_or(u64::MAX)));
     state.begin_history(rand::random_range(1..=u64::MAX), WallClock::system().now_ms())?;
     Ok(state)
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_machine::State;
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf};
@@ -27,13 +28,27 @@ pub struct Restored {
 
 /// Initialises an empty folder as the data folder of a new single-replica cell with the backup's state. The
 /// cell gets a new cell ID, so replicas of the old cell cannot take part in it. All sessions end, and all
-/// revisions and generations jump ahead, as in a recovery from one replica.
+/// revisions and generations jump ahead, as in a recovery from one replica. It grants no lock until all leases of
+/// the old cell must have run out.
 ///
 /// # Errors
 /// The folder is then as it was before. Only if the last steps were interrupted, [`super::finish`] has to
 /// complete them.
 pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owner, RecoveryError> {
-    fill(backup, into, path).await.map(|(owner, _)| owner)
+    restore_with_lock_delay(backup, into, path, None).await
+}
+
+/// The same as [`restore`], but the new cell grants no lock for this long, if that is given.
+///
+/// # Errors
+/// As [`restore`].
+pub async fn restore_with_lock_delay(
+    backup: Backup,
+    into: Restored,
+    path: &Path,
+    lock_delay: Option<Duration>,
+) -> Result<Owner, RecoveryError> {
+    fill(backup, into, path, lock_delay).await.map(|(owner, _)| owner)
 }
 
 /// Runs a trial restore: restores a backup into an empty folder, reopens the folder, and compares the
@@ -44,7 +59,7 @@ pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owne
 pub async fn rehearse(backup: Backup, path: &Path) -> Result<(), RecoveryError> {
     let member = Member { peer_address: "localhost:2".to_owned(), client_address: "localhost:1".to_owned() };
     let into = Restored { cell: backup.header().cell.clone(), replica: 1, member };
-    let (_, written) = fill(backup, into, path).await?;
+    let (_, written) = fill(backup, into, path, None).await?;
     let expected = blocking(move || Ok(written.digest())).await?;
     let Survivor { log, applied, .. } = Survivor::open(path).await?;
     log.close().await;
@@ -53,13 +68,18 @@ pub async fn rehearse(backup: Backup, path: &Path) -> Result<(), RecoveryError> 
 }
 
 /// Also returns the state that it has written.
-async fn fill(backup: Backup, into: Restored, path: &Path) -> Result<(Owner, State), RecoveryError> {
+async fn fill(
+    backup: Backup,
+    into: Restored,
+    path: &Path,
+    lock_delay: Option<Duration>,
+) -> Result<(Owner, State), RecoveryError> {
     let Restored { cell, replica, member } = into;
     let (header, state) = backup.into_parts();
     let path = path.to_owned();
     let prepare = move || {
         let folder = EmptyFolder::open(Arc::new(RealDisk), &path)?;
-        let state = begin_history(state)?;
+        let state = begin_history(state, lock_delay)?;
         Ok((folder.prepare()?, folder, state))
     };
     let (prepared, folder, state) = blocking(prepare).await?;

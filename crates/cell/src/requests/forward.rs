@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bramah_machine::{Outcome, SessionId, decode_outcomes};
 use bramah_wire::v1::{self, ForwardReply, ForwardRequest, ForwardedBatch, ForwardedOutcomes};
@@ -29,7 +28,7 @@ const MESSAGE_BYTES: usize = 1 << 20;
 enum Forwarded {
     Submissions(Vec<Submission>),
     /// The channel closes without an answer if the leader refuses, or the stream ends.
-    Barrier(v1::Barrier, oneshot::Sender<v1::BarrierAnswer>),
+    Barrier(v1::Barrier, oneshot::Sender<Barrier>),
 }
 
 /// The sending end of a stream. Dropping it ends the stream.
@@ -101,18 +100,9 @@ impl Forwarders {
             vote: self.network.log.vote().map(|vote| vote.to_body()).unwrap_or_default(),
             handover: handover.and_then(|it| encode(it).ok()).unwrap_or_default(),
         };
-        let ((done, answered), asked) = (oneshot::channel(), Instant::now());
+        let (done, answered) = oneshot::channel();
         let _ = self.send(leader, Lane::Sessions, Forwarded::Barrier(barrier, done));
-        let answer = answered.await.ok()?;
-        if let Some(revision) = answer.first_revision {
-            self.network.first_read.adopt(
-                revision,
-                Duration::from_millis(answer.first_revision_ms_ago),
-                asked,
-            );
-        }
-        let lapsed = answer.lapsed.into_iter().map(SessionId).collect();
-        Some(Barrier { index: answer.index, lapsed, granted_ms: answer.granted_ms })
+        answered.await.ok()
     }
 
     /// Ends the streams to every replica but this one. The requests on them come back.
@@ -194,7 +184,7 @@ struct Sent {
 struct Unanswered {
     next_id: u64,
     batches: HashMap<u64, Sent>,
-    barriers: HashMap<u64, oneshot::Sender<v1::BarrierAnswer>>,
+    barriers: HashMap<u64, oneshot::Sender<Barrier>>,
     /// Submissions that the leader did not execute, to be sent to another one.
     refused: Vec<Submission>,
     timer: DeadlineTimer,
@@ -261,7 +251,8 @@ impl Unanswered {
         if !answer.failure.is_empty() {
             return decode::<ProposeError>(&answer.failure).map(drop);
         }
-        let _ = done.send(answer);
+        let lapsed = answer.lapsed.into_iter().map(SessionId).collect();
+        let _ = done.send(Barrier { index: answer.index, lapsed, granted_ms: answer.granted_ms });
         Ok(())
     }
 
@@ -329,6 +320,8 @@ impl Unanswered {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bramah_machine::{Answer, Identity, Principal, encode_outcomes};
 
     use super::super::submission::{Outcomes, Requests};

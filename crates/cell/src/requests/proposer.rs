@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
     BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, max_batch_bytes,
@@ -21,7 +22,7 @@ use super::batch_scheduler::{BatchScheduler, InFlight};
 use super::cache_gate::{CacheGate, LeaderId, Passed};
 use super::deadline_timer::{DEADLINE_GRAIN, DeadlineTimer};
 use super::forward::Forwarders;
-use super::submission::Submission;
+use super::submission::{Requests, Submission};
 use super::traced::EntrySpans;
 use crate::clock::CellTime;
 use crate::consensus::EncodedBatch;
@@ -113,6 +114,8 @@ pub(crate) struct Proposer {
     pub(crate) waiting: WaitingRequests,
     pub(crate) gate: CacheGate,
     pub(crate) proposed: ProposedBatches,
+    /// The id of the timeline that this process begins when it first leads.
+    pub(crate) timeline: u64,
     /// Nothing is proposed or forwarded before this, because openraft or the leader has just refused
     /// something.
     pub(crate) pause_until: Instant,
@@ -239,7 +242,8 @@ impl Proposer {
     /// Whether the first requests of a new or restored cell have to wait. They would be executed by older rules if
     /// they came before the leader has tried to raise the version.
     fn awaits_version(&self) -> bool {
-        !self.version_attempted.load(Ordering::Relaxed) && self.machine.read(|state| state.history().id == 0)
+        !self.version_attempted.load(Ordering::Relaxed)
+            && self.machine.read(|state| state.history().id == 0 || state.delays_all_locks())
     }
 
     fn awaits_memory(&self) -> bool {
@@ -255,7 +259,9 @@ impl Proposer {
 
     fn propose_batch(&mut self, leader: LeaderId) {
         let (term, mut passed) = (leader.term, Passed::default());
-        let (builder, submissions) = self.next_batch(&mut passed);
+        let mut builder = self.begin_batch();
+        let own = builder.len() as u32;
+        let submissions = self.fill_batch(&mut builder, &mut passed);
         if builder.is_empty() {
             return self.gate.settled(passed);
         }
@@ -263,7 +269,7 @@ impl Proposer {
         let batch = self.stamp(builder, term);
         let raft = self.raft.clone();
         let too_early = planted::is(Bug::AnswerBeforeCommit).then(|| self.guess(&batch, term));
-        let id = self.proposed.add(submissions);
+        let id = self.proposed.add(own, submissions);
         self.proposed.settling.push(Box::pin(async move {
             if let Some(outcomes) = too_early {
                 tokio::spawn(async move { raft.client_write(batch).await });
@@ -289,8 +295,18 @@ impl Proposer {
         state.apply_batch(&batch.0, term, &mut Vec::new()).unwrap_or_default()
     }
 
-    fn next_batch(&mut self, passed: &mut Passed) -> (BatchBuilder, Vec<Submission>) {
-        let mut builder = BatchBuilder::new();
+    /// Each batch begins the timeline of this process until one has been applied, so no change can come before that.
+    fn begin_batch(&self) -> BatchBuilder {
+        let (mut builder, id) = (BatchBuilder::new(), self.timeline);
+        if self.machine.read(|state| state.version() >= LAPSE_VERSION && !state.timelines().contains(id)) {
+            let begin = Requests::of_tagged(&BeginTimeline { id });
+            let pushed = begin.and_then(|begin| builder.push_all_encoded(1, &begin.encoded));
+            pushed.expect("an empty batch has room for a number");
+        }
+        builder
+    }
+
+    fn fill_batch(&mut self, builder: &mut BatchBuilder, passed: &mut Passed) -> Vec<Submission> {
         let mut submissions = Vec::new();
         while let Some(submission) = self.gate.first_ready().or(self.waiting.submissions.front()) {
             let fits = builder.len() + submission.count as usize <= MAX_BATCH_REQUESTS
@@ -315,7 +331,7 @@ impl Proposer {
                 }
             }
         }
-        (builder, submissions)
+        submissions
     }
 
     fn settle(&mut self, batch: u64, result: Result<Executed, BatchFailure>) {
@@ -394,15 +410,16 @@ impl Proposer {
 }
 
 impl ProposedBatches {
-    /// Returns the number of the new batch.
-    fn add(&mut self, submissions: Vec<Submission>) -> u64 {
+    /// Returns the number of the new batch, which begins with `own` requests that nobody waits for.
+    fn add(&mut self, own: u32, submissions: Vec<Submission>) -> u64 {
+        self.requests += own as usize;
         for submission in &submissions {
             self.timer.set(submission.deadline);
             self.requests += submission.count as usize;
         }
         self.next += 1;
         let batch = submissions.into_iter().map(|submission| (submission.count, Some(submission)));
-        self.batches.insert(self.next, batch.collect());
+        self.batches.insert(self.next, (own > 0).then_some((own, None)).into_iter().chain(batch).collect());
         self.next
     }
 

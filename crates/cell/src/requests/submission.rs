@@ -80,7 +80,7 @@ impl std::fmt::Debug for Submission {
 /// Collects requests for a [`Submission`].
 #[derive(Debug)]
 pub struct Requests {
-    encoded: Vec<u8>,
+    pub(super) encoded: Vec<u8>,
     count: u32,
     retriable: bool,
     traced: Traced,

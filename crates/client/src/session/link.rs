@@ -64,6 +64,7 @@ pub(crate) struct Link {
 pub(crate) struct OpenReply {
     pub(crate) opened: v1::Opened,
     pub(crate) leader: Option<v1::Leader>,
+    pub(crate) timeline: u64,
     /// Which of the session's handles hold their locks, or wait for them.
     pub(crate) handles: Vec<v1::HandleState>,
     /// When the request was sent, and the lease that it got. Under load that is longer than the usual one.
@@ -84,9 +85,8 @@ pub(crate) async fn open(
     pool: Arc<Pool>,
     token: Token,
     address: String,
-    mut request: v1::OpenSession,
+    request: v1::OpenSession,
 ) -> Result<(Link, OpenReply), OpenError> {
-    let began = Instant::now();
     // A session may outlive a certificate that is renewed too late, but a new client learns at once what is wrong.
     let is_new = request.session == 0;
     let connection = pool.connection(&address);
@@ -100,7 +100,6 @@ pub(crate) async fn open(
             "other sessions of this connection were not opened in time".into(),
         ));
     };
-    request.seen_ms_ago += began.elapsed().as_millis() as u64;
     let opening = open_session(Arc::clone(&connection), connected, signed, address, request);
     let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await.unwrap_or_else(|_| {
         let seconds = OPEN_TIMEOUT.as_secs();
@@ -180,7 +179,14 @@ async fn open_session(
             let lease = Duration::from_millis(reply.lease_ms.max(usual_lease_ms).into());
             return Ok((
                 link,
-                OpenReply { opened, leader: reply.leader, handles: reply.handles, asked, lease },
+                OpenReply {
+                    opened,
+                    leader: reply.leader,
+                    handles: reply.handles,
+                    timeline: reply.timeline,
+                    asked,
+                    lease,
+                },
             ));
         }
     }

@@ -34,10 +34,10 @@
 //! | `Waiting` | the cell says so, but the message may be outdated | `Requested` | `Acquire`, once more |
 //! | `Waiting` | the last caller stops waiting | `Leaving` | `CancelAcquire` |
 //! | `Holding` | the application releases the lock, or nobody has taken it | `Leaving` | `Release` |
-//! | `Holding` | the cell says that the handle does not hold the lock | `Idle`, lost | |
+//! | `Holding` | the cell says that the handle does not hold the lock | `Idle`, lost | `Release`, to confirm a deletion or an ACL change |
 //! | `Leaving` | answer: the handle no longer holds the lock, and does not wait for it | `Idle` | |
 //! | `Leaving` | answer to `CancelAcquire`: the lock was granted before | `Holding` | `Release`, if nobody wants it |
-//! | any | the session expires, the node is deleted, or the cell closes the handle | `Idle`, for ever | |
+//! | any | the session expires, the node is deleted, or the cell closes the handle | `Idle`, for ever | the same |
 //!
 //! Two kinds of messages may be outdated:
 //!
@@ -316,7 +316,7 @@ impl LockState {
         self.change(|state| {
             let LockPhase::Holding { generation } = state.phase else { return None };
             state.leave(generation);
-            Some(Op::Release(v1::Release { handle: self.handle }))
+            Some(self.release())
         })
     }
 
@@ -334,10 +334,7 @@ impl LockState {
             Some(Op::ReadOnHandle(v1::ReadOnHandle {
                 verb: Some(v1::read_on_handle::Verb::Sequencer(_)),
                 ..
-            })) => {
-                self.verified(answer);
-                None
-            }
+            })) => self.verified(answer),
             _ => None,
         }
     }
@@ -393,21 +390,26 @@ impl LockState {
     }
 
     /// Takes the answer to the call that [`LockState::verify`] made.
-    fn verified(&self, answer: &Result<Outcome, Error>) {
+    fn verified(&self, answer: &Result<Outcome, Error>) -> Option<Op> {
         let lost = match answer {
             Err(Error::NodeDeleted { .. }) => LostReason::NodeDeleted,
             Err(Error::UnknownHandle { .. }) => LostReason::HandleClosed,
             Err(Error::LockNotHeld { .. }) => LostReason::NotHeld,
-            Ok(_) => return self.change(|state| state.unconfirmed = false),
-            Err(_) => return,
+            Ok(_) => {
+                self.change(|state| state.unconfirmed = false);
+                return None;
+            }
+            Err(_) => return None,
         };
-        self.state.send_if_modified(|state| {
+        let was_taken_away = lost != LostReason::NotHeld;
+        let has_lost = self.state.send_if_modified(|state| {
             let holds = state.unconfirmed && matches!(state.phase, LockPhase::Holding { .. });
             if holds {
                 state.lose(lost);
             }
             holds
         });
+        (has_lost && was_taken_away).then(|| self.release())
     }
 
     /// Takes a state that the cell reports on its own.
@@ -427,17 +429,18 @@ impl LockState {
                 }
                 self.release_unwanted(state)
             }
-            Place::Closed => {
-                state.end(Ended::Revoked, LostReason::HandleClosed);
-                None
-            }
-            Place::Lost => {
-                state.end(Ended::NodeDeleted, LostReason::NodeDeleted);
-                None
-            }
+            Place::Closed => self.taken_away(state, Ended::Revoked, LostReason::HandleClosed),
+            Place::Lost => self.taken_away(state, Ended::NodeDeleted, LostReason::NodeDeleted),
             // This is the result of the handle's own call, and the answer to that call says the same.
             Place::Apart | Place::Unspecified => None,
         })
+    }
+
+    /// The lock goes to nobody else until the client has confirmed its loss (guarantee L-8).
+    fn taken_away(&self, state: &mut State, ended: Ended, lost: LostReason) -> Option<Op> {
+        let may_have_held = state.phase != LockPhase::Idle;
+        state.end(ended, lost);
+        may_have_held.then(|| self.release())
     }
 
     fn granted(&self, state: &mut State, generation: u64, shared: bool) -> Option<Op> {
@@ -480,10 +483,14 @@ impl LockState {
             }
             LockPhase::Holding { generation } => {
                 state.leave(generation);
-                Some(Op::Release(v1::Release { handle: self.handle }))
+                Some(self.release())
             }
             _ => None,
         }
+    }
+
+    fn release(&self) -> Op {
+        Op::Release(v1::Release { handle: self.handle })
     }
 
     fn cancel(&self) -> Op {

@@ -115,8 +115,10 @@ pub(crate) struct Watches {
     to_end: VecDeque<u64>,
     /// All events up to this revision have arrived on the current connection.
     complete: u64,
-    /// The highest revision that the cell has reported on any connection, and when it first did.
-    newest_revision: Option<(u64, Instant)>,
+    /// The highest revision that the cell has reported on any connection, and a timeline that contains it.
+    newest_revision: (u64, u64),
+    /// The timeline that the cell has reported last on this connection.
+    timeline: u64,
     /// How often the cell has confirmed such a revision.
     confirmations: u64,
     /// The watches that could not start, and when to try them again.
@@ -215,20 +217,26 @@ impl Watches {
         self.to_retry = None;
     }
 
-    /// Also returns for how long it has been known.
-    pub(crate) fn newest_revision(&self) -> (u64, Duration) {
-        self.newest_revision.map_or((0, Duration::ZERO), |(revision, since)| (revision, since.elapsed()))
+    /// Also returns its timeline.
+    pub(crate) fn newest_revision(&self) -> (u64, u64) {
+        self.newest_revision
     }
 
-    fn note_revision(&mut self, revision: u64, now: Instant) {
-        self.newest_revision.take_if(|(newest, _)| *newest < revision);
-        self.newest_revision.get_or_insert((revision, now));
+    /// To be called before the revisions in that timeline are taken.
+    pub(crate) fn set_timeline(&mut self, timeline: u64) {
+        self.timeline = timeline;
+    }
+
+    fn note_revision(&mut self, revision: u64) {
+        if revision > self.newest_revision.0 {
+            self.newest_revision = (revision, self.timeline);
+        }
     }
 
     /// To be called after [`Watches::connection_lost`] if the cell no longer has the changes that it reported. Each watch
     /// that has a position gets a gap, and continues from `revision`.
-    pub(crate) fn rewind(&mut self, revision: u64, reason: GapReason, now: Instant) {
-        self.newest_revision = Some((revision, now));
+    pub(crate) fn rewind(&mut self, revision: u64, reason: GapReason) {
+        self.newest_revision = (revision, self.timeline);
         for watch in self.table.values_mut().filter(|watch| watch.interest.after.is_some()) {
             watch.gap(revision, reason);
         }
@@ -272,7 +280,7 @@ impl Watches {
         now: Instant,
     ) {
         let newest = events.last().map_or(revision, |event| event.revision.max(revision));
-        self.note_revision(newest, now);
+        self.note_revision(newest);
         // First the watches that start or have a gap: events of the same message may belong to them.
         states.into_iter().for_each(|state| self.take_state(state, now));
         for mut event in events {
@@ -321,7 +329,7 @@ impl Watches {
         watch.interest.after.get_or_insert(state.revision);
         watch.inbox.begun(state.revision);
         if is_news {
-            self.note_revision(state.revision, now);
+            self.note_revision(state.revision);
         }
     }
 

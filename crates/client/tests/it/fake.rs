@@ -549,7 +549,8 @@ impl Stream {
             (Ok(session), act) => {
                 self.session = session;
                 let opened = Some(self.greeting());
-                let reply = v1::SessionReply { opened, leader, handles, ..Default::default() };
+                let timeline = self.cell.state().history * 10;
+                let reply = v1::SessionReply { opened, leader, handles, timeline, ..Default::default() };
                 let delay = if let Open::AcceptLate(delay) = act { delay } else { Duration::ZERO };
                 self.say_late(reply, delay);
             }

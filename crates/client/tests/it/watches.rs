@@ -309,7 +309,6 @@ async fn a_new_history_or_a_lower_revision_is_a_gap() {
         let mut watch = client.watch("/a").await.unwrap();
         (0..5).for_each(|_| set(&cell, "/a"));
         revisions(&mut watch, 5).await;
-        sleep(Duration::from_secs(9)).await;
         cell.kill(1);
         {
             let state = &mut *cell.state();
@@ -320,7 +319,7 @@ async fn a_new_history_or_a_lower_revision_is_a_gap() {
         assert!(matches!(next(&mut watch).await, WatchEvent::Gap { resume } if resume == revision));
         assert_eq!(watch.gap_reason(), Some(reason));
         let (_, open) = cell.state().opened.pop().unwrap();
-        assert_eq!((open.seen_revision, open.seen_ms_ago / 1_000), (5, 9));
+        assert_eq!((open.seen_revision, open.seen_timeline), (5, 70));
         set(&cell, "/a");
         assert_eq!(revisions(&mut watch, 1).await, [revision + 1]);
     }

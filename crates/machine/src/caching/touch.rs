@@ -103,7 +103,8 @@ impl<'a> Collector<'a> {
             | Op::SetCapacity(_)
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
-            | Op::RecordLapses(_) => {}
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => {}
         }
     }
 

@@ -31,7 +31,7 @@ pub struct CancelAcquire {
     pub handle: HandleId,
 }
 
-/// Releases a lock, which then goes to the next in the queue.
+/// Releases a lock, which then goes to the next in the queue. For a lock that was lost, it is refused, but confirms the loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "released")]
 pub struct Release {
@@ -103,6 +103,7 @@ impl CancelAcquire {
 
 impl Release {
     pub(crate) fn apply(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Outcome {
+        state.confirm_loss((session, self.handle), events);
         let handle = Arc::clone(state.handles.find(session, self.handle)?);
         if !matches!(handle.place, Place::Holding { .. }) {
             state.check_alive(&handle, self.handle)?;
@@ -414,27 +415,6 @@ mod tests {
             Change::LockWanted { shared: false },
         ];
         assert_eq!(changes, told);
-    }
-
-    /// Guarantee L-5.
-    #[test]
-    fn a_deletion_begins_the_lock_delay_of_a_holder_that_does_not_know_of_it() {
-        for (mut cell, is_own, is_delayed) in
-            [(Cell::newest(), false, true), (Cell::newest(), true, false), (Cell::new(), false, false)]
-        {
-            let (holder, next) = (cell.open_session(), cell.open_session());
-            cell.run(set("/l", "")).unwrap();
-            let old = opened(open_with_delay(&mut cell, holder, 10_000));
-            cell.acquire(holder, old).unwrap();
-            cell.by(if is_own { holder } else { next }, delete("/l")).unwrap();
-            cell.run(set("/l", "")).unwrap();
-            let new = cell.open(next, "/l");
-            cell.acquire(next, new).unwrap();
-            pass_time(&mut cell, 9_999);
-            assert_eq!(cell.holds(next, new), !is_delayed);
-            pass_time(&mut cell, 1);
-            assert!(cell.holds(next, new));
-        }
     }
 
     /// Guarantees L-5, N-4: an ephemeral node outlives its last handle for the lock-delay, so that nobody gets its lock anew;

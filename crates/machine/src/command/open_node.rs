@@ -179,6 +179,7 @@ impl CloseHandles {
         state.count_work(self.handles.len());
         for handle in self.handles {
             state.close_handle((session, handle), ReleaseCause::Voluntary, events);
+            state.confirm_loss((session, handle), events);
         }
         Ok(Answer::Done)
     }
@@ -189,6 +190,7 @@ impl RevokeHandle {
         let (session, handle) = (self.session, self.handle);
         let found = Arc::clone(state.handles.find(session, handle)?);
         if !state.allows(session, &found) {
+            state.await_confirmation((session, handle));
             state.close_handle((session, handle), ReleaseCause::Involuntary, events);
             let revision = state.tree.revisions.stamp();
             events.push(state.event(&found.path, revision, Change::HandleClosed { session, handle }));

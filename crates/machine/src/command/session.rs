@@ -119,6 +119,9 @@ impl State {
         for handle in handles {
             self.close_handle((id, handle), cause, events);
         }
+        for handle in self.locks.former_holders.of(id).collect::<Vec<_>>() {
+            self.confirm_loss((id, handle), events);
+        }
         self.declarations.remove(id);
         self.sessions.end(id)
     }

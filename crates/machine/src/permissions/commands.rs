@@ -15,7 +15,11 @@ use crate::{CellMap, Command, Handle, Identity, Invalid, Path, Refusal, SessionI
 pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
     match op {
         Op::Plain(command) => check_sender_of_plain(sender, command),
-        Op::SetCapacity(_) | Op::NameHistory { .. } | Op::RevokeSession(_) | Op::RecordLapses(_)
+        Op::SetCapacity(_)
+        | Op::NameHistory { .. }
+        | Op::RevokeSession(_)
+        | Op::RecordLapses(_)
+        | Op::BeginTimeline(_)
             if *sender != Identity::Anonymous =>
         {
             Err(Refusal::Invalid(Invalid::LeadersAlone))
@@ -26,7 +30,8 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::SetCapacity(_)
         | Op::NameHistory { .. }
         | Op::RevokeSession(_)
-        | Op::RecordLapses(_) => Ok(()),
+        | Op::RecordLapses(_)
+        | Op::BeginTimeline(_) => Ok(()),
     }
 }
 
@@ -111,9 +116,11 @@ impl Permissions<'_> {
             // It has no effect.
             Op::MalformedMirror => Ok(()),
             // See `check_sender`.
-            Op::SetCapacity(_) | Op::NameHistory { .. } | Op::RevokeSession(_) | Op::RecordLapses(_) => {
-                Ok(())
-            }
+            Op::SetCapacity(_)
+            | Op::NameHistory { .. }
+            | Op::RevokeSession(_)
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => Ok(()),
         }
     }
 
@@ -128,7 +135,8 @@ impl Permissions<'_> {
             | Op::SetCapacity(_)
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
-            | Op::RecordLapses(_) => self.permit_op(op),
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_) => self.permit_op(op),
         }
     }
 

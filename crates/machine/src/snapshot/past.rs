@@ -1,10 +1,11 @@
 //! What a snapshot keeps of a cell's past: a record with its history and its capacity, and from version 6 on one with the highest
-//! lock generation of a deleted node.
+//! lock generation of a deleted node, and one with its timelines.
 
 use std::io::{self, Read, Write};
 
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
+use crate::timeline::Timelines;
 use crate::tree::Tree;
 use crate::version::LAPSE_VERSION;
 use crate::{History, State};
@@ -16,6 +17,7 @@ pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -
     }
     if state.version >= LAPSE_VERSION {
         records.record(&state.tree.deleted_lock_generation.unwrap_or(0))?;
+        records.record(&state.timelines.0.iter().collect::<Vec<_>>())?;
     }
     Ok(())
 }
@@ -24,7 +26,7 @@ pub(super) fn read(
     records: &mut RecordReader<'_, impl Read>,
     version: u32,
     tree: &mut Tree,
-) -> Result<History, SnapshotError> {
+) -> Result<(History, Timelines), SnapshotError> {
     const WHAT: &str = "the history";
     records.read(WHAT, 0)?;
     let (history, capacity) = match records.decode(WHAT, 0) {
@@ -32,8 +34,10 @@ pub(super) fn read(
         Err(_) => (records.decode(WHAT, 0)?, None),
     };
     tree.quotas.capacity = capacity;
-    if version >= LAPSE_VERSION {
-        tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
+    if version < LAPSE_VERSION {
+        return Ok((history, Timelines::default()));
     }
-    Ok(history)
+    tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
+    let timelines: Vec<(u64, u64)> = records.record("the timelines", 0)?;
+    Ok((history, Timelines(timelines.into())))
 }

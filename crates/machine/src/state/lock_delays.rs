@@ -1,43 +1,163 @@
-//! Keeping the lock-delays of nodes that are deleted (guarantee L-5).
+//! When a lock-delay begins and ends. It belongs to the name of a lock, and so outlives the node (guarantees L-5, L-8, L-9).
+
+use std::sync::Arc;
 
 use super::State;
+use crate::lock::{HandleKey, Lock};
 use crate::lock_delay::MAX_ORPHANED_DELAYS;
-use crate::{Path, Refusal};
+use crate::planted::{self, Bug};
+use crate::version::LAPSE_VERSION;
+use crate::{Event, HandleId, MAX_LEASE_MS, Path, Refusal, SessionId};
+
+/// How many ended lock-delays of deleted nodes are forgotten with each command.
+const CLEARED_PER_COMMAND: usize = 16;
 
 impl State {
-    /// Whether a deleted node with this name has left a lock-delay that has not ended.
-    pub(crate) fn has_orphaned_delay(&self, path: &Path) -> bool {
-        let orphaned_delays = &self.locks.orphaned_delays.by_path;
-        !orphaned_delays.is_empty() && orphaned_delays.get(path).is_some_and(|end_ms| *end_ms > self.time_ms)
+    /// The cell time at which the next lock-delay ends. The leader proposes a command then.
+    pub fn next_lock_delay_ms(&self) -> Option<u64> {
+        self.locks.delays.get_min().map(|(end, _)| *end).into_iter().chain(self.delay_of_all()).min()
     }
 
-    /// Takes the lock-delay that a deleted node with this name has left, for the new node.
-    pub(crate) fn take_orphaned_delay(&mut self, path: &Path) -> Option<u64> {
-        if self.has_orphaned_delay(path) { self.locks.orphaned_delays.take(path) } else { None }
+    /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
+    /// longest possible lease, plus the longest lock-delay that is in use. The snapshots of version 1 have no place for it.
+    #[doc(hidden)]
+    pub fn delay_all_locks(&mut self, delay_ms: Option<u64>) {
+        let in_use = self.handles.table.values().map(|handle| handle.lock_delay_ms).max().unwrap_or(0);
+        let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + in_use));
+        let delays = &mut self.locks.orphaned_delays;
+        delays.take(&Path::root());
+        if delay_ms > 0 && self.version >= 2 && !planted::is(Bug::RestoredLocksFree) {
+            delays.insert(Path::root(), self.time_ms.saturating_add(delay_ms));
+        }
+        if delays.by_path.len() > MAX_ORPHANED_DELAYS
+            && let Some(earliest) = delays.take_ended(u64::MAX)
+        {
+            self.locks.former_holders.forget(&earliest);
+        }
+    }
+
+    /// Whether a new history delays all locks. Only the rules of [`LAPSE_VERSION`] enforce that.
+    #[doc(hidden)]
+    pub fn delays_all_locks(&self) -> bool {
+        self.orphaned_delay(&Path::root()).is_some()
+    }
+
+    /// The handles through which a session has lost a lock of this name, and has not confirmed that.
+    #[doc(hidden)]
+    pub fn unconfirmed_losses(&self, session: SessionId, path: &Path) -> Vec<HandleId> {
+        let holders = self.locks.former_holders.by_path.get(path).into_iter();
+        let own = holders
+            .flat_map(|former| former.holders.range((session, HandleId(0))..=(session, HandleId(u64::MAX))));
+        own.map(|(_, handle)| *handle).collect()
+    }
+
+    fn delay_of_all(&self) -> Option<u64> {
+        self.orphaned_delay(&Path::root()).filter(|_| self.version >= LAPSE_VERSION)
+    }
+
+    fn orphaned_delay(&self, path: &Path) -> Option<u64> {
+        self.locks.orphaned_delays.by_path.get(path).copied().filter(|end_ms| *end_ms > self.time_ms)
+    }
+
+    /// Whether a deleted node with this name, or an earlier history, has left a lock-delay that has not ended.
+    pub(crate) fn inherits_delay(&self, path: &Path) -> bool {
+        let any = !self.locks.orphaned_delays.by_path.is_empty();
+        any && (self.orphaned_delay(path).is_some() || self.delay_of_all().is_some())
+    }
+
+    /// Moves such a lock-delay to the lock, which must be in the table.
+    pub(crate) fn inherit_delay(&mut self, path: &Path) {
+        if !self.inherits_delay(path) {
+            return;
+        }
+        let of_all = self.delay_of_all();
+        if let Some(end_ms) = self.orphaned_delay(path).filter(|_| of_all.is_none() || !path.is_root()) {
+            self.locks.orphaned_delays.take(path);
+            self.set_delay(path, end_ms);
+        }
+        of_all.into_iter().for_each(|end_ms| self.delay_lock(path, end_ms));
+    }
+
+    /// Makes the lock-delay of a lock in the table last until then, or longer.
+    pub(crate) fn delay_lock(&mut self, path: &Path, end_ms: u64) {
+        if let Some(former) = self.locks.former_holders.by_path.get_mut(path) {
+            former.free_at_ms = former.free_at_ms.max(end_ms);
+        }
+        self.set_delay(path, self.lock(path).map_or(0, |lock| lock.free_at_ms).max(end_ms));
+    }
+
+    fn set_delay(&mut self, path: &Path, end_ms: u64) {
+        let Some(&instance) = self.locks.by_path.get(path) else {
+            return self.locks.orphaned_delays.insert(path.clone(), end_ms);
+        };
+        let Some(lock) = self.locks.table.get_mut(&instance).map(Arc::make_mut) else { return };
+        self.locks.delays.remove(&(std::mem::replace(&mut lock.free_at_ms, end_ms), instance));
+        self.locks.delays.insert((end_ms, instance));
+    }
+
+    /// The holders of a lock that would not know if the present command took it from them.
+    pub(crate) fn unaware_holders<'a>(&self, lock: &'a Lock) -> impl Iterator<Item = HandleKey> + use<'a> {
+        let (counts, acting) = (self.version >= LAPSE_VERSION, self.acting);
+        lock.holders.keys().copied().filter(move |who| counts && Some(who.0) != acting)
+    }
+
+    /// A holder is about to lose its lock without knowing it. Nobody gets the lock until it [confirms](State::confirm_loss)
+    /// that, or until no lease that it has now can be left.
+    pub(crate) fn await_confirmation(&mut self, who: HandleKey) {
+        let Some(handle) = self.handles.table.get(&who).map(Arc::clone) else { return };
+        let Some(lock) = self.locks.table.get(&handle.instance) else { return };
+        if self.version >= LAPSE_VERSION
+            && lock.holders.contains_key(&who)
+            && !planted::is(Bug::LossUnconfirmed)
+        {
+            let (before, delay_ms) = (lock.free_at_ms, handle.lock_delay_ms);
+            self.locks.former_holders.insert(who, &handle.path, delay_ms, before);
+            self.set_delay(
+                &handle.path,
+                before.max(self.time_ms.saturating_add((MAX_LEASE_MS + delay_ms).into())),
+            );
+        }
+    }
+
+    /// A handle no longer relies on its lock. If it is a former holder, its lock-delay begins.
+    pub(crate) fn confirm_loss(&mut self, who: HandleKey, events: &mut Vec<Event>) {
+        if let Some((path, end_ms)) = self.locks.former_holders.remove(who, self.time_ms) {
+            self.set_delay(&path, end_ms);
+            self.end_lock_delays(events);
+        }
     }
 
     /// Forgets some lock-delays of deleted nodes that have ended.
     pub(crate) fn clear_orphaned_delays(&mut self) {
-        self.locks.orphaned_delays.clear_over(self.time_ms);
+        for _ in 0..CLEARED_PER_COMMAND {
+            let Some(path) = self.locks.orphaned_delays.take_ended(self.time_ms) else { return };
+            // A new node may have former holders of its own.
+            if self.lock(&path).is_none_or(|lock| lock.free_at_ms == 0) {
+                self.locks.former_holders.forget(&path);
+            }
+        }
     }
 
-    /// Refuses to delete nodes in their lock-delay if there are too many lock-delays of deleted nodes.
+    /// Refuses to delete nodes that would leave a lock-delay, if there would be too many lock-delays of deleted nodes.
     pub(crate) fn check_delays<'a>(
         &self,
-        mut nodes_to_delete: impl Iterator<Item = &'a Path>,
+        nodes_to_delete: impl Iterator<Item = &'a Path>,
     ) -> Result<(), Refusal> {
-        let may_be = self.locks.orphaned_delays.by_path.len() + self.locks.delays.len();
-        if self.version < 2 || may_be <= MAX_ORPHANED_DELAYS {
+        let orphaned = self.locks.orphaned_delays.by_path.len();
+        if self.version < 2 || orphaned + self.lock_count() <= MAX_ORPHANED_DELAYS {
             return Ok(());
         }
-        let delayed = |path: &Path| self.node(path).is_some_and(|node| self.is_delayed(node.instance));
-        match nodes_to_delete.find(|path| delayed(path)) {
-            Some(path) => {
-                let waiters = self.lock(path).map_or(0, |lock| lock.waiters.len() as u64);
-                Err(Refusal::LockHeld { path: path.clone(), holders: 0, waiters })
-            }
-            None => Ok(()),
+        let leaves_delay = |lock: &&Lock| lock.free_at_ms != 0 || self.unaware_holders(lock).next().is_some();
+        let mut leaving = nodes_to_delete.filter_map(|path| self.lock(path)).filter(leaves_delay);
+        let Some(lock) = leaving.next() else { return Ok(()) };
+        let (added, holders) = match self.version {
+            LAPSE_VERSION.. => (1 + leaving.count(), lock.holders.len() as u64),
+            _ => (self.locks.delays.len(), 0),
+        };
+        if orphaned + added <= MAX_ORPHANED_DELAYS {
+            return Ok(());
         }
+        Err(Refusal::LockHeld { path: lock.path.clone(), holders, waiters: lock.waiters.len() as u64 })
     }
 }
 
@@ -45,7 +165,9 @@ impl State {
 mod tests {
     use super::*;
     use crate::testing::*;
-    use crate::{Command, DeleteTree, HandleId, OpenNode, SessionId};
+    use crate::{
+        AclNames, Command, DeleteTree, HandleId, OpenNode, RaiseVersion, RevokeHandle, SessionId, SetAcl,
+    };
 
     fn open_delayed(cell: &mut Cell, session: SessionId, text: &str) -> HandleId {
         let Command::OpenNode(open) = open_node(text, Some(file())) else { panic!("it opens") };
@@ -100,11 +222,153 @@ mod tests {
         for number in 0..MAX_ORPHANED_DELAYS - 1 {
             cell.state.locks.orphaned_delays.insert(path(&format!("/{number}")), u64::MAX);
         }
+        cell.state.version = 5;
+        assert!(cell.state.check_delays([path("/m")].iter()).is_err(), "older rules count all lock-delays");
+        cell.state.version = 6;
+        cell.run(delete("/m")).unwrap();
         cell.run(create_directory("/free")).unwrap();
         assert!(matches!(cell.refused(delete("/l")), Refusal::LockHeld { holders: 0, .. }));
         cell.run(delete("/free")).unwrap();
         cell.moment.time_ms += 10_000;
         cell.run(delete("/l")).unwrap();
+    }
+
+    fn pass_time(cell: &mut Cell, ms: u64) {
+        cell.moment.time_ms += ms;
+        cell.run(Command::PassTime).unwrap();
+    }
+
+    fn restart(cell: &mut Cell) {
+        let mut bytes = Vec::new();
+        cell.state.write_snapshot(&mut bytes).unwrap();
+        cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
+    }
+
+    /// A new session that holds the lock `/l` with a lock-delay, or waits for it.
+    fn contend(cell: &mut Cell, shared: bool) -> HandleKey {
+        let session = cell.open_session();
+        let handle = open_delayed(cell, session, "/l");
+        if shared { cell.share(session, handle) } else { cell.acquire(session, handle) }.unwrap();
+        (session, handle)
+    }
+
+    fn assert_granted_after(cell: &mut Cell, (session, handle): HandleKey, ms: u64) {
+        restart(cell);
+        pass_time(cell, ms - 1);
+        assert!(!cell.holds(session, handle));
+        pass_time(cell, 1);
+        assert!(cell.holds(session, handle));
+        assert!(cell.state.locks.former_holders.by_handle.is_empty());
+    }
+
+    /// Guarantee L-8.
+    #[test]
+    fn a_lock_that_was_taken_away_waits_until_its_holders_know() {
+        let confirmations: [fn(&mut Cell, HandleKey); 3] = [
+            |cell, (session, handle)| drop(cell.release(session, handle).unwrap_err()),
+            |cell, (session, handle)| drop(cell.close(session, handle).unwrap()),
+            |cell, (session, _)| cell.die(session),
+        ];
+        for (confirm, by_acl) in confirmations.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let mut cell = Cell::newest();
+            let holders = [contend(&mut cell, true), contend(&mut cell, true)];
+            if by_acl {
+                cell.run(create_directory("/acl")).unwrap();
+                cell.run(set("/acl/writers", "ann")).unwrap();
+                let acl = AclNames { write: "writers".into(), ..AclNames::default() };
+                cell.run(Command::SetAcl(SetAcl { path: path("/l"), names: acl, if_generation: None }))
+                    .unwrap();
+                for (session, handle) in holders {
+                    cell.run(Command::RevokeHandle(RevokeHandle { session, handle })).unwrap();
+                }
+                cell.run(set("/acl/writers", "*")).unwrap();
+            } else {
+                cell.run(delete("/l")).unwrap();
+            }
+            confirm(&mut cell, holders[0]);
+            let next = contend(&mut cell, false);
+            restart(&mut cell);
+            pass_time(&mut cell, 30_000);
+            confirm(&mut cell, holders[1]);
+            assert_granted_after(&mut cell, next, 10_000);
+        }
+    }
+
+    /// Guarantee L-8.
+    #[test]
+    fn a_holder_that_never_confirms_delays_the_next_for_the_longest_lease() {
+        let mut cell = Cell::newest();
+        contend(&mut cell, false);
+        cell.run(delete("/l")).unwrap();
+        let next = contend(&mut cell, false);
+        assert_granted_after(&mut cell, next, 70_000);
+    }
+
+    #[test]
+    fn a_confirmation_does_not_shorten_the_lock_delay_of_a_dead_holder() {
+        let mut cell = Cell::newest();
+        let (dead, _) = contend(&mut cell, true);
+        let session = cell.open_session();
+        let handle = cell.open(session, "/l");
+        cell.share(session, handle).unwrap();
+        cell.die(dead);
+        cell.run(delete("/l")).unwrap();
+        cell.close(session, handle).unwrap();
+        let next = contend(&mut cell, false);
+        assert_granted_after(&mut cell, next, 10_000);
+    }
+
+    #[test]
+    fn a_holder_s_own_deletion_and_older_rules_leave_no_lock_delay() {
+        for (mut cell, is_own) in [(Cell::newest(), true), (Cell::new(), false)] {
+            let (holder, _) = contend(&mut cell, false);
+            if is_own { cell.by(holder, delete("/l")) } else { cell.run(delete("/l")) }.unwrap();
+            let (session, handle) = contend(&mut cell, false);
+            assert!(cell.holds(session, handle));
+        }
+    }
+
+    /// More would make the snapshots of the cell unreadable.
+    #[test]
+    fn held_locks_count_towards_the_limit_of_a_deletion() {
+        let mut cell = Cell::newest();
+        let (holder, _) = contend(&mut cell, false);
+        for number in 0..MAX_ORPHANED_DELAYS {
+            cell.state.locks.orphaned_delays.insert(path(&format!("/{number}")), u64::MAX);
+        }
+        assert!(matches!(cell.refused(delete("/l")), Refusal::LockHeld { holders: 1, .. }));
+        cell.by(holder, delete("/l")).unwrap();
+    }
+
+    /// Guarantee L-9: also those that the old cell granted after the backup, and whatever version the backup has.
+    #[test]
+    fn a_new_history_delays_all_locks() {
+        for (mut cell, chosen, delay_ms) in
+            [(Cell::newest(), None, 70_000), (Cell::new(), Some(20_000), 20_000)]
+        {
+            cell.run(Command::RaiseVersion(RaiseVersion { to: 5 })).unwrap();
+            let session = cell.open_session();
+            open_delayed(&mut cell, session, "/other");
+            cell.state.delay_all_locks(chosen);
+            cell.state.begin_history(7, 1_800_000_000_000).unwrap();
+            restart(&mut cell);
+            cell.run(Command::RaiseVersion(RaiseVersion { to: 6 })).unwrap();
+            assert_eq!(cell.state.next_lock_delay_ms(), Some(cell.moment.time_ms + delay_ms));
+            let session = cell.open_session();
+            let root = cell.open(session, "/");
+            cell.try_acquire(session, root).unwrap_err();
+            cell.acquire(session, root).unwrap();
+            let next = contend(&mut cell, false);
+            assert_granted_after(&mut cell, next, delay_ms);
+            assert_eq!(cell.state.next_lock_delay_ms(), None);
+        }
+    }
+
+    #[test]
+    fn a_new_history_of_version_1_can_be_stored() {
+        let mut cell = Cell::new();
+        cell.state.delay_all_locks(None);
+        restart(&mut cell);
     }
 
     /// If an entry has done too much already, lock-delays end in the next one.

@@ -10,7 +10,6 @@ use super::{FEW_STEPS, State};
 use crate::handle::{Handle, Place};
 use crate::lock::{HandleKey, Lock, ReleaseCause, Waiter};
 use crate::planted::{self, Bug};
-use crate::version::LAPSE_VERSION;
 use crate::{Change, Event, HandleId, Path, Refusal, Sequencer, SessionId};
 
 /// Maximum number of lock-delays that end in one step. The others end in the next one.
@@ -47,11 +46,6 @@ impl State {
         below.filter_map(|(_, instance)| self.locks.table.get(instance)).map(|lock| &**lock)
     }
 
-    /// The cell time at which the next lock-delay ends. The leader proposes a command then.
-    pub fn next_lock_delay_ms(&self) -> Option<u64> {
-        self.locks.delays.get_min().map(|(end, _)| *end)
-    }
-
     /// The sequencer of the lock that a handle holds (guarantee L-4).
     pub fn sequencer_of(&self, handle: &Handle) -> Option<Sequencer> {
         let Place::Holding { generation } = handle.place else { return None };
@@ -81,7 +75,7 @@ impl State {
     ) -> bool {
         let lock = self.locks.table.get(&handle.instance);
         let free = lock.is_none_or(|lock| lock.waiters.is_empty() && lock.takes(shared));
-        if !free || self.has_orphaned_delay(&handle.path) {
+        if !free || self.inherits_delay(&handle.path) {
             return false;
         }
         self.hold(who, &handle.path, handle.instance, shared, false, events);
@@ -118,14 +112,9 @@ impl State {
         let (now_ms, (session, id)) = (self.time_ms, who);
         self.locks.tickets += 1;
         let ticket = self.locks.tickets;
-        let orphaned_delay = self.take_orphaned_delay(&handle.path);
-        let lock = self.locks.entry(&handle.path, handle.instance);
-        if let Some(end_ms) = orphaned_delay {
-            lock.free_at_ms = end_ms;
-            self.locks.delays.insert((end_ms, handle.instance));
-        }
         let lock = self.locks.entry(&handle.path, handle.instance);
         lock.waiters.insert(ticket, Waiter { session, handle: id, shared, since_ms: now_ms });
+        self.inherit_delay(&handle.path);
         self.handles.place(session, id, Place::Waiting { ticket });
         self.emit_wanted(handle.instance, &handle.path, shared, events);
     }
@@ -170,10 +159,7 @@ impl State {
                 let delay_ms = u64::from(handle.lock_delay_ms);
                 let delayed = cause == ReleaseCause::Involuntary && !planted::is(Bug::LockDelayIgnored);
                 if delayed && delay_ms > 0 {
-                    let before = lock.free_at_ms;
-                    lock.free_at_ms = before.max(now_ms.saturating_add(delay_ms));
-                    self.locks.delays.remove(&(before, handle.instance));
-                    self.locks.delays.insert((lock.free_at_ms, handle.instance));
+                    self.delay_lock(&handle.path, now_ms.saturating_add(delay_ms));
                 }
                 let revision = self.tree.revisions.stamp();
                 let change = Change::LockReleased { session: who.0, handle: who.1 };
@@ -241,15 +227,15 @@ impl State {
 
     /// The node is about to be deleted: its lock is taken from all who hold it or wait.
     pub(crate) fn revoke_lock(&mut self, instance: u64, events: &mut Vec<Event>) {
+        let Some(lock) = self.locks.table.get(&instance) else { return };
+        let unaware: Vec<HandleKey> = self.unaware_holders(lock).collect();
+        unaware.into_iter().for_each(|who| self.await_confirmation(who));
         let Some(lock) = self.locks.remove(instance) else { return };
         self.locks.delays.remove(&(lock.free_at_ms, instance));
-        // A holder does not know yet that somebody else has deleted the node.
-        let unaware =
-            lock.holders.keys().filter(|who| self.version >= LAPSE_VERSION && Some(who.0) != self.acting);
-        let delay_ms = unaware.filter_map(|who| self.handle(who.0, who.1)).map(|it| it.lock_delay_ms).max();
-        let free_at_ms = lock.free_at_ms.max(self.time_ms.saturating_add(delay_ms.unwrap_or(0).into()));
-        if self.version >= 2 && free_at_ms > self.time_ms {
-            self.locks.orphaned_delays.insert(lock.path.clone(), free_at_ms);
+        if self.version >= 2 && lock.free_at_ms > self.time_ms {
+            self.locks.orphaned_delays.insert(lock.path.clone(), lock.free_at_ms);
+        } else {
+            self.locks.former_holders.forget(&lock.path);
         }
         self.count_work(lock.handle_count());
         let waiters = lock.waiters.values().map(|waiter| (waiter.session, waiter.handle));
@@ -280,6 +266,7 @@ impl State {
             let Some(lock) = self.locks.table.get_mut(&instance).map(Arc::make_mut) else { continue };
             lock.free_at_ms = 0;
             let path = lock.path.clone();
+            self.locks.former_holders.forget(&path);
             self.count_work(1);
             self.grant_next(instance, events);
             self.delete_if_unused(path, events);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_cell::internal::has_lost;
 use bramah_machine::internal::is_revoked;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
@@ -42,7 +41,6 @@ pub(crate) async fn open(
     first: &v1::SessionRequest,
     deadline: Instant,
 ) -> Result<(SessionId, v1::SessionReply), v1::Failure> {
-    let arrived = Instant::now();
     let open = first
         .open
         .as_ref()
@@ -67,7 +65,8 @@ pub(crate) async fn open(
     };
     let (lease_ms, granted_ms) = resume(cell, id, &credentials, deadline).await?;
     // The renewal has passed a barrier.
-    let (history, revision) = cell.read(|state| (state.history().id, Some(state.revision())));
+    let (history, revision, timelines) =
+        cell.read(|state| (state.history().id, Some(state.revision()), state.timelines().clone()));
     let opened = v1::Opened {
         session: id.0,
         lease_ms,
@@ -76,16 +75,14 @@ pub(crate) async fn open(
         members: members(cell),
         history: if planted::is(Bug::HistoryNotReported) { 0 } else { history },
         revision: revision.filter(|_| !planted::is(Bug::RollbackUnnoticed)),
-        went_back: has_lost(
-            cell,
-            open.seen_revision,
-            Duration::from_millis(open.seen_ms_ago) + arrived.elapsed(),
-        ) && !planted::is(Bug::RollbackUnnoticed),
+        went_back: timelines.have_lost(open.seen_timeline, open.seen_revision)
+            && !planted::is(Bug::RollbackUnnoticed),
     };
     let head = v1::SessionReply {
         opened: Some(opened),
         lease_ms: granted_ms,
         leader: Some(leader(cell)),
+        timeline: timelines.current(),
         ..v1::SessionReply::default()
     };
     Ok((id, head))

@@ -14,15 +14,13 @@ pub(crate) fn is_ahead(cell: &Cell, seen: Option<u64>) -> bool {
     seen.is_some_and(|seen| seen > cell.read(State::revision)) && !planted::is(Bug::RollbackUnnoticed)
 }
 
-/// Begins a watch for a client that has seen the revision `seen`. If that [is ahead](is_ahead), the caller must have passed
-/// a read barrier since the request arrived.
+/// Begins a watch. If it `went_back`, it begins at the present revision, with a gap.
 pub(crate) fn begin(
-    cell: &Cell,
     follower: &Follower,
     interest: Interest,
-    seen: Option<u64>,
+    went_back: bool,
 ) -> Result<v1::WatchState, v1::Failure> {
-    let (number, went_back) = (interest.number, is_ahead(cell, seen));
+    let number = interest.number;
     let begun = follower.watch(Interest { after: interest.after.filter(|_| !went_back), ..interest });
     let Begun { revision, gap } =
         begun.map_err(|error| translate::failure(Code::TooMany, error.to_string()))?;

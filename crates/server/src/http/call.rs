@@ -190,10 +190,10 @@ impl Call {
     }
 
     /// Begins a watch without a session. This checks no permissions.
-    pub(super) fn follow(&self, interest: Interest, seen: Option<u64>) -> Result<(Follower, v1::WatchState)> {
+    pub(super) fn follow(&self, interest: Interest, went_back: bool) -> Result<(Follower, v1::WatchState)> {
         // No session has this id.
         let follower = self.cell().follow(SessionId(0));
-        let state = watch_start::begin(self.cell(), &follower, interest, seen)?;
+        let state = watch_start::begin(&follower, interest, went_back)?;
         Ok((follower, state))
     }
 

@@ -77,7 +77,7 @@ pub(super) const SEQUENCER: Header = Header {
 pub(super) const LAST_EVENT_ID: Header = Header {
     name: "Last-Event-ID",
     about: "Resumes after this event, on any replica.",
-    pattern: "^([0-9]{1,19}(-[0-9]{1,19})?)?$",
+    pattern: "^([0-9]{1,19}(-[0-9]{1,19})?(@[0-9a-f]{16})?)?$",
     form: "the id of an event",
 };
 

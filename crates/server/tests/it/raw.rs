@@ -180,6 +180,14 @@ pub(crate) fn free_port() -> u16 {
 }
 
 impl Alone {
+    /// Restarts the only replica of a cell, and passes its data folder to `meanwhile`.
+    pub(crate) async fn restart(self, meanwhile: impl FnOnce(&std::path::Path)) -> Alone {
+        self.server.stop().await;
+        let config = config_in(self._folder.path());
+        meanwhile(&config.data);
+        Alone { server: Server::start(config).await.expect("it starts again"), ..self }
+    }
+
     pub(crate) async fn client(&self) -> BramahClient<Channel> {
         let address = format!("http://{}", self.server.client_address());
         BramahClient::connect(address).await.expect("the port is open").max_decoding_message_size(16 << 20)

@@ -111,6 +111,19 @@ async fn a_lock_is_wanted_and_handed_on() {
     .await;
 }
 
+/// Guarantee L-8: the client confirms the loss by itself. Otherwise the next holder would wait for a minute.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_lock_passes_on_when_its_holder_knows() {
+    let cell = cell().await;
+    in_time(async {
+        let first = cell.clients[0].lock("/l").await.unwrap();
+        cell.clients[1].delete("/l").await.unwrap();
+        let _second = cell.clients[1].lock("/l").await.unwrap();
+        assert!(!first.is_held());
+    })
+    .await;
+}
+
 /// At most one leads, terms grow, and all can see who, by whichever name of the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_has_one_leader() {

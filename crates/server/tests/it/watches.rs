@@ -1,5 +1,7 @@
 //! What a session watches, told on its own stream.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use bramah_wire::limits::MAX_WATCHES_PER_SESSION;
@@ -9,9 +11,10 @@ use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 
+use crate::api::client::Api;
 use crate::raw::{
-    LIMIT, acquire, alone, call, counter, delete, get_counter, increment, leader_among, nonce, open_file,
-    place, set, three, watch,
+    Alone, LIMIT, acquire, alone, call, counter, delete, get_counter, increment, leader_among, nonce,
+    open_file, place, set, three, watch,
 };
 
 /// Guarantees E-1, S-3: events come on the session's own stream, each once, with all its watches, in the order of their
@@ -168,20 +171,60 @@ async fn a_watch_from_the_future_goes_back_and_older_clients_get_gaps_for_what_t
     }
 }
 
-/// Guarantee E-3: the replica began at revision 0, so a client that saw a higher one before that has lost changes.
+/// Guarantee E-3: over gRPC and over HTTP. The restart after the rollback must not hide it.
 #[tokio::test]
-async fn a_revision_from_before_the_start_went_back_although_the_cell_has_it_again() {
-    let alone = alone().await;
-    for _ in 0..20 {
-        alone.single("", set("/f", 1)).await;
+async fn a_rollback_is_noticed_although_the_cell_has_the_revision_again() {
+    async fn write_five(replica: Alone) -> (Alone, u64, String) {
+        for _ in 0..5 {
+            replica.single("", set("/f", 1)).await;
+        }
+        let open = v1::OpenSession { nonce: nonce(), ..Default::default() };
+        let timeline = replica.stream(open).await.1.timeline;
+        let id = Api::of(&replica).await.events("/f?timeline=true").await.next().await.id;
+        (replica, timeline, id)
     }
-    for (seen_revision, seen_ms_ago, went_back) in
-        [(20, 3_600_000, true), (20, 0, false), (0, 3_600_000, false)]
+    let copy = tempfile::tempdir().unwrap();
+    let copy_files = |from: &Path, to: &Path| {
+        std::fs::remove_dir_all(to).unwrap();
+        assert!(Command::new("cp").arg("-R").args([from, to]).status().unwrap().success());
+    };
+    let (replica, kept, kept_id) = write_five(alone().await).await;
+    let replica = replica.restart(|data| copy_files(data, copy.path())).await;
+    let (replica, lost, lost_id) = write_five(replica).await;
+    let (replica, ..) = write_five(replica.restart(|data| copy_files(copy.path(), data)).await).await;
+    let (replica, ..) = write_five(replica.restart(|_| ()).await).await;
+
+    for (seen_timeline, seen_revision, went_back) in
+        [(kept, 5, false), (kept, 6, true), (lost, 10, true), (0, 10, false)]
     {
-        let open = v1::OpenSession { nonce: nonce(), seen_revision, seen_ms_ago, ..Default::default() };
-        let opened = alone.stream(open).await.1.opened.unwrap();
-        assert_eq!((opened.revision, opened.went_back), (Some(20), went_back));
+        let open = v1::OpenSession { nonce: nonce(), seen_revision, seen_timeline, ..Default::default() };
+        let opened = replica.stream(open).await.1.opened.unwrap();
+        assert_eq!((opened.revision, opened.went_back), (Some(15), went_back));
     }
+    for (id, went_back) in [(kept_id, false), (lost_id, true)] {
+        let api = Api::of(&replica).await.with(&format!("Last-Event-ID: {id}"));
+        assert_eq!(api.events("/f").await.next().await.data["went_back"] == true, went_back);
+    }
+}
+
+/// Guarantee E-3: otherwise the client would seem to have seen more than its timeline had.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_reports_the_timeline_of_a_new_leader_before_its_revisions() {
+    let mut replicas = three().await;
+    let (leader, _) = leader_among(&replicas.iter().map(|replica| &replica.server).collect::<Vec<_>>()).await;
+    let leader = replicas.swap_remove(leader);
+    let (mut stream, first) =
+        replicas[0].stream(v1::OpenSession { nonce: nonce(), ..Default::default() }).await;
+    stream.watch(vec![watch(1, "/f", 0)]);
+    stream.until(|told| !told.watches.is_empty()).await;
+    leader.server.stop().await;
+    leader_among(&[&replicas[0].server, &replicas[1].server]).await;
+    replicas[1].single("", set("/f", 1)).await;
+    let mut timeline = 0;
+    while stream.told.events.is_empty() {
+        timeline = timeline.max(stream.reply().await.timeline);
+    }
+    assert!(![0, first.timeline].contains(&timeline));
 }
 
 /// Guarantee E-3: the client knows a revision from the leader, which the followers have often not applied yet.

@@ -31,7 +31,7 @@ impl Fault for LostState {
     fn why(&self) -> &'static str {
         match self.0 {
             Loss::Restored => {
-                "clients have seen changes that the backup lacks, and all generations jump ahead"
+                "clients have seen changes and hold locks that the backup lacks, and all generations jump ahead"
             }
             Loss::Wiped => "a watch that waits for its old revision would stay silent",
             Loss::Refilled => {
@@ -40,7 +40,7 @@ impl Fault for LostState {
             Loss::RolledBack => {
                 "the history and the sessions are the same, so only the revision shows the loss"
             }
-            Loss::RolledBackAndRefilled => "only the revision with which the replicas started shows the loss",
+            Loss::RolledBackAndRefilled => "only the timeline shows the loss",
         }
     }
 

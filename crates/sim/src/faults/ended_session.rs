@@ -1,4 +1,4 @@
-//! An operator ends the session of a client that holds a lock or has a cache.
+//! An operator ends the session of a client that holds a lock or has a cache, or deletes its lock.
 
 use rand::RngExt;
 
@@ -13,12 +13,15 @@ impl Fault for EndedSession {
     }
 
     fn why(&self) -> &'static str {
-        "its client may trust its locks and its cache until it is told, or until its lease has run out (guarantee S-12)"
+        "its client may trust its locks and its cache until it is told, or until its lease has run out (guarantees S-12, L-8)"
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {
         // During the storm, few holders are cut off or dead when their sessions are ended.
-        storm.afterwards(self.name(), Storm::end_sessions_of_holders);
+        storm.afterwards(self.name(), |storm, fault| {
+            storm.end_sessions_of_holders(fault);
+            storm.delete_locks_of_holders();
+        });
         if storm.random().random_bool(0.5) {
             return None;
         }

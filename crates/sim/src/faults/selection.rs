@@ -48,7 +48,8 @@ impl Plan {
                 self.far_apart = false;
                 &["frequent elections"]
             }
-            Bug::RevocationEndsAtOnce => &["ended session"],
+            Bug::RevocationEndsAtOnce | Bug::LossUnconfirmed => &["ended session"],
+            Bug::RestoredLocksFree => &["restored cell"],
             Bug::CellNameIgnored => &["foreign cell"],
             Bug::HistoryNotReported => &["refilled cell"],
             Bug::RollbackUnnoticed => &["rolled-back cell"],

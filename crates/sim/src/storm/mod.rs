@@ -28,6 +28,7 @@ mod heavy_clients;
 mod holders;
 mod leases;
 mod revocation;
+mod deleted_locks;
 mod lock_delay;
 mod overtaken;
 mod slow_syncs;

@@ -162,7 +162,7 @@ impl Storm {
         HOLDERS.into_iter().enumerate().map(start).collect()
     }
 
-    fn prompt_ms(&self) -> u64 {
+    pub(super) fn prompt_ms(&self) -> u64 {
         PROMPT_MS + SYNCS * self.sync_ms + if self.plan.far_apart { FAR_APART_MS } else { 0 }
     }
 }

@@ -296,11 +296,11 @@ pub struct OpenSession {
     /// Ends the session instead of resuming it: the client has stopped trusting its locks and its cache. Lock-delays apply.
     #[prost(bool, tag = "6")]
     pub give_up: bool,
-    /// The highest revision that the cell has reported to this client, and for at least how long the client has known it.
+    /// The highest revision that the cell has reported to this client, and the `timeline` that it had reported last by then.
     #[prost(uint64, tag = "7")]
     pub seen_revision: u64,
-    #[prost(uint64, tag = "8")]
-    pub seen_ms_ago: u64,
+    #[prost(fixed64, tag = "9")]
+    pub seen_timeline: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionCall {
@@ -355,6 +355,9 @@ pub struct SessionReply {
     /// One KeepAlive got no lease, because the leader did not answer. Each KeepAlive is answered by this or by `lease_ms`.
     #[prost(bool, tag = "13")]
     pub keep_alive_failed: bool,
+    /// A random number for `open.seen_timeline`, which applies to the revisions in this reply and in later ones; 0: no change.
+    #[prost(fixed64, tag = "14")]
+    pub timeline: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Opened {
@@ -374,7 +377,7 @@ pub struct Opened {
     /// At least every revision that this history had reported when `open` was sent. Older replicas leave it out.
     #[prost(uint64, optional, tag = "7")]
     pub revision: ::core::option::Option<u64>,
-    /// The cell had a lower revision than `open.seen_revision` after the client had seen that one, although it may have passed it again.
+    /// The cell has lost `open.seen_revision`, although it may have passed that number again.
     #[prost(bool, tag = "8")]
     pub went_back: bool,
 }
@@ -2738,11 +2741,6 @@ pub struct BarrierAnswer {
     /// The others of the sessions asked about have a lease of at least this length now, in milliseconds.
     #[prost(uint32, tag = "5")]
     pub granted_ms: u32,
-    /// The earliest revision that the leader knows its cell to have had, and at most how many milliseconds ago.
-    #[prost(uint64, optional, tag = "6")]
-    pub first_revision: ::core::option::Option<u64>,
-    #[prost(uint64, tag = "7")]
-    pub first_revision_ms_ago: u64,
 }
 /// Generated client implementations.
 pub mod peer_client {

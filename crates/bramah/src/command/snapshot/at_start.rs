@@ -41,7 +41,7 @@ pub(in crate::command) async fn restore_at_start(
         config.members.iter().find(|(id, _)| *id == config.replica).map(|(_, member)| member.clone());
     let into =
         Restored { cell: config.cell.clone(), replica: config.replica, member: member.unwrap_or_default() };
-    recovery::restore(found.backup, into, &config.data).await?;
+    recovery::restore_with_lock_delay(found.backup, into, &config.data, settings.lock_delay).await?;
     config.replace = false;
     tracing::warn!(
         time = utc_text(header.time_ms),
@@ -49,7 +49,7 @@ pub(in crate::command) async fn restore_at_start(
         nodes = header.nodes,
         keys = header.keys,
         keyspace_revision = header.keyspace_revision,
-        "restored the cell; the other members join it now"
+        "restored the cell; the other members join it now. Locks wait for `restore.lock_delay`, by default about a minute"
     );
     Ok(())
 }

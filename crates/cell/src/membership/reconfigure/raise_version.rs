@@ -145,10 +145,12 @@ impl Reconfiguration {
         }
     }
 
-    /// Whether requests wait for the attempt. A restored cell has one member, and must not give out generations by
-    /// older rules.
+    /// Whether requests wait for the attempt. A restored cell has one member, and must not give out generations or
+    /// locks by older rules.
     fn holds_first_requests(&self) -> bool {
-        self.is_new_cell() || self.membership().is_ok_and(|membership| membership.nodes().count() == 1)
+        self.is_new_cell()
+            || self.machine.read(State::delays_all_locks)
+            || self.membership().is_ok_and(|membership| membership.nodes().count() == 1)
     }
 
     /// Whether the cell has its first members and its first version, and has executed no request.

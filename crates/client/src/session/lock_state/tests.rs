@@ -317,7 +317,7 @@ fn a_new_connection_confirms_each_lock() {
     let lost = held();
     assert_eq!(lost.verify(), Some(get_sequencer.clone()));
     let error = Error::NodeDeleted { message: "gone".into() };
-    assert_eq!(refuse(&lost, get_sequencer.clone(), error), None);
+    assert_eq!(refuse(&lost, get_sequencer.clone(), error), Some(lost.release()), "guarantee L-8");
     assert_eq!(lost.now().lost, Some(LostReason::NodeDeleted));
     let unknown = held();
     unknown.verify();

@@ -176,7 +176,7 @@ impl Session {
     }
 
     pub(super) fn open_request(&self) -> v1::OpenSession {
-        let (seen_revision, age) = self.watches.newest_revision();
+        let (seen_revision, seen_timeline) = self.watches.newest_revision();
         v1::OpenSession {
             session: self.identity.id(),
             nonce: self.identity.nonce(),
@@ -185,7 +185,7 @@ impl Session {
             cell: self.identity.cell().to_owned(),
             give_up: false,
             seen_revision,
-            seen_ms_ago: age.as_millis() as u64,
+            seen_timeline,
         }
     }
 
@@ -261,7 +261,7 @@ impl Session {
     }
 
     fn install(&mut self, attempt: &Attempt, link: Link, reply: OpenReply, now: Instant) {
-        let OpenReply { opened, leader, handles, asked, lease } = reply;
+        let OpenReply { opened, leader, handles, timeline, asked, lease } = reply;
         if let Err(text) = self.identity.check(&opened) {
             return self.attempt_failed(attempt, text, now);
         }
@@ -270,6 +270,7 @@ impl Session {
         self.calls.connection_lost();
         self.watches.connection_lost();
         self.cache.connection_lost();
+        self.watches.set_timeline(timeline);
         self.check_history(&opened, attempt.revision, now);
         self.watches.connected(opened.revision);
         self.identity.opened(&opened);

@@ -68,7 +68,7 @@ impl Session {
 
     fn rewind(&mut self, revision: u64, reason: GapReason, now: Instant) {
         tracing::warn!(revision, "watches have a gap: {reason}");
-        self.watches.rewind(revision, reason, now);
+        self.watches.rewind(revision, reason);
         self.leader = KnownLeader::new(now);
     }
 }

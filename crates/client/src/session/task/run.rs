@@ -191,6 +191,9 @@ impl Session {
         }
         self.calls.answered(reply.answers, now, &mut self.budget, &mut self.random);
         self.handle_states(reply.handles, reply.all_handles, now);
+        if reply.timeline != 0 {
+            self.watches.set_timeline(reply.timeline);
+        }
         self.watches.replied(reply.events, reply.watches, reply.revision, now);
         if reply.lease_ms > 0 {
             self.lease_extended(reply.lease_ms, now);

@@ -151,7 +151,7 @@ async fn begin(
         backlog: Arc::clone(backlog),
         long_reads: Arc::new(Semaphore::new(MAX_STREAM_LONG_READS)),
     });
-    let notifier = Notifier::new(Arc::clone(&client), first);
+    let notifier = Notifier::new(Arc::clone(&client), first, head.timeline);
     head.handles = notifier.handles_with_locks();
     let memory = connection.memory.take(stream_bytes)?;
     Ok((Session { client, notifier, cache: None, memory, watch_bytes: BTreeMap::new() }, head))
@@ -406,7 +406,7 @@ impl Client {
         if self.backlog.keep_alives.load(Ordering::Relaxed) < MAX_KEEP_ALIVES {
             self.backlog.keep_alives.fetch_add(1, Ordering::Relaxed);
             if let Some(seen) = notifier.seen_if_new() {
-                self.out.send(Outgoing::Notifications(vec![seen]));
+                self.out.send(Outgoing::Notifications(seen));
             }
             let (out, arrival) = (self.out.clone(), self.front.observer.arrival());
             self.context.keep_alives.push(KeepAlive { session: self.session, out, arrival });

@@ -41,6 +41,8 @@ pub(super) struct Notifier {
     /// The map with which the watches were last checked; `None` until the cell has one.
     map: Option<Arc<CellMap>>,
     ahead: WatchesAhead,
+    /// The timeline that it has reported last.
+    timeline: u64,
     /// The client has named its cell, which those that do not know `went_back` never do.
     knows_went_back: bool,
     /// For each watch that went back, the revision up to which an older client drops its events.
@@ -49,12 +51,22 @@ pub(super) struct Notifier {
 
 impl Notifier {
     /// Follows the changes of a session from now on.
-    pub(super) fn new(client: Arc<Client>, first: &v1::SessionRequest) -> Notifier {
+    pub(super) fn new(client: Arc<Client>, first: &v1::SessionRequest, timeline: u64) -> Notifier {
         let follower = client.front.cell.follow(client.session);
         let turn = Arc::new(Semaphore::new(MAX_UNSENT_BATCHES));
         let knows_went_back = first.open.as_ref().is_some_and(|open| !open.cell.is_empty());
         let (ahead, dropped_up_to) = Default::default();
-        Notifier { client, follower, turn, last_seen: 0, map: None, ahead, knows_went_back, dropped_up_to }
+        Notifier {
+            client,
+            follower,
+            turn,
+            last_seen: 0,
+            map: None,
+            ahead,
+            timeline,
+            knows_went_back,
+            dropped_up_to,
+        }
     }
 
     /// The handles that hold a lock or wait for one. The follower already existed before this reads the
@@ -69,11 +81,23 @@ impl Notifier {
         translate::handle_states(&self.client.front.cell.view(), self.client.session)
     }
 
+    /// Puts the timeline before notifications with revisions, if it has changed. It must have been read after them.
+    fn in_timeline(&mut self, mut notifications: Vec<Notification>, timeline: u64) -> Vec<Notification> {
+        if !notifications.is_empty() && std::mem::replace(&mut self.timeline, timeline) != timeline {
+            notifications.insert(0, Notification::Timeline(timeline));
+        }
+        notifications
+    }
+
+    fn in_current_timeline(&mut self, notifications: Vec<Notification>) -> Vec<Notification> {
+        self.in_timeline(notifications, self.client.front.cell.read(|state| state.timelines().current()))
+    }
+
     /// The revision up to which the client has all events of the session, if it is known and has changed.
-    pub(super) fn seen_if_new(&mut self) -> Option<Notification> {
+    pub(super) fn seen_if_new(&mut self) -> Option<Vec<Notification>> {
         let revision = self.follower.seen();
         let is_new = std::mem::replace(&mut self.last_seen, revision) != revision;
-        (is_new && revision > 0).then_some(Notification::UpTo(revision))
+        (is_new && revision > 0).then(|| self.in_current_timeline(vec![Notification::UpTo(revision)]))
     }
 
     /// If the map of the cell has changed, this announces it, and ends the watches that could now miss events.
@@ -114,7 +138,7 @@ impl Notifier {
                 false => states.push(self.watch(watch, Ok(()))),
             }
         }
-        states
+        self.in_current_timeline(states)
     }
 
     fn unwatch(&mut self, number: u64) {
@@ -143,7 +167,9 @@ impl Notifier {
             state.permissions(&self.client.identity.principal).read(&interest.path).map(drop)
         };
         self.client.front.cell.read(permitted).map_err(|refusal| translate::refused(&refusal))?;
-        watch_start::begin(&self.client.front.cell, &self.follower, interest, watch.after_revision)
+        // A watch that is ahead has waited for a barrier.
+        let went_back = watch_start::is_ahead(&self.client.front.cell, watch.after_revision);
+        watch_start::begin(&self.follower, interest, went_back)
     }
 
     /// The next notifications, once the stream has sent most of the previous ones. Cancel-safe.
@@ -156,7 +182,7 @@ impl Notifier {
                 // A map that has changed meanwhile must not end these watches, which are checked with it now.
                 let mut notifications = self.follow_map();
                 notifications.extend(watches.iter().map(|watch| self.watch(watch, passed.clone())));
-                return notifications;
+                return self.in_current_timeline(notifications);
             }
             told = self.follower.next(EVENTS_AT_ONCE) => told,
         };
@@ -166,7 +192,7 @@ impl Notifier {
         if !view.cell_map().name.is_empty() {
             notifications.extend(self.follow_map());
         }
-        notifications
+        self.in_timeline(notifications, view.timelines().current())
     }
 
     /// The state of this replica already contains all these changes (guarantee E-2).

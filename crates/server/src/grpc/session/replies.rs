@@ -85,6 +85,8 @@ pub(super) enum Notification {
     Handles(Vec<v1::HandleState>),
     /// The client has all events of its watches up to this revision.
     UpTo(u64),
+    /// The timeline of the following revisions.
+    Timeline(u64),
     /// When the stream reaches this, further notifications may follow.
     More(OwnedSemaphorePermit),
 }
@@ -326,6 +328,7 @@ impl Packer {
                 Notification::Handle(state) => reply.handles.push(state),
                 Notification::Handles(states) => (reply.handles, reply.all_handles) = (states, true),
                 Notification::UpTo(revision) => reply.revision = revision,
+                Notification::Timeline(id) => reply.timeline = id,
                 Notification::More(turn) => drop(turn),
             }
         }
@@ -339,7 +342,10 @@ fn fits_after(notification: &Notification, reply: &v1::SessionReply) -> bool {
         Notification::Watch(_) => reply.events.is_empty(),
         Notification::Handles(_) => reply.handles.is_empty(),
         Notification::Handle(_) => !reply.all_handles,
-        Notification::Event(_) | Notification::UpTo(_) | Notification::More(_) => true,
+        Notification::Event(_)
+        | Notification::UpTo(_)
+        | Notification::Timeline(_)
+        | Notification::More(_) => true,
     }
 }
 

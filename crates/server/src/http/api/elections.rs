@@ -117,7 +117,7 @@ async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Election
     let (path, until) = (call.node()?, Instant::now() + wait_time(&call, options.wait_ms)?);
     let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let (mut changes, _) =
-        call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None }, None)?;
+        call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None }, false)?;
     let barrier = || call.counted(RequestKind::Read, call.barrier());
     barrier().await?;
     loop {

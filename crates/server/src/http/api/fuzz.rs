@@ -8,7 +8,7 @@ use super::cell::MemberChange;
 use super::locks::AcquireOptions;
 use super::services::Instance;
 use super::transactions::{Transaction, parse_sequencer};
-use super::watch::Position;
+use super::watch::parse_id;
 use crate::http::headers::SessionKey;
 use crate::http::route::{Input, Json, decode_path, parse_query};
 
@@ -23,7 +23,7 @@ fn http_requests() {
             drop((
                 parse_query::<AcquireOptions>(&text),
                 parse_sequencer(&text),
-                Position::parse(&text),
+                parse_id(&text),
                 SessionKey::parse(&text),
             ));
             for path in ROUTES.iter().filter_map(|route| decode_path(route.matches(&text)?).ok()) {

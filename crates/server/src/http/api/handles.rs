@@ -137,6 +137,18 @@ impl<'a> Handles<'a> {
         Ok(())
     }
 
+    /// Lets a lock that was taken from the session pass on. After an ACL change, its handle is already closed.
+    pub(super) async fn confirm_losses(&mut self) -> Result<()> {
+        loop {
+            let lost = self.state.unconfirmed_losses(self.session.id, &self.path);
+            if lost.is_empty() {
+                return Ok(());
+            }
+            self.step(closing(&lost)).await?;
+            self.look().await?;
+        }
+    }
+
     /// Closes a handle, unless the session has taken any step since the last look: with that step, another request may
     /// have acquired the lock through it. The very next number is free only if there was none.
     pub(super) async fn close_if_unchanged(&mut self, handle: HandleId) -> Result<()> {

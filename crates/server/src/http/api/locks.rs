@@ -264,10 +264,11 @@ pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Resu
     }
     let found = handles.look().await?;
     let held = found.iter().find_map(|(_, handle)| handles.state.sequencer_of(handle));
-    if meant.is_some() && meant != held.clone().map(translate::sequencer) {
+    let released = held.as_ref().is_some_and(|held| handles.state.check_sequencer(held).is_ok());
+    handles.confirm_losses().await?;
+    if meant.is_some() && meant != held.map(translate::sequencer) {
         return Ok(Released { released: false });
     }
-    let released = held.is_some_and(|held| handles.state.check_sequencer(&held).is_ok());
     // Only these: a handle that is opened meanwhile belongs to a later request.
     let ids: Vec<HandleId> = found.into_iter().map(|(id, _)| id).collect();
     handles.close(&ids).await?;

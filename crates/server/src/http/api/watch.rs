@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use bramah_cell::{Follower, Interest, Kinds, Told};
-use bramah_machine::{Extent, Path};
+use bramah_machine::{Extent, Path, State};
 use bramah_wire::v1;
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
@@ -19,7 +19,7 @@ use tokio::time::sleep_until;
 
 use super::counters::CounterValue;
 use super::nodes::NodeKind;
-use crate::front::translate;
+use crate::front::{translate, watch_start};
 use crate::http::call::Call;
 use crate::http::headers::{LAST_EVENT_ID, number};
 use crate::http::problem::Result;
@@ -50,6 +50,9 @@ struct WatchOptions {
     locks: bool,
     /// Start with the changes after this revision. Default: only future changes.
     after: Option<u64>,
+    /// Append the cell's timeline to each id. A watch that resumes after such an id also gets a gap if the cell was wiped or
+    /// rolled back, and has reached the same revision again.
+    timeline: bool,
 }
 
 /// The data of a message without an event type, as `bramah watch --json` prints it.
@@ -85,7 +88,7 @@ impl Position {
         Self { revision, count: u64::MAX }
     }
 
-    pub(super) fn parse(id: &str) -> Option<Self> {
+    fn parse(id: &str) -> Option<Self> {
         match id.split_once('-') {
             Some((revision, count)) => Some(Self { revision: number(revision)?, count: number(count)? }),
             None => number(id).map(Self::after),
@@ -105,6 +108,14 @@ impl Position {
     }
 }
 
+/// An id, and the timeline in it, which is 0 if there is none.
+pub(super) fn parse_id(id: &str) -> Option<(Position, u64)> {
+    let Some((position, timeline)) = id.split_once('@') else { return Some((Position::parse(id)?, 0)) };
+    let is_valid =
+        timeline.len() == 16 && timeline.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+    Some((Position::parse(position)?, u64::from_str_radix(timeline, 16).ok().filter(|_| is_valid)?))
+}
+
 struct Watch {
     call: Call,
     path: Path,
@@ -115,13 +126,15 @@ struct Watch {
     taken: Position,
     sent: Position,
     next_progress: Instant,
+    shows_timeline: bool,
 }
 
 async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
     call.permit_waiting()?;
     let path = call.node()?;
-    let parse = |id: &str| if id.is_empty() { Some(None) } else { Position::parse(id).map(Some) };
-    let asked = LAST_EVENT_ID.read(call.headers(), parse)?.flatten().or(options.after.map(Position::after));
+    let parse = |id: &str| if id.is_empty() { Some(None) } else { parse_id(id).map(Some) };
+    let (last, timeline) = LAST_EVENT_ID.read(call.headers(), parse)?.flatten().unzip();
+    let asked = last.or(options.after.map(Position::after));
     call.barrier().await?;
     let extent = if options.recursive { Extent::Subtree } else { Extent::Node };
     permit(&call, &path, extent)?;
@@ -129,11 +142,24 @@ async fn begin(call: Call, options: WatchOptions, (): ()) -> Result<Watch> {
     let kinds = if options.locks { Kinds::OF_THE_NODE | of_locks } else { Kinds::OF_THE_NODE };
     let after = asked.map(Position::complete_revision);
     let interest = Interest { number: 1, path: path.clone(), subtree: options.recursive, kinds, after };
-    let (follower, begun) = call.follow(interest, asked.map(|position| position.revision))?;
+    let seen = asked.map(|position| position.revision);
+    let is_lost = |(id, seen)| call.cell().read(|state| state.timelines().have_lost(id, seen));
+    let went_back = watch_start::is_ahead(call.cell(), seen) || timeline.zip(seen).is_some_and(is_lost);
+    let (follower, begun) = call.follow(interest, went_back)?;
     let taken = Position::after(begun.revision);
     let sent = asked.filter(|_| !begun.went_back).map_or(taken, |asked| asked.max(taken));
     let next_progress = Instant::now() + PROGRESS_EVERY;
-    Ok(Watch { call, path, extent, follower, begun, taken, sent, next_progress })
+    Ok(Watch {
+        call,
+        path,
+        extent,
+        follower,
+        begun,
+        taken,
+        sent,
+        next_progress,
+        shows_timeline: options.timeline,
+    })
 }
 
 fn permit(call: &Call, path: &Path, extent: Extent) -> Result<()> {
@@ -174,7 +200,15 @@ impl Watch {
         if std::mem::take(&mut self.begun.went_back) {
             data["went_back"] = true.into();
         }
-        format!("event: {name}\nid: {}\ndata: {data}\n\n", self.sent.id())
+        format!("event: {name}\nid: {}\ndata: {data}\n\n", self.call.cell().read(|state| self.id(state)))
+    }
+
+    /// The id of the last message. The state must not be older than that.
+    fn id(&self, state: &State) -> String {
+        match state.timelines().current() {
+            timeline @ 1.. if self.shows_timeline => format!("{}@{timeline:016x}", self.sent.id()),
+            _ => self.sent.id(),
+        }
     }
 
     fn messages(&mut self, told: &Told) -> String {
@@ -199,7 +233,7 @@ impl Watch {
                     told.events.get(index + 1).map_or(told.revision, |next| next.event.revision - 1);
                 self.sent = if complete >= revision { Position::after(revision) } else { self.taken };
                 // Writing to a string cannot fail.
-                let _ = writeln!(text, "id: {}\ndata: {}", self.sent.id(), json_line(&Event::from(event)));
+                let _ = writeln!(text, "id: {}\ndata: {}", self.id(&state), json_line(&Event::from(event)));
             }
         }
         text.extend(told.lagged.iter().map(|(_, revision)| self.notice("gap", *revision)));

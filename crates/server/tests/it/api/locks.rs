@@ -74,6 +74,23 @@ async fn a_holder_learns_that_its_node_was_deleted() {
     assert_ne!(holder.ask("POST /v1/locks/l").await.ok(), held);
 }
 
+/// Guarantee L-8.
+#[tokio::test]
+async fn a_lock_that_was_taken_away_passes_on_when_its_holder_releases_it() {
+    let replica = alone().await;
+    let api = Api::of(&replica).await;
+    let (holder, next) = (api.session().await, api.session().await);
+    let held = holder.ask("POST /v1/locks/l").await.ok();
+    api.ask("DELETE /v1/nodes/l").await.ok();
+    next.ask("POST /v1/locks/l").await.fails(409, "lock_held");
+    let sequencer = held["sequencer"].as_str().expect("a text").replace('#', "%23");
+    assert_eq!(
+        holder.ask(&format!("DELETE /v1/locks/l?sequencer={sequencer}")).await.ok()["released"],
+        false
+    );
+    next.ask("POST /v1/locks/l").await.ok();
+}
+
 /// Each lock is requested at all replicas at once, as after retries. All must report the same grant.
 #[tokio::test]
 async fn one_session_locks_through_all_replicas_at_once_and_keeps_its_locks_in_a_fail_over() {

@@ -21,9 +21,9 @@ use rand::{RngExt, SeedableRng};
 pub(super) use self::subscriber::Subscriber;
 use super::application::{Application, OWNER};
 use super::disk::HostDisk;
-use super::holders::Way;
+use super::holders::{Holder, Way};
 use super::replica::ONLY_CELL;
-use super::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, StartMode, Storm, report};
+use super::{CONVERGENCE_LIMIT_MS, Fault, LONGEST_LEASE_MS, Plan, Replica, Report, StartMode, Storm, report};
 use crate::check::digests;
 
 /// Each fault strikes once for this many of the plan's seconds.
@@ -34,8 +34,6 @@ const LOST_REVISIONS: u64 = 60;
 const HIGHEST_REFILL: u64 = 1_000;
 /// How long the cell is down: briefly, or for longer than a lease.
 const DOWN_MS: [u64; 3] = [100, 3_000, 15_000];
-/// An `open` may be on its way for this long, so the age in it cannot tell a quicker rollback from an earlier start.
-const LEAST_ROLLBACK_MS: u64 = 3_000;
 /// Within this time, the clients of a healthy cell know its state.
 const CATCH_UP_MS: u64 = 30_000;
 
@@ -83,14 +81,11 @@ impl Storm {
         }
         let backup = self.newest_cell().map(|cell| cell.backup());
         let disks: Vec<HostDisk> = self.replicas.iter().map(|replica| replica.disk.copy()).collect();
+        let holder = (loss == Loss::Restored).then(|| self.strand_holder());
         self.move_on();
         let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
         subscribers.iter().for_each(Subscriber::forget_gaps);
-        let mut down_ms = self.stop_cell();
-        if loss == Loss::RolledBackAndRefilled && down_ms < LEAST_ROLLBACK_MS {
-            self.run_for(LEAST_ROLLBACK_MS - down_ms);
-            down_ms = LEAST_ROLLBACK_MS;
-        }
+        let down_ms = self.stop_cell();
         match loss {
             Loss::Restored => self.restore_cell(backup),
             Loss::Wiped | Loss::Refilled => self.replicas.iter_mut().for_each(Replica::install_again),
@@ -126,6 +121,7 @@ impl Storm {
                 ));
             }
         }
+        holder.into_iter().for_each(|(lock, holder)| self.expect_one_holder(&lock, &holder));
         self.fired(fault);
         format!(
             "the cell was down for {down_ms} ms, and went from revision {old_revision} to {}",
@@ -141,6 +137,31 @@ impl Storm {
         self.subscribers.iter().for_each(Subscriber::change_ephemeral_files);
         self.write_until(self.revision() + LOST_REVISIONS);
         self.expect_true_copies("before a disaster");
+    }
+
+    /// Starts a client that gets a lock and the longest lease, and then reaches no replica.
+    fn strand_holder(&mut self) -> (String, Holder) {
+        let lock = format!("/lock-of-{}", self.incarnations);
+        let holder =
+            self.start_holder(&lock, Way::Direct { route: Route::Any, lease_ms: LONGEST_LEASE_MS }, 0);
+        self.wait_until(CONVERGENCE_LIMIT_MS, |_| holder.has_acquired());
+        self.cut_off(holder.host, true);
+        (lock, holder)
+    }
+
+    /// The next holder must get the lock, but only when the stranded one no longer trusts it (guarantee L-9).
+    fn expect_one_holder(&mut self, lock: &str, holder: &Holder) {
+        let successor = self.start_holder(lock, Way::ANY, 0);
+        self.wait_until(2 * LONGEST_LEASE_MS, |_| successor.has_acquired());
+        self.run_for(self.prompt_ms());
+        let (old, new) = (holder.tenure(), successor.tenure());
+        if new.acquired_ms.is_none_or(|acquired_ms| acquired_ms < old.trusted_ms) {
+            self.watch
+                .report(format!("a restored cell granted a lock too early, or never: {old:?} and {new:?}"));
+        }
+        self.engine.kill(holder.host);
+        self.engine.kill(successor.host);
+        self.heal();
     }
 
     /// Ends all replicas at once, and lets some time pass, which it returns.

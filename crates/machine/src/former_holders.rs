@@ -1,0 +1,56 @@
+//! The holders from which a deletion or an ACL change has taken a lock, and which may not know that yet (guarantee L-8).
+//!
+//! While a name has such holders, its lock-delay lasts longer than any lease. Their confirmations shorten it.
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::{HandleId, Path, SessionId};
+
+/// The former holders of one name.
+#[derive(Clone, Debug)]
+pub(crate) struct OfName {
+    pub(crate) holders: OrdSet<(SessionId, HandleId)>,
+    /// When the lock-delay would end without them.
+    pub(crate) free_at_ms: u64,
+}
+
+/// Both tables have the same holders.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FormerHolders {
+    /// The name of the lock, and the holder's lock-delay.
+    pub(crate) by_handle: OrdMap<(SessionId, HandleId), (Path, u32)>,
+    pub(crate) by_path: OrdMap<Path, OfName>,
+}
+
+impl FormerHolders {
+    /// `free_at_ms` counts only for the first holder of a name.
+    pub(crate) fn insert(&mut self, who: (SessionId, HandleId), path: &Path, delay_ms: u32, free_at_ms: u64) {
+        self.by_handle.insert(who, (path.clone(), delay_ms));
+        let of_name =
+            self.by_path.entry(path.clone()).or_insert(OfName { holders: OrdSet::new(), free_at_ms });
+        of_name.holders.insert(who);
+    }
+
+    /// Removes a holder, whose lock-delay begins now. If it was the last one of its name, this returns the name, and when the
+    /// lock-delay ends.
+    pub(crate) fn remove(&mut self, who: (SessionId, HandleId), now_ms: u64) -> Option<(Path, u64)> {
+        let (path, delay_ms) = self.by_handle.remove(&who)?;
+        let of_name = self.by_path.get_mut(&path)?;
+        of_name.free_at_ms = of_name.free_at_ms.max(now_ms.saturating_add(delay_ms.into()));
+        of_name.holders.remove(&who);
+        let last = if of_name.holders.is_empty() { self.by_path.remove(&path) } else { None };
+        last.map(|of_name| (path, of_name.free_at_ms))
+    }
+
+    /// Forgets the holders of a name whose lock-delay is over.
+    pub(crate) fn forget(&mut self, path: &Path) {
+        for who in self.by_path.remove(path).into_iter().flat_map(|of_name| of_name.holders) {
+            self.by_handle.remove(&who);
+        }
+    }
+
+    pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = HandleId> {
+        let range = (session, HandleId(0))..=(session, HandleId(u64::MAX));
+        self.by_handle.range(range).map(|((_, handle), _)| *handle)
+    }
+}

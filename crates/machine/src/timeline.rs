@@ -1,0 +1,67 @@
+//! Tells whether a revision that a client has seen is part of the cell's past (guarantee E-3).
+//!
+//! A cell whose disks were wiped or rolled back reaches the same revisions again, with other changes. But that restarts
+//! all replicas, and each process gives a random id to the *timeline* that begins with its first entry as the leader.
+
+use imbl::Vector;
+use serde::{Deserialize, Serialize};
+
+/// How many timelines the state remembers. A client that last saw an earlier one gets a gap.
+pub(crate) const MAX_TIMELINES: usize = 256;
+
+/// Begins a timeline, unless the state has it already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
+pub struct BeginTimeline {
+    /// A random number that is not 0.
+    pub id: u64,
+}
+
+/// The id of each timeline, and the revision after which it began. The oldest comes first.
+#[derive(Clone, Debug, Default)]
+pub struct Timelines(pub(crate) Vector<(u64, u64)>);
+
+impl Timelines {
+    /// The id of the newest timeline, or 0.
+    pub fn current(&self) -> u64 {
+        self.0.last().map_or(0, |(id, _)| *id)
+    }
+
+    /// Whether the state remembers this timeline.
+    pub fn contains(&self, id: u64) -> bool {
+        self.0.iter().rev().any(|(known, _)| *known == id)
+    }
+
+    /// Whether the cell has lost a revision that it had reached in this timeline, although it may have passed that number
+    /// again. The timeline 0 proves nothing.
+    pub fn have_lost(&self, id: u64, revision: u64) -> bool {
+        let mut since = self.0.iter().skip_while(|(known, _)| *known != id);
+        id != 0 && (since.next().is_none() || since.next().is_some_and(|(_, end)| *end < revision))
+    }
+
+    pub(crate) fn begin(&mut self, id: u64, revision: u64) {
+        if !self.contains(id) {
+            self.0.push_back((id, revision));
+        }
+        if self.0.len() > MAX_TIMELINES {
+            self.0.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revision_is_lost_if_its_timeline_ended_before_it_or_is_unknown() {
+        let mut timelines = Timelines::default();
+        [(7, 0), (8, 10), (7, 15), (9, 20)].into_iter().for_each(|(id, after)| timelines.begin(id, after));
+        assert_eq!(timelines.current(), 9);
+        let lost = [(7, 10), (7, 11), (8, 20), (8, 21), (9, 99), (5, 1), (0, 99)];
+        let lost = lost.map(|(id, revision)| timelines.have_lost(id, revision));
+        assert_eq!(lost, [false, true, false, true, false, true, false]);
+        (100..).take(MAX_TIMELINES - 1).for_each(|id| timelines.begin(id, 30));
+        assert_eq!([8, 9].map(|id| timelines.have_lost(id, 1)), [true, false], "the oldest are forgotten");
+    }
+}
