@@ -151,8 +151,11 @@ pub(crate) fn fixed_share(root: &Path, program: &Path, all_found: bool) -> Resul
     checks += total.keyspace.len() as u64;
     let unchecked = total.keyspace.iter().filter(|(_, count)| **count == 0);
     failures.extend(unchecked.map(|(kind, _)| format!("no seed had {kind} of the keyspace to check")));
-    checks += REPEATED_SEEDS.len() as u64;
-    failures.extend(REPEATED_SEEDS.iter().filter_map(|seed| repeat(program, *seed, &total).err()));
+    // The simulator's own tests repeat short storms.
+    if all_found {
+        checks += REPEATED_SEEDS.len() as u64;
+        failures.extend(REPEATED_SEEDS.iter().filter_map(|seed| repeat(program, *seed, &total).err()));
+    }
     Ok((checks - failures.len() as u64, failures))
 }
 

@@ -67,6 +67,7 @@ fn a_planted_bug_is_found() {
 
 /// Guarantees G-11, L-5: bugs that only certain clients reveal, which therefore come when the faults are over.
 #[test]
+#[ignore = "slow; `--full` runs it"]
 fn bugs_that_a_trial_reveals_are_found() {
     for (bug, shown) in
         [("outcomes-unbounded", "answers were lost"), ("lock-delay-ignored", "despite a lock-delay")]
@@ -81,6 +82,7 @@ fn bugs_that_a_trial_reveals_are_found() {
 
 /// Guarantees V-1 to V-4: the clients of the keyspace notice when one of them is broken.
 #[test]
+#[ignore = "slow; `--full` runs it"]
 fn bugs_of_the_keyspace_are_found() {
     for (bug, shown) in [
         ("stale-read", "the revision fell"),
@@ -98,6 +100,7 @@ fn bugs_of_the_keyspace_are_found() {
 
 /// Guarantees C-1 to C-3: the clients that cache notice a stale read.
 #[test]
+#[ignore = "slow; `--full` runs it"]
 fn bugs_of_caches_are_found() {
     for bug in ["invalidation-not-awaited", "caches-forgotten"] {
         let found = (1..=20).any(|seed| {
@@ -164,6 +167,7 @@ fn several_cells_keep_mirrors_and_counters_exact() {
 }
 
 #[test]
+#[ignore = "slow; `--full` runs it"]
 fn bugs_between_cells_are_found() {
     for (bug, shown) in [
         ("mirror-step-torn", "differs from its source"),

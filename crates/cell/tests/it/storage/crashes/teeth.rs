@@ -71,6 +71,7 @@ fn finds(lie: Lie) -> Option<(&'static str, u64, String)> {
 
 /// Guarantee G-1: each planted error is found.
 #[test]
+#[ignore = "slow; `--full` runs it"]
 fn every_planted_error_is_found() {
     let mut missed = Vec::new();
     for (what, lie) in PLANTED {
