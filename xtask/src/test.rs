@@ -313,10 +313,7 @@ fn tallied(name: &str, tally: &Tally) -> Outcome {
 /// The selected tests of one program.
 fn tests<'a>(name: String, program: &'a TestProgram, selection: Vec<&'a str>, extent: Extent) -> Pending<'a> {
     let mut command = program.command();
-    command.args(selection);
-    if extent == Extent::Full {
-        command.arg("--include-ignored").env("BRAMAH_FULL_TESTS", "1");
-    }
+    command.args(selection).envs((extent == Extent::Full).then_some(("BRAMAH_FULL_TESTS", "1")));
     Box::new(move || step(&name, || count_tests(&program.name, command)))
 }
 

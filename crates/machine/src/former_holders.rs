@@ -3,8 +3,17 @@
 //! While a name has such holders, its lock-delay lasts longer than any lease. Their confirmations shorten it.
 
 use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
 
 use crate::{HandleId, Path, SessionId};
+
+/// What a former holder had.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LostLock {
+    pub(crate) path: Path,
+    pub(crate) generation: u64,
+    pub(crate) delay_ms: u32,
+}
 
 /// The former holders of one name.
 #[derive(Clone, Debug)]
@@ -17,24 +26,22 @@ pub(crate) struct OfName {
 /// Both tables have the same holders.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FormerHolders {
-    /// The name of the lock, and the holder's lock-delay.
-    pub(crate) by_handle: OrdMap<(SessionId, HandleId), (Path, u32)>,
+    pub(crate) by_handle: OrdMap<(SessionId, HandleId), LostLock>,
     pub(crate) by_path: OrdMap<Path, OfName>,
 }
 
 impl FormerHolders {
     /// `free_at_ms` counts only for the first holder of a name.
-    pub(crate) fn insert(&mut self, who: (SessionId, HandleId), path: &Path, delay_ms: u32, free_at_ms: u64) {
-        self.by_handle.insert(who, (path.clone(), delay_ms));
-        let of_name =
-            self.by_path.entry(path.clone()).or_insert(OfName { holders: OrdSet::new(), free_at_ms });
-        of_name.holders.insert(who);
+    pub(crate) fn insert(&mut self, who: (SessionId, HandleId), lost: LostLock, free_at_ms: u64) {
+        let first = OfName { holders: OrdSet::new(), free_at_ms };
+        self.by_path.entry(lost.path.clone()).or_insert(first).holders.insert(who);
+        self.by_handle.insert(who, lost);
     }
 
     /// Removes a holder, whose lock-delay begins now. If it was the last one of its name, this returns the name, and when the
     /// lock-delay ends.
     pub(crate) fn remove(&mut self, who: (SessionId, HandleId), now_ms: u64) -> Option<(Path, u64)> {
-        let (path, delay_ms) = self.by_handle.remove(&who)?;
+        let LostLock { path, delay_ms, .. } = self.by_handle.remove(&who)?;
         let of_name = self.by_path.get_mut(&path)?;
         of_name.free_at_ms = of_name.free_at_ms.max(now_ms.saturating_add(delay_ms.into()));
         of_name.holders.remove(&who);
@@ -49,8 +56,8 @@ impl FormerHolders {
         }
     }
 
-    pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = HandleId> {
+    pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = (HandleId, &LostLock)> {
         let range = (session, HandleId(0))..=(session, HandleId(u64::MAX));
-        self.by_handle.range(range).map(|((_, handle), _)| *handle)
+        self.by_handle.range(range).map(|((_, handle), lost)| (*handle, lost))
     }
 }

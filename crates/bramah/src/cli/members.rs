@@ -44,9 +44,8 @@ pub enum MemberCommand {
     Voters(MemberIds),
     /// Start a new cell from one replica's data after a majority is permanently lost
     ///
-    /// First make sure that the lost replicas stay down, and stop the surviving one. Wait a minute, so that clients
-    /// notice that they may have lost their locks. The command shows what data the replica has, and changes nothing
-    /// until you type the cell name.
+    /// First make sure that the lost replicas stay down, and stop the surviving one. The command shows what data the
+    /// replica has, and changes nothing until you type the cell name.
     Recover(RecoverArgs),
 }
 

@@ -20,7 +20,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// Shows the data of the replica, asks for confirmation, and creates the new cell.
 pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
     if let Some(done) = recovery::finish(&args.data).await? {
-        return tell(shared, &done);
+        return tell(shared, &done, "");
     }
     let survivor = Survivor::open(&args.data).await?;
     let remains = survivor.remains();
@@ -34,7 +34,7 @@ pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
         confirm(&remains.owner.cell)?;
     }
     let done = survivor.begin_new_cell_with_lock_delay(args.lock_delay).await?;
-    tell(shared, &done)
+    tell(shared, &done, &super::snapshot::lock_delay_note(args.lock_delay))
 }
 
 /// The members of the same cell that answer.
@@ -136,11 +136,11 @@ fn confirm(cell: &str) -> Result<(), Failure> {
     Err(Failure::refused("nothing was changed: the answer was not the name of the cell"))
 }
 
-fn tell(shared: &Shared, done: &Succession) -> Result<(), Failure> {
+fn tell(shared: &Shared, done: &Succession, note: &str) -> Result<(), Failure> {
     let Succession { owner, before } = done;
     let text = format!(
         "replica {} is now a cell of its own: start it in the usual way, then add others with `bramah member \
-         add`. Locks wait for --lock-delay, by default about a minute\nits previous data is in {}; remove that folder once all is well",
+         add`{note}\nits previous data is in {}; remove that folder once all is well",
         owner.replica,
         before.display()
     );

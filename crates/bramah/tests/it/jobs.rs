@@ -64,10 +64,17 @@ fn command_line(process: &str) -> String {
 /// when it was started from a terminal, nor when the lock's file was deleted and there is another one.
 #[test]
 fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
-    let cell = ProcessCell::start(1);
+    give_on_a_deleted_lock(&ProcessCell::start(1), "waiters");
+    // Under older rules, the next has the new file's lock, and does not begin.
+    let older = ProcessCell::spawn(tempfile::tempdir().expect("a folder"), 1, 1, &["--hold-version", "5"]);
+    older.wait_for_leader();
+    give_on_a_deleted_lock(&older, "holders");
+}
+
+fn give_on_a_deleted_lock(cell: &ProcessCell, place_of_next: &str) {
     let slow = "trap 'until test -e go; do sleep 0.01; done; exit' TERM";
     let script = format!("{slow}; {FAMILY}while :; do sleep 0.01; done");
-    let mut terminal = Terminal::open(&cell);
+    let mut terminal = Terminal::open(cell);
     std::fs::write(cell.folder.path().join("script"), &script).expect("a folder for it");
     terminal.types("bramah lock --grace 60s --lock-delay 0s /t -- sh script; echo code $?\n");
     terminal.shows("family");
@@ -75,16 +82,31 @@ fn a_lock_is_given_on_when_all_of_the_command_has_ended() {
     let family = family_in(&line);
     assert!(family.len() == 3 && family.iter().all(|one| runs(one)), "{family:?}");
     cell.json(&["rm", "/t"]);
-    // The next has the new file's lock, and does not begin.
     let mut next =
-        Running::start(&cell, &["lock", "--wait", "60s", "/t", "--", "sh", "-c", &roll_call(&family)]);
-    soon(PATIENCE, "the new lock is held", || {
-        lock_of(&cell, "/t").is_some_and(|lock| lock["generation"] == 2)
+        Running::start(cell, &["lock", "--wait", "60s", "/t", "--", "sh", "-c", &roll_call(&family)]);
+    soon(PATIENCE, "the next has asked for the lock", || {
+        lock_of(cell, "/t").is_some_and(|lock| lock[place_of_next][0].is_object())
     });
     std::fs::write(cell.folder.path().join("go"), "").expect("a folder for it");
     assert_eq!(next.says(), "alone");
     terminal.shows("the lock /t was lost, and the command was stopped: its node was deleted");
     terminal.shows("code 1");
+}
+
+#[test]
+fn a_second_reason_to_stop_does_not_end_the_command_s_clean_up() {
+    let cell = ProcessCell::start(1);
+    let clean_up = "sh -c 'echo cleaning; until test -e go; do sleep 0.01; done; sleep 0.2; echo clean'";
+    let folder = cell.folder.path();
+    let script =
+        format!("cd {}; trap \"{clean_up}; exit\" TERM; echo up; sleep 1000 & wait", folder.display());
+    let mut holder = Running::start(&cell, &["lock", "--grace", "60s", "/l", "--", "sh", "-c", &script]);
+    assert_eq!(holder.says(), "up");
+    cell.json(&["rm", "/l"]);
+    assert_eq!(holder.says(), "cleaning");
+    tell(&holder.0.id().to_string(), Signal::KILL);
+    std::fs::write(folder.join("go"), "").expect("a folder for it");
+    assert_eq!(holder.says(), "clean");
 }
 
 /// Whichever process of it is killed, nothing of the command is left.

@@ -205,8 +205,9 @@ pub async fn has_data(path: &Path) -> Result<bool, RecoveryError> {
 
 /// Blocks.
 fn begin_history(mut state: State, lock_delay: Option<Duration>) -> Result<State, RecoveryError> {
-    state.delay_all_locks(lock_delay.map(|delay| delay.as_millis().try_into().unwrap_or(u64::MAX)));
-    state.begin_history(rand::random_range(1..=u64::MAX), WallClock::system().now_ms())?;
+    let now_ms = WallClock::system().now_ms();
+    state.delay_all_locks(lock_delay.map(|delay| delay.as_millis().try_into().unwrap_or(u64::MAX)), now_ms);
+    state.begin_history(rand::random_range(1..=u64::MAX), now_ms)?;
     Ok(state)
 }
 

@@ -148,8 +148,9 @@ impl ClientBuilder {
     }
 
     /// Keeps the locks of a session that an operator has ended until the client closes, or the lease has run out.
-    /// They are reported as lost at once, so the application has that time to stop its work. By default, the
-    /// client lets them pass on as soon as it has reported them as lost.
+    /// Likewise, a lock that a deletion or an ACL change takes away is kept until its guard or handle is dropped, for at
+    /// most 60 s. The locks are reported as lost at once, so the application has that time to stop its work. By default,
+    /// the client lets them pass on as soon as it has reported them as lost.
     pub fn confirm_revocation_on_close(mut self) -> Self {
         self.confirms_on_close = true;
         self

@@ -175,8 +175,9 @@ impl OpenRequest {
         let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created }) = answered.outcome else {
             return Err(Error::unexpected("open"));
         };
-        let lock_state =
-            Arc::new(LockState::new(answered.session, handle, client.canonical(&self.path), instance));
+        let mut lock_state = LockState::new(answered.session, handle, client.canonical(&self.path), instance);
+        lock_state.confirms_on_close = client.shared.settings.confirms_on_close;
+        let lock_state = Arc::new(lock_state);
         client.shared.handles.open(&lock_state);
         let names_cell = client.sequencers_name_cell();
         Ok(Handle { client, lock_state, created, names_cell })

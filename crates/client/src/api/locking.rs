@@ -32,7 +32,7 @@ pub enum LockMode {
 pub enum LockStatus {
     /// The handle holds the lock: the session is known to be alive, and the cell has not reported the lock as
     /// lost. A notification that the node was deleted, or that an ACL change revoked access, may still be in
-    /// transit.
+    /// transit. From cell version 6 on, nobody else gets the lock meanwhile.
     Held,
     /// The lease of the session has run out, so the lock may be lost. Do not rely on the lock until the status is
     /// `Held` again.

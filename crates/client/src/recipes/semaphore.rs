@@ -193,12 +193,17 @@ impl Permit {
     /// The status of the permit, as far as the client knows.
     #[must_use]
     pub fn status(&self) -> LockStatus {
-        self.handle.lock_status()
+        match self.shared.directory.as_ref().map(Handle::lock_status) {
+            Some(lost @ LockStatus::Lost(_)) => lost,
+            _ => self.handle.lock_status(),
+        }
     }
 
-    /// Waits until the permit is lost, and returns the reason.
+    /// Waits until the permit is lost, and returns the reason. It is also lost with the lock of the directory, which
+    /// another client could then acquire exclusively.
     pub async fn lost(&self) -> LostReason {
-        self.handle.lost().await
+        let handles = self.shared.directory.iter().chain([&self.handle]);
+        select_all(handles.map(|handle| Box::pin(handle.lost()))).await.0
     }
 
     /// Releases the permit.

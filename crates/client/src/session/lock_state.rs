@@ -145,6 +145,8 @@ pub(crate) struct LockState {
     pub(crate) handle: u64,
     pub(crate) path: String,
     pub(crate) instance: u64,
+    /// A lock that was taken away is not released, so it passes on only when the handle is closed.
+    pub(crate) confirms_on_close: bool,
     state: watch::Sender<State>,
     /// The request of [`NextStep::Request`] is in the task's queue.
     queued: AtomicBool,
@@ -170,6 +172,7 @@ impl LockState {
             handle,
             path,
             instance,
+            confirms_on_close: false,
             state: watch::Sender::new(state),
             queued: AtomicBool::new(false),
         }
@@ -409,7 +412,7 @@ impl LockState {
             }
             holds
         });
-        (has_lost && was_taken_away).then(|| self.release())
+        (has_lost && was_taken_away && !self.confirms_on_close).then(|| self.release())
     }
 
     /// Takes a state that the cell reports on its own.
@@ -440,7 +443,7 @@ impl LockState {
     fn taken_away(&self, state: &mut State, ended: Ended, lost: LostReason) -> Option<Op> {
         let may_have_held = state.phase != LockPhase::Idle;
         state.end(ended, lost);
-        may_have_held.then(|| self.release())
+        (may_have_held && !self.confirms_on_close).then(|| self.release())
     }
 
     fn granted(&self, state: &mut State, generation: u64, shared: bool) -> Option<Op> {

@@ -40,7 +40,7 @@ pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) lease_ms: u32,
     pub(crate) grace: Duration,
-    /// Whether a revocation is confirmed only when the client closes.
+    /// Whether a revocation is confirmed only when the client closes, and a lost lock only when its handle does.
     pub(crate) confirms_on_close: bool,
     pub(crate) renews_early: bool,
     pub(crate) token: Token,

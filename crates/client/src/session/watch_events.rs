@@ -189,7 +189,7 @@ impl fmt::Display for GapReason {
             Self::Overflow => "the events were read too slowly",
             Self::TooOld => "the cell no longer has the events",
             Self::MountChanged => "the nodes have moved, or are in several cells",
-            Self::WentBack => "the cell has an earlier revision than the watch",
+            Self::WentBack => "the cell has lost the revision of the watch",
             Self::NewHistory => "the cell was founded again, restored or recovered",
         })
     }

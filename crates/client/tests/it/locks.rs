@@ -184,6 +184,18 @@ async fn a_guard_tells_that_its_lock_is_lost() {
     assert!(matches!(revoked.handle().contents().await.unwrap_err(), Error::UnknownHandle { .. }));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_permit_is_lost_with_the_lock_of_its_directory() {
+    let (cell, client) = connected().await;
+    let permit = client.semaphore("/s", 2).unwrap().acquire().await.unwrap();
+    cell.act(|world| {
+        let (&directory, _) = world.handles.iter().find(|(_, handle)| handle.path == "/s").unwrap();
+        world.revoke(directory);
+    });
+    assert_eq!(timeout(Duration::from_secs(1), permit.lost()).await.unwrap(), LostReason::HandleClosed);
+    assert_eq!(permit.status(), LockStatus::Lost(LostReason::HandleClosed));
+}
+
 /// Guarantee L-6: the same happens without a connection. On the next one the cell does not report the handle, so the
 /// client asks about it.
 #[tokio::test(start_paused = true)]

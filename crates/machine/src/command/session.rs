@@ -119,7 +119,7 @@ impl State {
         for handle in handles {
             self.close_handle((id, handle), cause, events);
         }
-        for handle in self.locks.former_holders.of(id).collect::<Vec<_>>() {
+        for handle in self.locks.former_holders.of(id).map(|(handle, _)| handle).collect::<Vec<_>>() {
             self.confirm_loss((id, handle), events);
         }
         self.declarations.remove(id);

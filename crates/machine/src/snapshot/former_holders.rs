@@ -8,9 +8,9 @@ use crate::former_holders::FormerHolders;
 
 pub(super) fn write(former: &FormerHolders, records: &mut RecordWriter<'_, impl Write>) -> io::Result<()> {
     records.record(&(former.by_handle.len() as u64))?;
-    former.by_handle.iter().try_for_each(|(who, (path, delay_ms))| {
-        let free_at_ms = former.by_path.get(path).map_or(0, |of_name| of_name.free_at_ms);
-        records.record(&(who, path, delay_ms, free_at_ms))
+    former.by_handle.iter().try_for_each(|(who, lost)| {
+        let free_at_ms = former.by_path.get(&lost.path).map_or(0, |of_name| of_name.free_at_ms);
+        records.record(&(who, lost, free_at_ms))
     })
 }
 
@@ -18,9 +18,9 @@ pub(super) fn read(records: &mut RecordReader<'_, impl Read>) -> Result<FormerHo
     const WHAT: &str = "former holder";
     let mut former = FormerHolders::default();
     for index in 0..records.record("the number of former holders", 0)? {
-        let (who, path, delay_ms, free_at_ms) = records.record(WHAT, index)?;
+        let (who, lost, free_at_ms) = records.record(WHAT, index)?;
         check_order(WHAT, index, former.by_handle.get_max().is_none_or(|(last, _)| *last < who))?;
-        former.insert(who, &path, delay_ms, free_at_ms);
+        former.insert(who, lost, free_at_ms);
     }
     Ok(former)
 }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use super::State;
+use crate::former_holders::LostLock;
+use crate::handle::Place;
 use crate::lock::{HandleKey, Lock};
 use crate::lock_delay::MAX_ORPHANED_DELAYS;
 use crate::planted::{self, Bug};
@@ -15,13 +17,23 @@ const CLEARED_PER_COMMAND: usize = 16;
 impl State {
     /// The cell time at which the next lock-delay ends. The leader proposes a command then.
     pub fn next_lock_delay_ms(&self) -> Option<u64> {
-        self.locks.delays.get_min().map(|(end, _)| *end).into_iter().chain(self.delay_of_all()).min()
+        self.locks
+            .delays
+            .get_min()
+            .map(|(end, _)| *end)
+            .into_iter()
+            .chain(self.orphaned_delay(&Path::root()))
+            .min()
     }
 
     /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
     /// longest possible lease, plus the longest lock-delay that is in use. The snapshots of version 1 have no place for it.
     #[doc(hidden)]
-    pub fn delay_all_locks(&mut self, delay_ms: Option<u64>) {
+    pub fn delay_all_locks(&mut self, delay_ms: Option<u64>, now_ms: u64) {
+        // A state without a time would get the wall clock's with its first entry, which would end the delay.
+        if self.time_ms == 0 && self.version >= 2 {
+            self.time_ms = now_ms;
+        }
         let in_use = self.handles.table.values().map(|handle| handle.lock_delay_ms).max().unwrap_or(0);
         let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + in_use));
         let delays = &mut self.locks.orphaned_delays;
@@ -42,13 +54,11 @@ impl State {
         self.orphaned_delay(&Path::root()).is_some()
     }
 
-    /// The handles through which a session has lost a lock of this name, and has not confirmed that.
+    /// The handles through which a session has lost a lock of this name without confirming that, and the lock generations.
     #[doc(hidden)]
-    pub fn unconfirmed_losses(&self, session: SessionId, path: &Path) -> Vec<HandleId> {
-        let holders = self.locks.former_holders.by_path.get(path).into_iter();
-        let own = holders
-            .flat_map(|former| former.holders.range((session, HandleId(0))..=(session, HandleId(u64::MAX))));
-        own.map(|(_, handle)| *handle).collect()
+    pub fn unconfirmed_losses(&self, session: SessionId, path: &Path) -> Vec<(HandleId, u64)> {
+        let losses = self.locks.former_holders.of(session).filter(|(_, lost)| lost.path == *path);
+        losses.map(|(handle, lost)| (handle, lost.generation)).collect()
     }
 
     fn delay_of_all(&self) -> Option<u64> {
@@ -104,19 +114,16 @@ impl State {
     /// A holder is about to lose its lock without knowing it. Nobody gets the lock until it [confirms](State::confirm_loss)
     /// that, or until no lease that it has now can be left.
     pub(crate) fn await_confirmation(&mut self, who: HandleKey) {
-        let Some(handle) = self.handles.table.get(&who).map(Arc::clone) else { return };
-        let Some(lock) = self.locks.table.get(&handle.instance) else { return };
-        if self.version >= LAPSE_VERSION
-            && lock.holders.contains_key(&who)
-            && !planted::is(Bug::LossUnconfirmed)
-        {
-            let (before, delay_ms) = (lock.free_at_ms, handle.lock_delay_ms);
-            self.locks.former_holders.insert(who, &handle.path, delay_ms, before);
-            self.set_delay(
-                &handle.path,
-                before.max(self.time_ms.saturating_add((MAX_LEASE_MS + delay_ms).into())),
-            );
+        let Some(handle) = self.handles.table.get(&who) else { return };
+        let Place::Holding { generation } = handle.place else { return };
+        if self.version < LAPSE_VERSION || planted::is(Bug::LossUnconfirmed) {
+            return;
         }
+        let (path, delay_ms) = (handle.path.clone(), handle.lock_delay_ms);
+        let before_ms = self.lock(&path).map_or(0, |lock| lock.free_at_ms);
+        let latest_ms = self.time_ms.saturating_add((MAX_LEASE_MS + delay_ms).into());
+        self.set_delay(&path, before_ms.max(latest_ms));
+        self.locks.former_holders.insert(who, LostLock { path, generation, delay_ms }, before_ms);
     }
 
     /// A handle no longer relies on its lock. If it is a former holder, its lock-delay begins.
@@ -349,11 +356,11 @@ mod tests {
             cell.run(Command::RaiseVersion(RaiseVersion { to: 5 })).unwrap();
             let session = cell.open_session();
             open_delayed(&mut cell, session, "/other");
-            cell.state.delay_all_locks(chosen);
+            cell.state.delay_all_locks(chosen, 0);
             cell.state.begin_history(7, 1_800_000_000_000).unwrap();
             restart(&mut cell);
-            cell.run(Command::RaiseVersion(RaiseVersion { to: 6 })).unwrap();
             assert_eq!(cell.state.next_lock_delay_ms(), Some(cell.moment.time_ms + delay_ms));
+            cell.run(Command::RaiseVersion(RaiseVersion { to: 6 })).unwrap();
             let session = cell.open_session();
             let root = cell.open(session, "/");
             cell.try_acquire(session, root).unwrap_err();
@@ -365,9 +372,18 @@ mod tests {
     }
 
     #[test]
+    fn the_delay_of_a_state_without_a_time_begins_now() {
+        let mut cell = Cell::newest();
+        cell.state.time_ms = 0;
+        cell.state.delay_all_locks(None, cell.moment.time_ms);
+        let next = contend(&mut cell, false);
+        assert_granted_after(&mut cell, next, 60_000);
+    }
+
+    #[test]
     fn a_new_history_of_version_1_can_be_stored() {
         let mut cell = Cell::new();
-        cell.state.delay_all_locks(None);
+        cell.state.delay_all_locks(None, 0);
         restart(&mut cell);
     }
 

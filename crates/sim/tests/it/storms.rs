@@ -3,6 +3,8 @@
 use std::process::Command;
 use std::thread;
 
+use crate::linear_exhaustive::is_full;
+
 fn storm(seed: u64, more: &[&str]) -> serde_json::Value {
     let output = Command::new(env!("CARGO_BIN_EXE_bramah-storm"))
         .args(["--json", "--seed", &seed.to_string()])
@@ -67,8 +69,10 @@ fn a_planted_bug_is_found() {
 
 /// Guarantees G-11, L-5: bugs that only certain clients reveal, which therefore come when the faults are over.
 #[test]
-#[ignore = "slow; `--full` runs it"]
 fn bugs_that_a_trial_reveals_are_found() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
     for (bug, shown) in
         [("outcomes-unbounded", "answers were lost"), ("lock-delay-ignored", "despite a lock-delay")]
     {
@@ -82,8 +86,10 @@ fn bugs_that_a_trial_reveals_are_found() {
 
 /// Guarantees V-1 to V-4: the clients of the keyspace notice when one of them is broken.
 #[test]
-#[ignore = "slow; `--full` runs it"]
 fn bugs_of_the_keyspace_are_found() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
     for (bug, shown) in [
         ("stale-read", "the revision fell"),
         ("keyspace-call-repeated", "was done twice"),
@@ -100,8 +106,10 @@ fn bugs_of_the_keyspace_are_found() {
 
 /// Guarantees C-1 to C-3: the clients that cache notice a stale read.
 #[test]
-#[ignore = "slow; `--full` runs it"]
 fn bugs_of_caches_are_found() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
     for bug in ["invalidation-not-awaited", "caches-forgotten"] {
         let found = (1..=20).any(|seed| {
             let report =
@@ -167,8 +175,10 @@ fn several_cells_keep_mirrors_and_counters_exact() {
 }
 
 #[test]
-#[ignore = "slow; `--full` runs it"]
 fn bugs_between_cells_are_found() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
     for (bug, shown) in [
         ("mirror-step-torn", "differs from its source"),
         ("foreign-path-accepted", "exists in several cells"),

@@ -48,6 +48,8 @@ const MESSAGES_PER_LEASE: u32 = 3;
 const SIGINT_EXIT_CODE: u8 = 130;
 /// Interval for killing the processes that a killed supervisor left behind.
 const KILL_AGAIN: Duration = Duration::from_millis(10);
+/// How long a lock that was taken away certainly goes to nobody else. The cell waits for 60 s, but the news may be late.
+const LOST_LOCK_KEPT: Duration = Duration::from_secs(30);
 
 /// How a command ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -101,8 +103,9 @@ impl Job<'_> {
         let mut lost = pin!(lost);
         let mut first = pin!(first);
         let (mut status, mut why, mut is_told) = (None, None, false);
+        let mut latest = Duration::MAX;
         loop {
-            let (instruction, next) = self.held_until(session);
+            let (instruction, next) = self.held_until(session, latest);
             if let Some(instruction) = instruction {
                 send(&mut instructions, instruction).await;
             }
@@ -134,6 +137,7 @@ impl Job<'_> {
                 }
                 reason = &mut lost, if why.is_none() && status.is_none() => {
                     why = Some(reason);
+                    latest = supervisor::monotonic() + LOST_LOCK_KEPT;
                     send(&mut instructions, Instruction::Stop).await;
                 }
                 _ = children.recv() => while let Child::Ended(..) = ended_child() {},
@@ -163,7 +167,7 @@ impl Job<'_> {
         let mut supervisor = Command::new(own_executable());
         supervisor.args(["supervise", "--line", &listener.name, "--grace", &milliseconds(self.grace)]);
         supervisor.args(["--lock-delay", &milliseconds(lock_delay)]);
-        if let (Some(Instruction::HeldUntil(until)), _) = self.held_until(session) {
+        if let (Some(Instruction::HeldUntil(until)), _) = self.held_until(session, Duration::MAX) {
             supervisor.args(["--held-until", &until.to_string()]);
         }
         supervisor.args(self.is_reaction.then_some("--leave")).arg("--").args(self.command_line);
@@ -181,15 +185,15 @@ impl Job<'_> {
     }
 
     /// What to tell the supervisor about the lease, and when to send the next message. The client may have a
-    /// new session by now, which does not hold the lock.
-    fn held_until(&self, session: Option<u64>) -> (Option<Instruction>, Duration) {
+    /// new session by now, which does not hold the lock. No lease counts beyond the monotonic time `latest`.
+    fn held_until(&self, session: Option<u64>, latest: Duration) -> (Option<Instruction>, Duration) {
         let now = self.session.and_then(|(client, _)| client.session());
         let left = now.filter(|now| Some(now.session) == session).map(|now| now.lease_left);
         let Some(left) = left.filter(|left| !left.is_zero()) else {
             // `lost` reports when the lock may be lost.
             return (None, Duration::from_secs(1));
         };
-        let until = u64::try_from((supervisor::monotonic() + left).as_millis()).unwrap_or(u64::MAX);
+        let until = u64::try_from(latest.min(supervisor::monotonic() + left).as_millis()).unwrap_or(u64::MAX);
         (Some(Instruction::HeldUntil(until)), left / MESSAGES_PER_LEASE)
     }
 }

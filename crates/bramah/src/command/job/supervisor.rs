@@ -277,7 +277,10 @@ impl<'a> Supervisor<'a> {
 
     /// First the group; processes outside it are asked when the command has ended.
     fn stop(&mut self) {
-        self.ask(self.group_of_command());
+        // A second reason to stop must not end what the command has started in order to clean up.
+        if !self.asked.contains(&self.command) {
+            self.ask(self.group_of_command());
+        }
     }
 
     /// When the remaining processes are killed: after the grace period, and before anybody else may get the

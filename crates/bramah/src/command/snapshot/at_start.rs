@@ -49,7 +49,8 @@ pub(in crate::command) async fn restore_at_start(
         nodes = header.nodes,
         keys = header.keys,
         keyspace_revision = header.keyspace_revision,
-        "restored the cell; the other members join it now. Locks wait for `restore.lock_delay`, by default about a minute"
+        "restored the cell; the other members join it now{}",
+        super::lock_delay_note(settings.lock_delay)
     );
     Ok(())
 }

@@ -9,6 +9,8 @@ mod restore;
 mod save;
 mod at_start;
 
+use std::time::Duration;
+
 use bramah_server::backup::{BackupHeader, utc_text};
 use serde_json::{Value, json};
 
@@ -66,4 +68,13 @@ fn as_json(header: &BackupHeader) -> Value {
         "term": header.term,
         "cell_version": header.version,
     })
+}
+
+/// A further sentence about the time for which a new cell grants no locks.
+pub(super) fn lock_delay_note(chosen: Option<Duration>) -> String {
+    match chosen {
+        None => ". The new cell grants no locks for about a minute".to_owned(),
+        Some(Duration::ZERO) => String::new(),
+        Some(delay) => format!(". The new cell grants no locks for {delay:?}"),
+    }
 }

@@ -38,7 +38,8 @@ pub(super) async fn run(shared: &Shared, args: RestoreArgs) -> Result<(), Failur
     let text = format!(
         "{notes}{folder} is the data folder of a new cell: start its replica with\n  bramah server --cell {cell} --replica {id} \
          --data {folder} --members {id}={peers}/{clients} --peers-listen {peers} --clients-listen {clients}\nthen add \
-         others with `bramah member add`. Locks wait for --lock-delay, by default about a minute",
+         others with `bramah member add`{}",
+        super::lock_delay_note(lock_delay)
     );
     let value = json!({
         "cell": owner.cell,

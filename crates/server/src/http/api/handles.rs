@@ -137,10 +137,13 @@ impl<'a> Handles<'a> {
         Ok(())
     }
 
-    /// Lets a lock that was taken from the session pass on. After an ACL change, its handle is already closed.
-    pub(super) async fn confirm_losses(&mut self) -> Result<()> {
+    /// Lets a lock that was taken from the session pass on. After an ACL change, its handle is already closed. If a
+    /// generation is given, the client knows only of that acquisition.
+    pub(super) async fn confirm_losses(&mut self, generation: Option<u64>) -> Result<()> {
         loop {
-            let lost = self.state.unconfirmed_losses(self.session.id, &self.path);
+            let losses = self.state.unconfirmed_losses(self.session.id, &self.path).into_iter();
+            let meant = losses.filter(|(_, lost)| generation.is_none_or(|meant| meant == *lost));
+            let lost: Vec<HandleId> = meant.map(|(handle, _)| handle).collect();
             if lost.is_empty() {
                 return Ok(());
             }

@@ -265,7 +265,7 @@ pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Resu
     let found = handles.look().await?;
     let held = found.iter().find_map(|(_, handle)| handles.state.sequencer_of(handle));
     let released = held.as_ref().is_some_and(|held| handles.state.check_sequencer(held).is_ok());
-    handles.confirm_losses().await?;
+    handles.confirm_losses(meant.as_ref().map(|meant| meant.generation)).await?;
     if meant.is_some() && meant != held.map(translate::sequencer) {
         return Ok(Released { released: false });
     }

@@ -80,14 +80,17 @@ async fn a_lock_that_was_taken_away_passes_on_when_its_holder_releases_it() {
     let replica = alone().await;
     let api = Api::of(&replica).await;
     let (holder, next) = (api.session().await, api.session().await);
+    let release = async |held: &serde_json::Value| {
+        let sequencer = held["sequencer"].as_str().expect("a text").replace('#', "%23");
+        holder.ask(&format!("DELETE /v1/locks/l?sequencer={sequencer}")).await.ok()["released"] == true
+    };
+    let earlier = holder.ask("POST /v1/locks/l").await.ok();
+    assert!(release(&earlier).await);
     let held = holder.ask("POST /v1/locks/l").await.ok();
     api.ask("DELETE /v1/nodes/l").await.ok();
+    assert!(!release(&earlier).await);
     next.ask("POST /v1/locks/l").await.fails(409, "lock_held");
-    let sequencer = held["sequencer"].as_str().expect("a text").replace('#', "%23");
-    assert_eq!(
-        holder.ask(&format!("DELETE /v1/locks/l?sequencer={sequencer}")).await.ok()["released"],
-        false
-    );
+    assert!(!release(&held).await);
     next.ask("POST /v1/locks/l").await.ok();
 }
 

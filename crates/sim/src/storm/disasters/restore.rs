@@ -27,8 +27,9 @@ pub(super) async fn restore(
     (replica, member): (ReplicaId, Member),
 ) -> Result<()> {
     let (header, mut state) = (backup.header(), backup.state().clone());
-    state.delay_all_locks(None);
-    state.begin_history(rand::random_range(1..=u64::MAX), system_clocks().wall_ns / 1_000_000)?;
+    let now_ms = system_clocks().wall_ns / 1_000_000;
+    state.delay_all_locks(None, now_ms);
+    state.begin_history(rand::random_range(1..=u64::MAX), now_ms)?;
     let mut folder = DataFolder::open(disk, Path::new(DATA_FOLDER), &header.cell, rand::random(), replica)?;
     let mut log = folder.open_log(tuning(false).log)?;
     let leader_id = CommittedLeaderIdOf::<TypeConfig> { term: header.term, node_id: replica };

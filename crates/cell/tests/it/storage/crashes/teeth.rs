@@ -71,8 +71,10 @@ fn finds(lie: Lie) -> Option<(&'static str, u64, String)> {
 
 /// Guarantee G-1: each planted error is found.
 #[test]
-#[ignore = "slow; `--full` runs it"]
 fn every_planted_error_is_found() {
+    if std::env::var_os("BRAMAH_FULL_TESTS").is_none() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
     let mut missed = Vec::new();
     for (what, lie) in PLANTED {
         match finds(*lie) {
