@@ -167,6 +167,7 @@ func TestALockedItemIsDeletedAndNotCreatedAgain(t *testing.T) {
 		return lock.UnlockAndDelete(derived)
 	}))
 	Is(t, Err(waiter()), bramah.ErrLost)
+	Says(t, Err(waiter()), "deleted while this client waited")
 	OK(t, lock.Unlock(ctx))
 	Is(t, Err(client.Lock(ctx, item, bramah.MustExist())), bramah.ErrNotFound)
 }

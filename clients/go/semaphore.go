@@ -119,6 +119,11 @@ func (s Semaphore) join(ctx context.Context, nodes semaphoreNodes, wait bool) (e
 		}
 	}
 	if nodes.directory != nil {
+		for _, handle := range append(nodes.permits, nodes.number) {
+			if handle != nil {
+				handle.DependOn(nodes.directory)
+			}
+		}
 		_, err = nodes.directory.Acquire(ctx, true, wait)
 	}
 	return err
@@ -176,6 +181,7 @@ func closeAll(ctx context.Context, handles []*session.Handle) {
 }
 
 // Permit is one permit of a [Semaphore]. Do the limited work in [Permit.Do], and always call [Permit.Release].
+// It is also lost if its shared lock of the semaphore's directory is taken away.
 type Permit struct {
 	lock              *Lock
 	directory, number *session.Handle // They are nil if an ACL denies them.
@@ -183,8 +189,10 @@ type Permit struct {
 
 // Do runs work for as long as ctx lasts and the permit can be trusted. See [Lock.Do].
 func (p *Permit) Do(ctx context.Context, work func(context.Context) error) error {
-	if p.directory != nil { // The work relies on its shared lock too.
-		defer p.directory.BeginWork()()
+	for _, handle := range []*session.Handle{p.directory, p.number} { // The work relies on them too.
+		if handle != nil {
+			defer handle.BeginWork()()
+		}
 	}
 	return p.lock.Do(ctx, work)
 }

@@ -3,6 +3,7 @@ package bramah_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"bramah.example/bramah"
 	. "bramah.example/bramah/internal/check"
@@ -41,4 +42,34 @@ func TestASemaphoreGrantsOnlyItsPermits(t *testing.T) {
 	OK(t, third.Release(ctx))
 	Eventually(t, func() bool { return !Must(client.Exists(ctx, dir+"/s/permits")) })
 	Must(client.Lock(ctx, dir+"/s"))
+}
+
+func TestAPermitIsLostWithTheLockOfItsDirectory(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	holder, path := cell.Client(t), dir+"/s"
+	// Without a confirmation, the cell would wait for a minute.
+	soon, cancel := context.WithTimeout(ctx, 35*time.Second)
+	defer cancel()
+	permit := Must(holder.Semaphore(path, 1).Acquire(ctx))
+	watch := Must(client.Watch(ctx, path+"/0", bramah.WithKinds(bramah.EventLockWanted)))
+	waiter := Async(func() (*bramah.Permit, error) { return holder.Semaphore(path, 1).Acquire(soon) })
+	Must(watch.Next(ctx))
+
+	Is(t, permit.Do(soon, func(working context.Context) error {
+		acl := Must(client.Stat(ctx, path)).ACL
+		OK(t, client.SetACL(ctx, path, bramah.ACL{Read: acl.Read, Write: "nobody", ChangeACL: acl.ChangeACL}))
+		<-working.Done()
+		OK(t, client.SetACL(ctx, path, acl))
+		Is(t, context.Cause(permit.Context()), bramah.ErrLost)
+		Is(t, Err(waiter()), bramah.ErrLost)
+		Must(holder.Set(ctx, dir+"/other", nil)) // An early confirmation would arrive with this.
+		Is(t, Err(client.TryLock(ctx, path)), bramah.ErrLockHeld)
+		Is(t, Err(client.TryLock(ctx, path+"/0")), bramah.ErrLockHeld)
+		Equal(t, Must(client.Exists(ctx, path+"/permits")), true)
+		return nil
+	}), bramah.ErrLost)
+	Must(client.Lock(soon, path))
+	Must(client.Lock(soon, path+"/0"))
+	Eventually(t, func() bool { return !Must(client.Exists(ctx, path+"/permits")) })
+	Is(t, permit.Release(ctx), bramah.ErrLost)
 }

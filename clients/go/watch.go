@@ -55,7 +55,8 @@ const (
 	GapTooOld GapReason = "too_old"
 	// GapNewHistory means that the cell was founded again, restored or recovered.
 	GapNewHistory GapReason = "new_history"
-	// GapWentBack means that the cell's revision is below that of the watch, as after a rollback of its disks.
+	// GapWentBack means that the cell has lost the watch's revision, as after a rollback of its disks. It may have
+	// reached that number again.
 	GapWentBack GapReason = "went_back"
 	// GapMountChanged means that a mount changed, or that a watch over several cells cannot start in the past.
 	GapMountChanged GapReason = "mount_changed"

@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 
 import bramah
 from bramah import Client
+from bramah._core.handle import Handle
 from bramah._core.session import Session
 from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
@@ -142,3 +144,53 @@ def test_a_deleted_lock_passes_on_when_its_work_has_stopped(
     checked: list[str] = []
     asyncio.run(main())
     assert checked
+
+
+@contextlib.contextmanager
+def writing_denied(client: Client, path: str) -> Iterator[None]:
+    names = client.stat(path).acl
+    client.set_acl(path, replace(names, write="nobody"))
+    yield
+    client.set_acl(path, names)
+
+
+def test_a_permit_is_lost_with_the_lock_of_its_directory(cell: Cell, client: Client, path: str) -> None:
+    async def work(holder: bramah.aio.Client, waiter: Awaitable[object]) -> None:
+        with writing_denied(client, path), pytest.raises(asyncio.CancelledError):
+            await asyncio.sleep(PATIENCE)
+        with pytest.raises(bramah.UnknownHandle):
+            await waiter
+        await holder.set(f"{path}-other", "")  # An early confirmation would arrive before this.
+        for node in (path, f"{path}/0"):
+            with pytest.raises(bramah.LockHeld):
+                client.lock(node, timeout=0)
+        checked.append(client.exists(f"{path}/permits"))
+
+    async def main() -> None:
+        async with bramah.aio.connect(cell.addresses, timeout=PATIENCE, lease=60) as holder:
+            permit = await holder.semaphore(path, 1).acquire()
+            async with holder.watch(f"{path}/0", kinds=[bramah.EventKind.LOCK_WANTED]) as watch:
+                waiter = asyncio.create_task(holder.semaphore(path, 1).acquire())
+                await anext(watch)
+            with pytest.raises(bramah.LockLost, match="ACL"):
+                await permit.protect(work(holder, waiter))
+            assert permit.status is bramah.LockStatus.LOST
+            for node in (path, f"{path}/0"):
+                client.lock(node, timeout=30).release()  # The cell would wait 60 s for a confirmation.
+            eventually(lambda: not client.exists(f"{path}/permits"))
+
+    checked: list[bool] = []
+    asyncio.run(main())
+    assert checked == [True]
+
+
+def test_a_release_finds_an_unreported_loss_of_the_directory(
+    client: Client, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    permit = client.semaphore(path, 2).acquire()
+    withheld: list[int] = []
+    monkeypatch.setattr(Handle, "reported", lambda _, state: withheld.append(state.place))
+    with writing_denied(client, path):
+        eventually(lambda: pb.HandleState.CLOSED in withheld)
+    with pytest.raises(bramah.LockLost, match="before its release"):
+        permit.release()

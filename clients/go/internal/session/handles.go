@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -12,6 +13,10 @@ import (
 )
 
 const cleanupRetry = time.Second
+
+var errDeleted = lostBecause("the node was deleted")
+
+func lostBecause(reason string) error { return fmt.Errorf("%w: %s", ErrLost, reason) }
 
 // Handle is an open node. It acquires its lock at most once, so no report can be about an earlier acquisition.
 type Handle struct {
@@ -31,6 +36,9 @@ type Handle struct {
 	verifying  bool
 	trust      *trust // It is nil while the lock cannot be trusted.
 	working    int    // See BeginWork.
+
+	basis      *Handle // See DependOn.
+	dependents []*Handle
 
 	closed   chan struct{} // It is nil until closing begins.
 	closeErr error
@@ -172,9 +180,9 @@ func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 			h.place, h.generation = state.Place, state.LockGeneration
 			broadcast(&h.changed)
 		case pb.HandleState_LOST:
-			h.revoke("the node was deleted")
+			h.revoke(errDeleted)
 		case pb.HandleState_CLOSED:
-			h.revoke("an ACL no longer allows this client to use the node")
+			h.revoke(lostBecause("an ACL no longer allows this client to use the node"))
 		}
 	}
 	if complete {
@@ -187,9 +195,36 @@ func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 }
 
 // revoke ends the trust at once. Closing the handle lets the lock pass on, so that waits for the application's work.
-func (h *Handle) revoke(reason string) {
-	h.lose(fmt.Errorf("%w: %s", ErrLost, reason))
+func (h *Handle) revoke(reason error) {
+	for _, dependent := range h.dependents {
+		dependent.revoke(reason)
+	}
+	h.lose(reason)
 	if h.working == 0 {
 		h.close()
 	}
+}
+
+// DependOn makes the loss of basis a loss of this handle too. Call it before basis asks for its lock.
+func (h *Handle) DependOn(basis *Handle) {
+	k := h.keeper
+	if basis.keeper == k {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		h.basis, basis.dependents = basis, append(basis.dependents, h)
+		return
+	}
+	go func() { // A mount can spread the children of a directory over several cells.
+		select {
+		case <-h.gone:
+		case <-basis.gone:
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			if errors.Is(basis.err, ErrLost) {
+				h.revoke(basis.err)
+			} else if basis.err != ErrClosed {
+				h.revoke(lostBecause(describe(basis.err)))
+			}
+		}
+	}()
 }

@@ -27,6 +27,10 @@ func (h *Handle) Acquire(ctx context.Context, shared, wait bool) (generation uin
 		if Code(err) == pb.Failure_DEADLINE_EXCEEDED {
 			return 0, Errorf(pb.Failure_LOCK_HELD, "%w while somebody else held the lock", errors.Unwrap(err))
 		}
+		if err == errDeleted {
+			const message = "the node was deleted while this client waited for the lock"
+			return 0, &Error{&pb.Failure{Code: pb.Failure_NODE_DELETED, Message: message}, ErrLost}
+		}
 		if err != nil {
 			return 0, err
 		}
@@ -85,11 +89,14 @@ func (h *Handle) verify() {
 		_, err := k.insist(h, read)
 		k.mu.Lock()
 		if err != nil {
-			h.revoke(describe(err))
+			h.revoke(lostBecause(describe(err)))
 		}
 	}
 	h.verifying = false
 	broadcast(&h.changed)
+	for _, dependent := range h.dependents {
+		broadcast(&dependent.changed)
+	}
 }
 
 // Trust waits until the acquired lock is certainly held. It returns a context with the values of ctx, which ends when
@@ -99,7 +106,7 @@ func (h *Handle) Trust(ctx context.Context, explain func(error) error) (context.
 	k.CheckLease()
 	var trusted context.Context
 	err := h.await(ctx, func() bool {
-		if !k.healthy() || h.verifying {
+		if !k.healthy() || h.verifying || h.basis != nil && h.basis.verifying {
 			return false
 		}
 		if h.trust == nil {

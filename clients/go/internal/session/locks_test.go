@@ -140,3 +140,22 @@ func TestALossIsConfirmedAfterTheLastWorkOrByAClose(t *testing.T) {
 		})
 	}
 }
+
+func TestTrustWaitsUntilItsBasisIsVerified(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		opened := Async(func() (*Handle, error) { return s.Open(t.Context(), &pb.OpenNode{}) })
+		s.answer("node_opened {handle: 8}")
+		h := Must(opened())
+		basis, _ := s.request()
+		h.DependOn(basis)
+		s.answer(holding)
+		trustAfter := func(verdict string) error {
+			s.reconnect("")
+			trusted := Async(func() (context.Context, error) { return s.trust(h) })
+			s.answer(verdict)
+			return Err(trusted())
+		}
+		OK(t, trustAfter("sequencer {}"))
+		Is(t, trustAfter("failure {code: UNKNOWN_HANDLE}"), ErrLost)
+	})
+}

@@ -275,7 +275,7 @@ func (k *Keeper) checkHistory(opened *pb.Opened, seen uint64) {
 		k.log(slog.LevelWarn, "the cell was founded again, restored or recovered", "revision", *opened.Revision)
 		k.watches.rewind(*opened.Revision, GapNewHistory)
 	case *opened.Revision < seen || opened.WentBack:
-		k.log(slog.LevelWarn, "the cell has lost changes", "revision", *opened.Revision, "previous", seen)
+		k.log(slog.LevelWarn, "the cell has lost a revision that this client saw", "lost", seen, "revision", *opened.Revision)
 		k.watches.rewind(*opened.Revision, GapWentBack)
 	}
 }

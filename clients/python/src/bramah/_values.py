@@ -139,7 +139,8 @@ class GapReason(enum.Enum):
 
     - `TOO_OLD`: the cell no longer has them, because the client was away or read too slowly.
     - `NEW_HISTORY`: the cell was founded again, restored or recovered. Forget all earlier revisions.
-    - `WENT_BACK`: the cell's revision is below one that the watch knew, as after a rollback. Forget them too.
+    - `WENT_BACK`: the cell has lost a revision that the watch knew, as after a rollback. It may have reached
+      that number again. Forget all earlier revisions.
     - `MOUNT_CHANGED`: other cells own the path now, or a watch that spans cells cannot start in the past.
     """
 

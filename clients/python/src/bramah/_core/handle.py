@@ -19,6 +19,8 @@ class Handle:
         self._lease = session.lease
         self._verified = True
         self._has_ended = False
+        self._basis: Handle | None = None
+        self._dependents: list[Handle] = []
         self.cell = session.cell
         self.path = canonical(path.removeprefix(f"/ls/_mount.{session.cell}"), session.cell)
         self.number, self.instance, self.created = opened.handle, opened.instance, opened.created
@@ -37,9 +39,16 @@ class Handle:
         """Any thread may ask. It reads the clock, because the client's thread may not have run for long."""
         # The lease comes first, since a reply that reports a loss may extend it afterwards.
         trusted = self._lease.is_valid(clock.now()) and self._verified
+        if self._basis and self._basis.status is not LockStatus.HELD:
+            trusted = False
         if self.error or self.lock_generation is None:
             return LockStatus.LOST
         return LockStatus.HELD if trusted else LockStatus.IN_JEOPARDY
+
+    def depend_on(self, basis: "Handle") -> None:
+        """Trusts this handle no more than `basis`, and loses it with that. Both must share `changes`."""
+        self._basis = basis
+        basis._dependents.append(self)
 
     def end_work(self, work: object) -> None:
         if work in self.work:
@@ -82,18 +91,25 @@ class Handle:
 
     def _lose(self, error: Error) -> None:
         """Stops trusting the handle. Closing it lets the lock pass on, so that waits for the work."""
+        self._lose_dependents(error)  # New work must see their error before this handle is closed.
         self.error = self.error or error
         if not self.work:
             self.end(error)
         self.changes.notify()
 
+    def _lose_dependents(self, error: Error) -> None:
+        while self._dependents:
+            self._dependents.pop(0)._lose(error)
+
     def close(self) -> None:
+        self._dependents.clear()
         self.end(Closed("it was released"))
 
     def end(self, error: Error) -> None:
         """Stops trusting the handle, and closes it in the background."""
         if self._has_ended:
             return
+        self._lose_dependents(error)
         self._has_ended, self.error = True, self.error or error
         if not self._session.handles.pop(self.number, None):
             self.close_result = error

@@ -38,11 +38,15 @@ class Permit(Acquisition):
     def begin_work(self, work: object = UNTIL_STOP) -> bool:
         if self._directory:  # The work relies on its shared lock too.
             self._directory.begin_work(work)
+        if self._number:
+            self._number.work.add(work)
         return super().begin_work(work)
 
     def end_work(self, work: object) -> None:
         if self._directory:
             self._directory.end_work(work)
+        if self._number:
+            self._number.end_work(work)
         super().end_work(work)
 
     async def _attempt(self) -> None:
@@ -50,6 +54,9 @@ class Permit(Acquisition):
         await self._check_number()
         await self._open_files()
         if self._directory:
+            assert self._directory._handle
+            for handle in filter(None, [*(file._handle for file in self._files), self._number]):
+                handle.depend_on(self._directory._handle)
             await self._directory.acquire(self._left)
         granted = await self._try_each() or await self._wait_for_any()
         self._handle, self.sequencer = granted._handle, granted.sequencer
@@ -57,7 +64,7 @@ class Permit(Acquisition):
         self._close_files()
 
     async def _open_directory(self) -> None:
-        self._directory = Acquisition(self._router, self._request, None, shared=True)
+        self._directory = Acquisition(self._router, self._request, None, shared=True, changes=self.changes)
         try:
             await self._directory.open()
         except PermissionDenied:
@@ -126,3 +133,9 @@ class Permit(Acquisition):
         if self._directory:
             self._directory.stop()
         super().close_handles()
+
+    async def stopped(self, timeout: float | None) -> None:
+        await super().stopped(timeout)
+        # Its release may reveal a loss that was not reported yet.
+        if self._directory and self._handle and self._handle.close_result:
+            await self._directory.stopped(timeout)

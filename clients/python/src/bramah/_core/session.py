@@ -397,7 +397,7 @@ class Session:
             self._went_back(seen, opened.revision)
 
     def _went_back(self, seen: int, revision: int) -> None:
-        log.warning("the cell has lost changes up to revision %d, and is now at %d", seen, revision)
+        log.warning("the cell has lost the revision %d that this client saw: watches have a gap", seen)
         self._watches.rewind(revision, GapReason.WENT_BACK)
 
     def _read_revision(self, seen: int) -> None:

@@ -30,6 +30,7 @@ class Semaphore:
         """Waits for a permit, and returns its lock. `timeout` and the errors are as for `Client.lock`.
 
         Raises `InvalidArgument` while others use the semaphore with another number of permits.
+        The permit is also lost if its shared lock of the semaphore's directory is taken away.
         """
         core = Permit(self._client._router, self._path, self._permits, timeout, self._lock_delay)
         return await Lock(self._client._runtime, core)._start("acquire")
