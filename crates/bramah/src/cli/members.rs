@@ -55,8 +55,7 @@ pub struct RecoverArgs {
     /// The data folder of a replica that is not running
     #[arg(long, env = "BRAMAH_DATA", value_parser = parse_path())]
     pub data: PathBuf,
-    /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 60s, plus the
-    /// longest lock-delay in use]
+    /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 2m]
     #[arg(long, value_parser = input::restore_lock_delay)]
     pub lock_delay: Option<Duration>,
     /// Do not ask for confirmation; for scripts

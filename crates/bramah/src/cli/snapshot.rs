@@ -115,8 +115,7 @@ pub struct RestoreArgs {
     /// Name of the new cell [default: the name of the old one]
     #[arg(long, value_name = "NAME", value_parser = parse_cell)]
     pub cell: Option<String>,
-    /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 60s, plus the
-    /// longest lock-delay in use]
+    /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 2m]
     #[arg(long, value_parser = input::restore_lock_delay)]
     pub lock_delay: Option<Duration>,
     /// Do not ask for confirmation; for scripts

@@ -469,7 +469,7 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "restore.lock_delay",
         kind: Kind::Duration,
-        default: Default::Derived("60s, plus the longest lock-delay in use"),
+        default: Default::Derived("2m"),
         help: "How long the restored cell grants no locks, because clients of the old cell may still hold them. At most 10m",
     },
     Setting {

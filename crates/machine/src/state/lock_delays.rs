@@ -9,7 +9,7 @@ use crate::lock::{HandleKey, Lock};
 use crate::lock_delay::MAX_ORPHANED_DELAYS;
 use crate::planted::{self, Bug};
 use crate::version::LAPSE_VERSION;
-use crate::{Event, HandleId, MAX_LEASE_MS, Path, Refusal, SessionId};
+use crate::{Event, HandleId, MAX_LEASE_MS, MAX_LOCK_DELAY_MS, Path, Refusal, SessionId};
 
 /// How many ended lock-delays of deleted nodes are forgotten with each command.
 const CLEARED_PER_COMMAND: usize = 16;
@@ -27,15 +27,14 @@ impl State {
     }
 
     /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
-    /// longest possible lease, plus the longest lock-delay that is in use. The snapshots of version 1 have no place for it.
+    /// longest possible lease, plus the longest possible lock-delay. The snapshots of version 1 have no place for it.
     #[doc(hidden)]
     pub fn delay_all_locks(&mut self, delay_ms: Option<u64>, now_ms: u64) {
         // A state without a time would get the wall clock's with its first entry, which would end the delay.
         if self.time_ms == 0 && self.version >= 2 {
             self.time_ms = now_ms;
         }
-        let in_use = self.handles.table.values().map(|handle| handle.lock_delay_ms).max().unwrap_or(0);
-        let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + in_use));
+        let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + MAX_LOCK_DELAY_MS));
         let delays = &mut self.locks.orphaned_delays;
         delays.take(&Path::root());
         if delay_ms > 0 && self.version >= 2 && !planted::is(Bug::RestoredLocksFree) {
@@ -351,11 +350,9 @@ mod tests {
     #[test]
     fn a_new_history_delays_all_locks() {
         for (mut cell, chosen, delay_ms) in
-            [(Cell::newest(), None, 70_000), (Cell::new(), Some(20_000), 20_000)]
+            [(Cell::newest(), None, 120_000), (Cell::new(), Some(20_000), 20_000)]
         {
             cell.run(Command::RaiseVersion(RaiseVersion { to: 5 })).unwrap();
-            let session = cell.open_session();
-            open_delayed(&mut cell, session, "/other");
             cell.state.delay_all_locks(chosen, 0);
             cell.state.begin_history(7, 1_800_000_000_000).unwrap();
             restart(&mut cell);
@@ -377,7 +374,7 @@ mod tests {
         cell.state.time_ms = 0;
         cell.state.delay_all_locks(None, cell.moment.time_ms);
         let next = contend(&mut cell, false);
-        assert_granted_after(&mut cell, next, 60_000);
+        assert_granted_after(&mut cell, next, 120_000);
     }
 
     #[test]

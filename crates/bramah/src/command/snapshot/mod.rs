@@ -73,7 +73,7 @@ fn as_json(header: &BackupHeader) -> Value {
 /// A further sentence about the time for which a new cell grants no locks.
 pub(super) fn lock_delay_note(chosen: Option<Duration>) -> String {
     match chosen {
-        None => ". The new cell grants no locks for about a minute".to_owned(),
+        None => ". The new cell grants no locks for two minutes".to_owned(),
         Some(Duration::ZERO) => String::new(),
         Some(delay) => format!(". The new cell grants no locks for {delay:?}"),
     }

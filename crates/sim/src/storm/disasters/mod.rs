@@ -152,7 +152,7 @@ impl Storm {
     /// The next holder must get the lock, but only when the stranded one no longer trusts it (guarantee L-9).
     fn expect_one_holder(&mut self, lock: &str, holder: &Holder) {
         let successor = self.start_holder(lock, Way::ANY, 0);
-        self.wait_until(2 * LONGEST_LEASE_MS, |_| successor.has_acquired());
+        self.wait_until(3 * LONGEST_LEASE_MS, |_| successor.has_acquired());
         self.run_for(self.prompt_ms());
         let (old, new) = (holder.tenure(), successor.tenure());
         if new.acquired_ms.is_none_or(|acquired_ms| acquired_ms < old.trusted_ms) {
