@@ -220,11 +220,13 @@ async fn a_stream_reports_the_timeline_of_a_new_leader_before_its_revisions() {
     leader.server.stop().await;
     leader_among(&[&replicas[0].server, &replicas[1].server]).await;
     replicas[1].single("", set("/f", 1)).await;
-    let mut timeline = 0;
+    let mut timelines = vec![first.timeline];
     while stream.told.events.is_empty() {
-        timeline = timeline.max(stream.reply().await.timeline);
+        timelines.push(stream.reply().await.timeline);
     }
-    assert!(![0, first.timeline].contains(&timeline));
+    // The new leader has no new timeline if it has led before.
+    let (_, later) = replicas[0].stream(stream.open.clone()).await;
+    assert!(timelines.contains(&later.timeline), "{timelines:?} and {later:?}");
 }
 
 /// Guarantee E-3: the client knows a revision from the leader, which the followers have often not applied yet.
