@@ -313,7 +313,7 @@ impl State {
             Op::RevokeSession(revoke) => revoke.apply(self)?,
             Op::RecordLapses(record) => record.apply(self),
             Op::BeginTimeline(begin) => {
-                self.timelines.begin(begin.id, self.revision());
+                self.begin_timeline(begin);
                 Reply::DONE
             }
         })

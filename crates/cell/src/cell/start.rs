@@ -8,6 +8,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bramah_machine::State;
+use bramah_machine::internal::LAPSE_VERSION;
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::limits::DEFAULT_PRIORITY;
 use openraft::{Config, Raft, SnapshotPolicy};
@@ -172,7 +174,12 @@ async fn build(
 ) -> Result<(Cell, Tasks), StartError> {
     let Opened { folder, log, snapshots, mut state_machine, found } = opened;
     let entrance = entrance_of(&folder);
-    let machine = state_machine.machine();
+    let (machine, inherited_index) = (state_machine.machine(), log.last_index());
+    if config.tuning.newest_version < LAPSE_VERSION && machine.read(State::delays_all_locks) {
+        tracing::warn!(
+            "--hold-version keeps this restored cell from delaying its locks; stop the old holders yourself"
+        );
+    }
     if spans.is_on() {
         log.entry_syncs().turn_on();
         machine.applications().turn_on();
@@ -252,6 +259,7 @@ async fn build(
             ),
             proposed: ProposedBatches::default(),
             timeline: rand::random_range(1..=u64::MAX),
+            inherited_index,
             pause_until: Instant::now(),
             version_attempted: cell.reconfiguration.versions().attempted(),
             stop: replica.stop.subscribe(),

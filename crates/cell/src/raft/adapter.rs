@@ -134,6 +134,7 @@ impl StateMachineAdapter {
                 check_version(raised_to(&batch.batch), self.newest_version)?;
                 planted::program_knows(self.newest_version);
                 has_revoked = revokes(&batch);
+                self.machine.last_batch.store(log_id.index, Ordering::Relaxed);
                 match self.skips(log_id.index) {
                     true => self.machine.apply(log_id, |applied| {
                         (applied.state.clone().apply_decoded(batch.batch, term, &mut Vec::new()), Vec::new())

@@ -117,6 +117,8 @@ pub(crate) struct StateMachine {
     /// Whether a snapshot was stored that only a restart can load.
     pub(crate) needs_restart: AtomicBool,
     has_begun_transfer: AtomicBool,
+    /// The index of the last batch that this process has applied.
+    pub(crate) last_batch: AtomicU64,
     /// The snapshot that is about to be installed, if it has been decoded already.
     pub(super) preloaded: Mutex<Option<AppliedState>>,
 }
@@ -243,6 +245,7 @@ impl StateMachine {
             scans: Activity::default(),
             needs_restart: AtomicBool::new(false),
             has_begun_transfer: AtomicBool::new(false),
+            last_batch: AtomicU64::new(0),
             preloaded: Mutex::default(),
         }
     }

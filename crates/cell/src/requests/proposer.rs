@@ -116,6 +116,8 @@ pub(crate) struct Proposer {
     pub(crate) proposed: ProposedBatches,
     /// The id of the timeline that this process begins when it first leads.
     pub(crate) timeline: u64,
+    /// The last entry of the log that this process found on its disk.
+    pub(crate) inherited_index: u64,
     /// Nothing is proposed or forwarded before this, because openraft or the leader has just refused
     /// something.
     pub(crate) pause_until: Instant,
@@ -299,7 +301,8 @@ impl Proposer {
     fn begin_batch(&self) -> BatchBuilder {
         let (mut builder, id) = (BatchBuilder::new(), self.timeline);
         if self.machine.read(|state| state.version() >= LAPSE_VERSION && !state.timelines().contains(id)) {
-            let begin = Requests::of_tagged(&BeginTimeline { id });
+            let after_restart = self.machine.last_batch.load(Ordering::Relaxed) <= self.inherited_index;
+            let begin = Requests::of_tagged(&BeginTimeline { id, after_restart });
             let pushed = begin.and_then(|begin| builder.push_all_encoded(1, &begin.encoded));
             pushed.expect("an empty batch has room for a number");
         }

@@ -17,7 +17,7 @@ pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -
     }
     if state.version >= LAPSE_VERSION {
         records.record(&state.tree.deleted_lock_generation.unwrap_or(0))?;
-        records.record(&state.timelines.0.iter().collect::<Vec<_>>())?;
+        records.record(&(state.timelines.begun.iter().collect::<Vec<_>>(), state.timelines.restart))?;
     }
     Ok(())
 }
@@ -38,6 +38,6 @@ pub(super) fn read(
         return Ok((history, Timelines::default()));
     }
     tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
-    let timelines: Vec<(u64, u64)> = records.record("the timelines", 0)?;
-    Ok((history, Timelines(timelines.into())))
+    let (begun, restart): (Vec<(u64, u64)>, _) = records.record("the timelines", 0)?;
+    Ok((history, Timelines { begun: begun.into(), restart }))
 }

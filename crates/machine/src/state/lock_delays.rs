@@ -27,9 +27,12 @@ impl State {
     }
 
     /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
-    /// longest possible lease, plus the longest possible lock-delay. The snapshots of version 1 have no place for it.
+    /// longest possible lease, plus the longest possible lock-delay. A state of version 1 has no place for it, and is raised.
     #[doc(hidden)]
     pub fn delay_all_locks(&mut self, delay_ms: Option<u64>, now_ms: u64) {
+        if delay_ms != Some(0) {
+            self.version = self.version.max(2);
+        }
         // A state without a time would get the wall clock's with its first entry, which would end the delay.
         if self.time_ms == 0 && self.version >= 2 {
             self.time_ms = now_ms;
@@ -37,7 +40,7 @@ impl State {
         let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + MAX_LOCK_DELAY_MS));
         let delays = &mut self.locks.orphaned_delays;
         delays.take(&Path::root());
-        if delay_ms > 0 && self.version >= 2 && !planted::is(Bug::RestoredLocksFree) {
+        if delay_ms > 0 && !planted::is(Bug::RestoredLocksFree) {
             delays.insert(Path::root(), self.time_ms.saturating_add(delay_ms));
         }
         if delays.by_path.len() > MAX_ORPHANED_DELAYS
@@ -378,10 +381,11 @@ mod tests {
     }
 
     #[test]
-    fn a_new_history_of_version_1_can_be_stored() {
+    fn a_new_history_of_version_1_keeps_its_delay() {
         let mut cell = Cell::new();
         cell.state.delay_all_locks(None, 0);
         restart(&mut cell);
+        assert!(cell.state.delays_all_locks());
     }
 
     /// If an entry has done too much already, lock-delays end in the next one.

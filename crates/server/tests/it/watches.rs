@@ -207,6 +207,24 @@ async fn a_rollback_is_noticed_although_the_cell_has_the_revision_again() {
     }
 }
 
+/// Guarantee E-3: its watches end with its session, so only a session from before the restart can resume them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_client_gets_a_gap_for_revisions_that_a_restart_may_have_undone() {
+    let replica = alone().await;
+    let open = v1::OpenSession { nonce: nonce(), lease_ms: 60_000, ..Default::default() };
+    let old = replica.stream(open).await.0.open.clone();
+    replica.single("", set("/f", 1)).await;
+    let replica = replica.restart(|_| ()).await;
+    replica.single("", set("/f", 1)).await;
+    let new = v1::OpenSession { nonce: nonce(), ..Default::default() };
+    for (open, seen, went_back) in [(old.clone(), 1, false), (old, 2, true), (new, 2, false)] {
+        let (mut stream, _) = replica.stream(open).await;
+        stream.watch(vec![watch(1, "/f", seen)]);
+        stream.until(|told| !told.watches.is_empty()).await;
+        assert_eq!(stream.told.watches[0].went_back, went_back, "after {seen}");
+    }
+}
+
 /// Guarantee E-3: otherwise the client would seem to have seen more than its timeline had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_reports_the_timeline_of_a_new_leader_before_its_revisions() {

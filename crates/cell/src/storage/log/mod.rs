@@ -328,6 +328,11 @@ impl Log {
         low
     }
 
+    /// The index of the last entry, or 0.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.shared.tail.lock().next().saturating_sub(1)
+    }
+
     /// Whether the entry with this index has been purged.
     pub(crate) fn is_purged(&self, index: u64) -> bool {
         self.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)

@@ -168,7 +168,11 @@ impl Notifier {
         };
         self.client.front.cell.read(permitted).map_err(|refusal| translate::refused(&refusal))?;
         // A watch that is ahead has waited for a barrier.
-        let went_back = watch_start::is_ahead(&self.client.front.cell, watch.after_revision);
+        let Client { front, session, .. } = &*self.client;
+        let is_doubtful =
+            |seen| !self.knows_went_back && front.cell.read(|it| it.may_have_lost(*session, seen));
+        let went_back = watch_start::is_ahead(&front.cell, watch.after_revision)
+            || watch.after_revision.is_some_and(is_doubtful);
         watch_start::begin(&self.follower, interest, went_back)
     }
 
