@@ -70,6 +70,8 @@ tests:
         values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="panic"}'
         values: '1+0x60'
+      - series: 'bramah_repairs_total{job="bramah", instance="a"}'
+        values: '3+0x10 4+0x10 5+0x40'
       - series: 'bramah_backup_interval_seconds{job="bramah", instance="a"}'
         values: '3600+0x60'
       - series: 'bramah_backup_age_seconds{job="bramah", instance="a"}'
@@ -123,6 +125,8 @@ tests:
           - labels: '{alertname="BramahTwoCells"}'
             value: 1
           - labels: '{alertname="BramahTaskPanicked"}'
+            value: 1
+          - labels: '{alertname="BramahRepeatedRepairs"}'
             value: 1
           - labels: '{alertname="BramahAuditLogIncomplete"}'
             value: 1
@@ -226,6 +230,8 @@ tests:
         values: '1000+0x60'
       - series: 'bramah_watch_gaps_total{job="bramah", instance="a"}'
         values: '3+0x60'
+      - series: 'bramah_repairs_total{job="bramah", instance="a"}'
+        values: '3+0x10 4+0x50'
       - series: 'bramah_warnings{job="bramah", instance="a", about="certificate"}'
         values: '0+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="backup"}'

@@ -223,6 +223,14 @@ groups:
           summary: "A task of {{ $labels.instance }} has panicked"
           runbook: docs/monitoring.md#bramahtaskpanicked
 
+      - alert: BramahRepeatedRepairs
+        expr: bramah_repairs_total - min_over_time(bramah_repairs_total[1d]) >= 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has repaired its data folder {{ $value }} times in a day"
+          runbook: docs/monitoring.md#bramahrepeatedrepairs
+
       - alert: BramahAuditLogIncomplete
         expr: bramah_warnings{about="audit_log"} > 0
         labels:

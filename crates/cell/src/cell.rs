@@ -282,6 +282,12 @@ impl Cell {
         local.leader_priority.store(priority, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// Sets how long a voter must be dead until this replica, as the leader, replaces it by a spare. The default is ten
+    /// minutes, and zero means never.
+    pub fn set_replace_after(&self, time: std::time::Duration) {
+        *self.inner.replica.replace_after.lock() = time;
+    }
+
     /// See [`Cell::set_leader_priority`].
     pub fn leader_priority(&self) -> u8 {
         self.inner.replica.network.links.local.priority()

@@ -28,7 +28,8 @@ pub enum ProposeError {
     },
     /// The leader's disk is full.
     #[error(
-        "no space: the leader's disk has {free} bytes free and needs {needed}: free some space. Reads continue, and writes resume automatically once there is space"
+        "no space: the leader's disk has {free} bytes free{}. Reads and deletions continue, and writes resume automatically once there is space",
+        lack_of_space(*free, *needed)
     )]
     NoSpace {
         /// Free bytes on the leader's disk.
@@ -174,6 +175,13 @@ pub enum StartError {
         "the data folder {0} does not contain a cell yet. For a new cell, start every member with --bootstrap and the same member list; for a new replica of an existing cell, use --join; for a replica that lost its folder, use --replace, so that the others repair it"
     )]
     NotBootstrapped(String),
+}
+
+fn lack_of_space(free: u64, needed: u64) -> String {
+    match free < needed {
+        true => format!(" and needs {needed}: free some space"),
+        false => ", but its log cannot grow now: the messages of that replica say why".to_owned(),
+    }
 }
 
 fn listen_advice(error: &std::io::Error) -> &'static str {

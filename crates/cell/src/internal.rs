@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
-use bramah_machine::internal::{RevokeSession, is_revoked};
+use bramah_machine::internal::{RevokeSession, SetSpare, Tagged, is_revoked};
 use bramah_machine::{Outcome, SessionId, State};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cell::Cell;
 pub use crate::clock::retries::{Backoff, Reminder};
-use crate::error::ProposeError;
+use crate::config::{CellConfig, World};
+use crate::consensus::ReplicaId;
+use crate::error::{ProposeError, StartError};
 pub use crate::leader::while_leading;
+pub use crate::memory::{Gauge, MemoryUse};
 pub use crate::policy::{Hindrance, Serving};
 use crate::requests::Requests;
+use crate::spans::SpanRecorder;
 
 /// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
 pub const VERSION_LIMIT: Duration = Duration::from_secs(3);
@@ -39,6 +43,19 @@ impl AwaitedEntries {
     }
 }
 
+/// The same as [`Cell::start_traced`]. With a gauge, it loads no data that does not fit, and waits until the cell's data does.
+///
+/// # Errors
+/// As [`Cell::start`].
+pub async fn start(
+    config: CellConfig,
+    world: World,
+    spans: SpanRecorder,
+    gauge: Option<Gauge>,
+) -> Result<Cell, StartError> {
+    Cell::start_gauged(config, world, spans, gauge).await
+}
+
 /// The policy's latest verdict on whether clients should use this replica.
 pub fn serving(cell: &Cell) -> Serving {
     cell.serving()
@@ -57,7 +74,23 @@ pub async fn until_state(cell: &Cell, condition: impl Fn(&State) -> bool) {
 /// # Errors
 /// As [`Cell::propose`].
 pub async fn revoke(cell: &Cell, session: SessionId, deadline: Instant) -> Result<Outcome, ProposeError> {
-    let requests = Requests::of_tagged(&RevokeSession { session });
+    propose_tagged(cell, &RevokeSession { session }, deadline).await
+}
+
+/// Makes a learner a spare. The cell must have the version for that.
+///
+/// # Errors
+/// As [`Cell::propose`].
+pub async fn make_spare(cell: &Cell, replica: ReplicaId, deadline: Instant) -> Result<Outcome, ProposeError> {
+    propose_tagged(cell, &SetSpare { replica, is_spare: true }, deadline).await
+}
+
+async fn propose_tagged(
+    cell: &Cell,
+    command: &impl Tagged,
+    deadline: Instant,
+) -> Result<Outcome, ProposeError> {
+    let requests = Requests::of_tagged(command);
     let requests = requests.map_err(|error| ProposeError::Unreadable { why: error.to_string() })?;
     cell.as_replica().propose_encoded(requests, deadline).await
 }

@@ -34,6 +34,7 @@ mod replica;
 mod leader;
 mod membership;
 mod upkeep;
+mod repair;
 mod supervisor;
 mod peer_service;
 mod cell;

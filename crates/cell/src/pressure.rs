@@ -13,13 +13,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::activity::Activity;
+use crate::memory::Level;
 
-/// Above this share of the limit, memory is tight: queues shrink, and entries wait for a snapshot.
-const TIGHT_PERCENT: u64 = 80;
-/// Above this share, views are revoked.
-const CRITICAL_PERCENT: u64 = 93;
-/// Above this share, entries wait for the end of a snapshot. Small writes keep more memory than their size suggests.
-const EXHAUSTED_PERCENT: u64 = 97;
 /// A snapshot stays this many times as fast as the log. The data takes at most 70 % of the limit, so the values that are
 /// written meanwhile take 7 %.
 const SNAPSHOT_LEAD: u64 = 10;
@@ -44,7 +39,12 @@ struct Pace {
     ahead: Option<u64>,
     /// How many may be; `None` unless memory is tight.
     slack: Option<u64>,
-    is_exhausted: bool,
+    /// Small writes keep more memory than their size suggests, so at this level no pace is slow enough.
+    is_critical: bool,
+    /// Whether scattered values are being moved.
+    is_moving: bool,
+    /// The limit and the resident memory, as last reported.
+    reported: (u64, u64),
     /// Throttling lasts from the first entry that has to wait until the snapshot has caught up.
     throttled_since: Option<Instant>,
     /// The duration of all earlier throttling.
@@ -54,7 +54,8 @@ struct Pace {
 
 impl Pace {
     fn is_full(&self, unapplied: u64) -> bool {
-        self.ahead.zip(self.slack).is_some_and(|(ahead, slack)| ahead + unapplied > slack)
+        (self.is_critical && self.is_moving)
+            || self.ahead.zip(self.slack).is_some_and(|(ahead, slack)| ahead + unapplied > slack)
     }
 
     fn set_ahead(&mut self, ahead: Option<u64>) {
@@ -68,22 +69,41 @@ impl Pace {
 
 impl Pressure {
     pub(crate) fn report(&self, limit: u64, resident: u64) {
-        let is_tight = resident > limit / 100 * TIGHT_PERCENT;
+        let level = Level::of(limit, resident);
+        let is_tight = level >= Level::Tight;
         let slack = limit.saturating_sub(resident) / SLACK_DIVISOR;
         self.is_tight.store(is_tight, Relaxed);
         self.pace.send_modify(|pace| {
             pace.slack = is_tight.then_some(slack);
-            pace.is_exhausted = resident > limit / 100 * EXHAUSTED_PERCENT;
+            (pace.is_critical, pace.reported) = (level == Level::Critical, (limit, resident));
             pace.set_ahead(pace.ahead.map(|ahead| if is_tight { ahead } else { 0 }));
         });
         let before = self.applied_bytes().saturating_sub(slack);
-        if resident > limit / 100 * CRITICAL_PERCENT && before > *self.revoked_before.borrow() {
+        if level == Level::Critical && before > *self.revoked_before.borrow() {
             self.revoked_before.send_replace(before);
         }
     }
 
     pub(crate) fn is_tight(&self) -> bool {
         self.is_tight.load(Relaxed)
+    }
+
+    /// The limit and the resident memory, as last reported.
+    pub(crate) fn reported(&self) -> (u64, u64) {
+        self.pace.borrow().reported
+    }
+
+    /// Waits for the next report, or for another change.
+    pub(crate) async fn changed(&self) {
+        // The sender is a part of `self`, so this cannot fail.
+        let _ = self.pace.subscribe().changed().await;
+    }
+
+    pub(crate) fn set_moving(&self, is_moving: bool) {
+        self.pace.send_modify(|pace| {
+            pace.is_moving = is_moving;
+            pace.set_ahead(pace.ahead);
+        });
     }
 
     pub(crate) fn applied_bytes(&self) -> u64 {
@@ -158,7 +178,7 @@ impl SnapshotPace {
         let gained = (written - std::mem::replace(&mut self.written, written)) / SNAPSHOT_LEAD;
         let pace = &self.pressure.pace;
         pace.send_modify(|pace| {
-            if !pace.is_exhausted {
+            if !pace.is_critical {
                 pace.set_ahead(pace.ahead.map(|ahead| ahead.saturating_sub(gained)));
             }
         });
@@ -272,5 +292,16 @@ mod tests {
         pressure.report(10_000, 9_500);
         pressure.report(10_000, 0);
         assert_eq!((work.await, old.check(), recent.check()), (Err(ViewRevoked), Err(ViewRevoked), Ok(())));
+    }
+
+    #[tokio::test]
+    async fn entries_wait_for_a_move_only_while_memory_is_critical() {
+        let pressure = Pressure::default();
+        let admitted = [(9_400, true), (9_500, true), (9_500, false)].map(|(resident, is_moving)| {
+            pressure.report(10_000, resident);
+            pressure.set_moving(is_moving);
+            pressure.admit(1).now_or_never().is_some()
+        });
+        assert_eq!(admitted, [true, false, true]);
     }
 }

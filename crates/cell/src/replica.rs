@@ -23,7 +23,7 @@ use crate::peers::PeerNetwork;
 use crate::policy::Outage;
 use crate::raft::{CellRaft, Leadership, ServerStates, StateMachine};
 use crate::requests::{Barrier, BarrierRequest, Done, Intake, Requests, Submission};
-use crate::storage::data_folder::{DataFolder, FolderError};
+use crate::storage::data_folder::{DataFolder, FolderError, Repairs, contradiction};
 use crate::storage::disk;
 use crate::storage::log::Log;
 
@@ -56,6 +56,11 @@ pub(crate) struct Replica {
     pub(crate) ended_because: OnceLock<String>,
     /// Keeps other processes from using the folder while this replica runs.
     pub(crate) folder: DataFolder,
+    pub(crate) repairs: Mutex<Repairs>,
+    /// Why the data folder cannot be restored.
+    pub(crate) folder_trouble: Mutex<Option<String>>,
+    /// How long a voter must be dead until a spare replaces it. Zero: never.
+    pub(crate) replace_after: Mutex<Duration>,
 }
 
 /// Who this replica is, and what it knows.
@@ -239,6 +244,13 @@ impl Replica {
     /// folder.
     pub(crate) fn end_as_wrong(self: &Arc<Self>, index: u64, why: String) {
         self.end_for_good(why, move |folder| folder.differs(index));
+    }
+
+    /// Ends this replica for good, because the leader lacks this committed entry. Notes that in its folder.
+    pub(crate) fn end_as_contradicted(self: &Arc<Self>, index: u64) {
+        if !self.stop.send_replace(true) {
+            self.end_for_good(contradiction(index), move |folder| folder.contradicted(index));
+        }
     }
 
     fn end_for_good(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_machine::State;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use openraft::ServerState;
@@ -14,7 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until};
 
 use crate::consensus::TypeConfig;
-use crate::policy::{Action, Motive, NoLeader, Outage, OutageCause, Policy, Role, Stance, Verdict, View};
+use crate::policy::{
+    Action, Motive, NoLeader, Outage, OutageCause, Policy, Role, Stance, Verdict, View, most_log_bytes,
+};
 use crate::raft::{Leadership, role};
 use crate::replica::Replica;
 use crate::storage::disk;
@@ -173,6 +176,7 @@ impl Supervisor<'_> {
                     tracing::info!(applied, log_bytes, "writing a snapshot");
                     raft.trigger().snapshot().await?;
                 }
+                Action::PurgeDamaged(upto) => raft.trigger().purge_log(upto).await?,
                 Action::Purge { keep_bytes, archived, hold_bytes } => {
                     let leaving = |bytes| log.last_before(bytes, view.log.purged..view.log.snapshot);
                     let upto = leaving(keep_bytes).min(archived.max(leaving(hold_bytes)));
@@ -190,8 +194,14 @@ impl Supervisor<'_> {
 async fn measure_free_space(replica: &Replica) {
     loop {
         let (shared, folder) = (Arc::clone(&replica.world.disk), replica.config.data.clone());
-        let free_bytes = disk::run(&replica.world.disk, move || shared.free_bytes(&folder)).await;
-        *replica.elections.vitals.free_bytes.lock() = Some(free_bytes.unwrap_or(0));
+        let measure = move || Ok((shared.free_bytes(&folder)?, shared.size_bytes(&folder)));
+        let (free_bytes, size_bytes) = disk::run(&replica.world.disk, measure).await.unwrap_or_default();
+        *replica.elections.vitals.free_bytes.lock() = Some(free_bytes);
+        if let Some(size) = size_bytes {
+            *replica.elections.vitals.size_bytes.lock() = size_bytes;
+            let state_bytes = replica.machine.read(State::memory_bytes);
+            replica.log.limit_to(most_log_bytes(size, replica.machine.snapshot_bytes(), state_bytes));
+        }
         sleep(crate::peers::PROBE_INTERVAL).await;
     }
 }

@@ -3,11 +3,13 @@
 use crate::acl::Principal;
 use crate::caller::Caller;
 use crate::failure::Failure;
+use crate::keys::KEYS_SHARE_BYTES;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
 use crate::op::Op;
 use crate::permissions::check_sender;
 use crate::reply::Reply;
+use crate::session::KEPT_SHARE_BYTES;
 use crate::state::WORK_PER_ENTRY;
 use crate::tagged::TAGGED_VERSION;
 use crate::{
@@ -132,7 +134,8 @@ impl State {
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
-            | Op::BeginTimeline(_) => false,
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_) => false,
         };
         batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
@@ -157,6 +160,7 @@ impl State {
         self.highest_term = self.highest_term.max(moment.term);
         self.keys.clear_expired(self.time_ms);
         self.nonces.clear_expired(self.time_ms);
+        self.count_bookkeeping();
         self.tree.revisions.begin();
         self.end_lock_delays(changes.events);
         self.clear_orphaned_delays();
@@ -209,6 +213,11 @@ impl State {
         if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.version)? {
             return outcome;
         }
+        if self.is_crowded()
+            && let Some(found) = self.session(session).filter(|it| it.kept_bytes >= KEPT_SHARE_BYTES)
+        {
+            return Err(Refusal::TooManyUnconfirmed { session, number, confirmed: found.confirmed });
+        }
         let caller = Caller::new(Some(session), self.principal_of(session)?);
         if let Some(step) = conditions.and_then(|conditions| conditions.step) {
             self.take_step(session, number, step, &caller.principal)?;
@@ -236,6 +245,9 @@ impl State {
         let version = self.version;
         if let Some(outcome) = self.keys_for(opens).admit(&key, &caller.principal, now_ms, version)? {
             return outcome;
+        }
+        if !opens && self.is_crowded() && self.keys.owners.of(&caller.principal) >= KEYS_SHARE_BYTES {
+            return Err(self.keys.too_many(now_ms));
         }
         let outcome = self.perform(op, conditions, caller, changes);
         if !is_overload(&outcome) {
@@ -293,7 +305,7 @@ impl State {
             Op::Plain(_) | Op::WriteMap(_) => Ok(()),
             Op::Mirror(_) | Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
             // They are as old as tagged commands.
-            Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_) => Ok(()),
+            Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_) | Op::SetSpare(_) => Ok(()),
         }
     }
 
@@ -312,6 +324,10 @@ impl State {
             Op::NameHistory { raise, id } => Reply::Plain(raise.apply_with_history(id, self)?),
             Op::RevokeSession(revoke) => revoke.apply(self)?,
             Op::RecordLapses(record) => record.apply(self),
+            Op::SetSpare(set) => {
+                set.apply(self);
+                Reply::DONE
+            }
             Op::BeginTimeline(begin) => {
                 self.begin_timeline(begin);
                 Reply::DONE

@@ -214,6 +214,12 @@ impl Batch {
         Some(u64::from_le_bytes(*encoded.strip_prefix(&[STAMPED_VERSION])?.last_chunk()?))
     }
 
+    /// The cell time of an encoded batch.
+    #[doc(hidden)]
+    pub fn cell_time_ms(encoded: &[u8]) -> Option<u64> {
+        Some(u64::from_le_bytes(*encoded.get(1..)?.first_chunk()?))
+    }
+
     /// Decodes a complete batch.
     pub fn decode(encoded: &[u8]) -> Result<Batch, BatchError> {
         let (time_ms, framed) = split(encoded)?;
@@ -368,7 +374,7 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
         let Decoded { request, tagged, .. } = Decoded::new(framed, index)?;
         match tagged.as_deref() {
             None => touching.push(request),
-            Some(Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_)) => {}
+            Some(Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_) | Op::SetSpare(_)) => {}
             Some(_) => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
         }
     }

@@ -78,7 +78,8 @@ impl Request {
             | Op::WriteMap(_)
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
-            | Op::BeginTimeline(_) => identity,
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_) => identity,
             // No answer is kept, because the position of the mirror reveals a duplicate.
             Op::Mirror(_) | Op::MalformedMirror => match identity {
                 Identity::Known { principal, .. } => Identity::Known { principal, key: None },

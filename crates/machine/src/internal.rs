@@ -8,10 +8,13 @@ pub use crate::batch::{
     encode_outcomes, encode_tagged, max_batch_bytes, revokes,
 };
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
-pub use crate::command::{RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
+pub use crate::command::{RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares};
 pub use crate::conditions::{Conditions, SessionStep};
 pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
 pub use crate::failure::Failure;
+pub use crate::quota::{capacity_of_disk, capacity_of_memory, is_capacity_of_disk};
+pub use crate::relocation::Movable;
+pub use crate::remedies::are_remedies;
 pub use crate::reply::{MirrorEnd, Renewal};
 pub use crate::secrets::batch_without_secrets;
 pub use crate::session::Lapse;

@@ -111,12 +111,12 @@ impl Keys {
             1 => self.kept.len() < self.most,
             _ => self.room.admits(self.owners.of(owner), self.owners.all()),
         };
-        if !has_room {
-            let oldest = self.by_expiry.get_min().map_or(now_ms, |(expires_ms, _)| *expires_ms);
-            let retry_after_ms = oldest.saturating_sub(now_ms);
-            return Err(Refusal::TooManyKeys { kept: self.kept.len() as u64, retry_after_ms });
-        }
-        Ok(None)
+        if has_room { Ok(None) } else { Err(self.too_many(now_ms)) }
+    }
+
+    pub(crate) fn too_many(&self, now_ms: u64) -> Refusal {
+        let oldest = self.by_expiry.get_min().map_or(now_ms, |(expires_ms, _)| *expires_ms);
+        Refusal::TooManyKeys { kept: self.kept.len() as u64, retry_after_ms: oldest.saturating_sub(now_ms) }
     }
 
     /// Keeps the answer to a command that was admitted.

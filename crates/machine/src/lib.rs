@@ -56,6 +56,8 @@ mod permissions;
 pub mod caching;
 mod conditions;
 mod batch;
+mod remedies;
+mod relocation;
 mod invariants;
 mod snapshot;
 mod apply;

@@ -83,6 +83,7 @@ impl State {
         }
         self.nonces = Keys::of_openings();
         self.timelines = Timelines::default();
+        self.spares.clear();
         self.close_mounts();
         // The ends of the sessions have counted, too.
         let count = count.max(self.highest_count() + 2);

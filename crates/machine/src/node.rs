@@ -67,6 +67,10 @@ impl File {
     pub fn checksum(&self) -> u64 {
         self.checksum
     }
+
+    pub(crate) fn relocate(&mut self) {
+        self.contents = Bytes::copy_from_slice(&self.contents);
+    }
 }
 
 impl From<Bytes> for File {
@@ -159,6 +163,8 @@ impl Node {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NewNode {
     pub(crate) ephemeral: bool,
+    /// Whether it may use the reserve for locks and ephemeral nodes.
+    pub(crate) coordinates: bool,
     /// `None` for the names of the parent.
     pub(crate) acl: Option<Arc<AclNames>>,
 }

@@ -1,5 +1,6 @@
 //! What a request asks for, however it is encoded.
 
+use crate::command::SetSpare;
 use crate::command::{RecordLapses, RevokeSession};
 use crate::map_change::WriteMap;
 use crate::mirror::MirrorCommand;
@@ -28,4 +29,5 @@ pub(crate) enum Op<C = Command> {
     RevokeSession(RevokeSession),
     RecordLapses(RecordLapses),
     BeginTimeline(BeginTimeline),
+    SetSpare(SetSpare),
 }

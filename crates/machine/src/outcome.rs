@@ -372,11 +372,7 @@ pub enum Refusal {
         why: Box<Refusal>,
     },
     /// A quota does not allow the change (guarantee N-10).
-    #[error(
-        "{path} would take {directory} {}; delete something in that directory, or raise the quota{}",
-        past_quota(*would_be, *allowed, *what),
-        if directory.is_root() && *what == QuotaKind::Bytes { ". The memory of the replicas also limits /: see `bramah status`" } else { "" }
-    )]
+    #[error("{path} would take {}", past_quota(directory, *would_be, *allowed, *what))]
     QuotaExceeded {
         /// The node to write.
         path: Path,
@@ -442,11 +438,24 @@ fn generation_shown(current: u64) -> String {
     }
 }
 
-fn past_quota(would_be: u64, allowed: u64, what: QuotaKind) -> String {
-    match would_be {
+/// An internal path in place of the directory names the resource that limits the capacity.
+fn past_quota(directory: &Path, would_be: u64, allowed: u64, what: QuotaKind) -> String {
+    if directory.is_internal() {
+        let resource = directory.name();
+        return format!(
+            "the cell past its capacity of {allowed} bytes, which the {resource} of its smallest voter sets; delete data, \
+             or enlarge that {resource}"
+        );
+    }
+    let excess = match would_be {
         0 => format!("past its quota of {allowed} {what}"),
         _ => format!("to {would_be} {what}, but its quota allows {allowed}"),
-    }
+    };
+    let capacity = match directory.is_root() && what == QuotaKind::Bytes {
+        true => ". The capacity of the replicas also limits /: see `bramah status`",
+        false => "",
+    };
+    format!("{directory} {excess}; delete something in that directory, or raise the quota{capacity}")
 }
 
 /// What a quota limits.

@@ -88,7 +88,8 @@ impl State {
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
-            | Op::BeginTimeline(_) => Ok(()),
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_) => Ok(()),
         }
     }
 

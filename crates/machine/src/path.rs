@@ -176,6 +176,11 @@ impl Path {
         self.text.starts_with("/ls/")
     }
 
+    /// The same name in memory of its own.
+    pub(crate) fn relocated(&self) -> Path {
+        Path { text: Arc::from(self.as_str()), name_at: self.name_at }
+    }
+
     /// The complete name.
     pub fn as_str(&self) -> &str {
         &self.text

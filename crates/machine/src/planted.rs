@@ -63,6 +63,8 @@ pub enum Bug {
     LossUnconfirmed,
     /// A restored cell grants locks at once.
     RestoredLocksFree,
+    /// A repair cuts the log off at its first damage.
+    RepairCutsLog,
     /// An ephemeral node stays when the last session that had it open dies.
     EphemeralStays,
     /// A sequencer stays valid when somebody else holds the lock.
@@ -144,7 +146,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 67] = [
+pub const ALL: [(Bug, &str); 68] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -173,6 +175,7 @@ pub const ALL: [(Bug, &str); 67] = [
     (Bug::LockDelayIgnored, "lock-delay-ignored"),
     (Bug::LossUnconfirmed, "loss-unconfirmed"),
     (Bug::RestoredLocksFree, "restored-locks-free"),
+    (Bug::RepairCutsLog, "repair-cuts-log"),
     (Bug::EphemeralStays, "ephemeral-stays"),
     (Bug::SequencerGenerationIgnored, "sequencer-generation-ignored"),
     (Bug::TxnHalfDone, "txn-half-done"),

@@ -3,6 +3,7 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::ACL_DIRECTORY;
 use crate::node::{Kind, Node};
 use crate::{Invalid, MAX_QUOTAS, Path, QuotaKind, Refusal};
 
@@ -11,6 +12,60 @@ const NODE_BYTES: u64 = 320;
 
 /// The memory for a key besides its versions: its place in the index, and a reserve for deleting all keys at once.
 const KEY_BYTES: u64 = 448;
+
+/// The file in [`ACL_DIRECTORY`] that lists revoked tokens.
+const REVOKED_TOKENS: &str = "/revoked-tokens";
+
+/// What a refusal names in place of a directory if the capacity is used up.
+const MEMORY: &str = "/ls/memory";
+const DISK: &str = "/ls/disk";
+
+/// A capacity that a disk sets. Its lowest bit says so, wherever the number is passed on.
+pub fn capacity_of_disk(bytes: u64) -> u64 {
+    bytes | 1
+}
+
+/// A capacity that memory sets.
+pub fn capacity_of_memory(bytes: u64) -> u64 {
+    bytes & !1
+}
+
+/// Whether a disk sets this capacity.
+pub fn is_capacity_of_disk(capacity: u64) -> bool {
+    capacity & 1 == 1
+}
+
+/// What a write is for, which decides how far it may exceed the capacity from cell version 6 on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Claim {
+    Data,
+    /// A node that is ephemeral, locked, or created for a handle.
+    Coordination,
+    /// A file in `/acl`. It is also exempt from the quota of the root.
+    Access,
+    /// The list of revoked tokens, which is only one file.
+    Revocation,
+}
+
+impl Claim {
+    pub(crate) fn of(path: &Path, coordinates: bool) -> Claim {
+        match path.as_str().strip_prefix(ACL_DIRECTORY) {
+            Some(REVOKED_TOKENS) => Claim::Revocation,
+            Some(rest) if rest.is_empty() || rest.starts_with('/') => Claim::Access,
+            _ if coordinates => Claim::Coordination,
+            _ => Claim::Data,
+        }
+    }
+
+    fn limit(self, capacity: u64) -> u64 {
+        match self {
+            Claim::Data => capacity,
+            Claim::Coordination => capacity.saturating_add(capacity / 100),
+            Claim::Access => capacity.saturating_add(capacity / 50),
+            Claim::Revocation => u64::MAX,
+        }
+    }
+}
 
 /// Limits for a directory with everything below it. Those of the root apply to the cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +122,8 @@ pub(crate) struct Quotas {
     pub(crate) keyspace_keys: u64,
     /// The length of all paths.
     path_bytes: u64,
+    /// The part of the capacity that sessions, handles and kept answers take.
+    pub(crate) bookkeeping: u64,
     /// Maximum of [`Quotas::memory_bytes`].
     pub(crate) capacity: Option<u64>,
 }
@@ -97,7 +154,8 @@ impl Quotas {
     pub(crate) fn capacity_for_keyspace(&self, new_keys: u64) -> Option<u64> {
         let others =
             (self.memory_bytes() - self.keyspace_bytes).saturating_add(new_keys.saturating_mul(KEY_BYTES));
-        self.capacity.map(|bytes| (bytes - bytes / 100).saturating_sub(others))
+        self.capacity
+            .map(|bytes| (bytes - bytes / 100).saturating_sub(others).saturating_sub(self.bookkeeping))
     }
 
     /// Refuses another quota if there are too many.
@@ -131,8 +189,14 @@ impl Quotas {
     }
 
     /// Refuses a change that would exceed the capacity, or the quota of a directory above `path`. Writing less than before
-    /// is always allowed.
-    pub(crate) fn check(&self, path: &Path, before: Usage, after: Usage) -> Result<(), Refusal> {
+    /// is always allowed. Rules before version 6 have no `claim`.
+    pub(crate) fn check(
+        &self,
+        path: &Path,
+        claim: Option<Claim>,
+        before: Usage,
+        after: Usage,
+    ) -> Result<(), Refusal> {
         let refuse = |directory: &Path, what, would_be, allowed| {
             Err(Refusal::QuotaExceeded {
                 path: path.clone(),
@@ -143,14 +207,17 @@ impl Quotas {
             })
         };
         let growth = after.memory_bytes().saturating_sub(before.memory_bytes());
-        let would_be = self.memory_bytes() + growth;
-        if let Some(allowed) = self.capacity.filter(|allowed| growth > 0 && would_be > *allowed) {
-            return refuse(&Path::root(), QuotaKind::Bytes, would_be, allowed);
+        let would_be = self.memory_bytes() + self.bookkeeping + growth;
+        let is_exceeded = |capacity: &u64| would_be > claim.unwrap_or(Claim::Data).limit(*capacity);
+        if let Some(allowed) = self.capacity.filter(|capacity| growth > 0 && is_exceeded(capacity)) {
+            let resource =
+                claim.map(|_| Path::internal(if is_capacity_of_disk(allowed) { DISK } else { MEMORY }));
+            return refuse(&resource.unwrap_or_else(Path::root), QuotaKind::Bytes, would_be, allowed);
         }
         if self.table.is_empty() {
             return Ok(());
         }
-        for directory in ancestors(path) {
+        for directory in ancestors(path).filter(|it| !it.is_root() || claim < Some(Claim::Access)) {
             let Some((quota, usage)) = self.table.get(&directory) else { continue };
             let usage = if directory.is_root() { self.of_root() } else { *usage };
             let would_be = usage.plus(after).minus(before);
@@ -286,5 +353,38 @@ mod tests {
         cell.state.write_snapshot(&mut bytes).unwrap();
         let read = State::read_snapshot(&mut bytes.as_slice()).unwrap();
         assert_eq!(read.tree.quotas, cell.state.tree.quotas);
+    }
+
+    /// Guarantee N-10.
+    #[test]
+    fn a_full_cell_names_the_resource_and_has_reserves_for_locks_and_acls() {
+        use crate::testing::open_node;
+        let mut cell = Cell::newest();
+        let session = cell.open_session();
+        let create = |name: &str, bytes| {
+            let (path, contents) = (path(name), vec![b'#'; bytes].into());
+            crate::Command::SetContents(crate::SetContents {
+                path,
+                contents,
+                if_generation: None,
+                parents: true,
+            })
+        };
+        cell.run(create("/data", 100_000)).unwrap();
+        let full = cell.state.memory_bytes();
+        for (capacity, resource) in [(capacity_of_disk(full), "disk"), (capacity_of_memory(full), "memory")] {
+            cell.state.set_capacity(Some(capacity));
+            let refusal = cell.refused(set("/more", "")).to_string();
+            assert!(refusal.contains(&format!("the {resource} of its smallest voter")), "{refusal}");
+        }
+        let (kind, contents) = (crate::NodeKind::File, bytes::Bytes::new());
+        let file =
+            crate::Creation { kind, contents, ephemeral: false, must: false, parents: false, acl: None };
+        let lock = |number| open_node(&format!("/l{number}"), Some(file.clone()));
+        assert_eq!((0..9).take_while(|number| cell.by(session, lock(*number)).is_ok()).count(), 3);
+        cell.run(set_quota("/", Some(1))).unwrap();
+        cell.run(create("/acl/admins", 10)).unwrap();
+        cell.refused(create("/acl/admins", 10_000));
+        cell.run(create("/acl/revoked-tokens", 10_000)).unwrap();
     }
 }

@@ -353,7 +353,7 @@ impl State {
             CACHING_VERSION.. => declarations::read(&mut records)?,
             _ => Declarations::default(),
         };
-        let (history, timelines) = match rules.version {
+        let (history, timelines, spares) = match rules.version {
             HISTORY_VERSION.. => past::read(&mut records, rules.version, &mut tree)?,
             _ => Default::default(),
         };
@@ -377,6 +377,7 @@ impl State {
             version: rules.version,
             history,
             timelines,
+            spares: spares.into(),
             cell_map: Arc::default(),
             mirrors: Default::default(),
             work_left: 0,

@@ -1,5 +1,6 @@
 //! The state of a cell, how it is read, and the changes that several commands have in common.
 
+pub(crate) mod bookkeeping;
 mod handles;
 mod keyspace;
 mod lock_delays;
@@ -56,6 +57,8 @@ pub struct State {
     pub(crate) version: u32,
     pub(crate) history: History,
     pub(crate) timelines: Timelines,
+    /// The learners that may take over from a dead voter.
+    pub(crate) spares: imbl::Vector<u64>,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
     /// Derived from their files in the tree.
@@ -92,6 +95,7 @@ impl State {
             version: OLDEST_VERSION,
             history: History::default(),
             timelines: Timelines::default(),
+            spares: imbl::Vector::new(),
             cell_map: Arc::default(),
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Identity;
-use crate::command::{RecordLapses, RevokeSession};
+use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::op::Op;
 use crate::timeline::BeginTimeline;
 
@@ -40,6 +40,10 @@ impl Tagged for BeginTimeline {
     const TAG: u32 = 3;
 }
 
+impl Tagged for SetSpare {
+    const TAG: u32 = 4;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -47,6 +51,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (RevokeSession::TAG, |bytes| arguments(bytes).map(Op::RevokeSession)),
     (RecordLapses::TAG, |bytes| arguments(bytes).map(Op::RecordLapses)),
     (BeginTimeline::TAG, |bytes| arguments(bytes).map(Op::BeginTimeline)),
+    (SetSpare::TAG, |bytes| arguments(bytes).map(Op::SetSpare)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
 ];

@@ -9,7 +9,7 @@ use crate::acl::AclNames;
 use crate::acl_files::AclFiles;
 use crate::limits::MAX_COUNTED;
 use crate::node::{Kind, NewNode, Node};
-use crate::quota::{Quota, Quotas, Usage};
+use crate::quota::{Claim, Quota, Quotas, Usage};
 use crate::{Change, DirectoryEntry, Event, FileContents, Invalid, NodeKind, Path, Refusal};
 
 /// The number of commands that caused an event. All events of a command have the same revision, so a client
@@ -96,7 +96,8 @@ impl Tree {
         // All missing nodes have the same existing directories above them.
         let mut usage = Usage::of(&kind);
         usage.nodes += missing.len() as u64;
-        self.quotas.check(missing.first().unwrap_or(&path), Usage::default(), usage)?;
+        let claim = self.claim(&path, properties.coordinates);
+        self.quotas.check(missing.first().unwrap_or(&path), claim, Usage::default(), usage)?;
         for directory in missing {
             self.insert(
                 &parent,
@@ -109,6 +110,11 @@ impl Tree {
         }
         self.insert(&parent, path, kind, properties, events);
         Ok(self.revisions.newest)
+    }
+
+    /// `None` before cell version 6.
+    pub(crate) fn claim(&self, path: &Path, coordinates: bool) -> Option<Claim> {
+        self.deleted_lock_generation.map(|_| Claim::of(path, coordinates))
     }
 
     /// The nearest existing ancestor, and the missing ones below it, outermost first.

@@ -18,6 +18,9 @@ pub enum MemberCommand {
         /// An ID that the cell has never used, and the addresses, such as 4=10.0.0.4:7502/10.0.0.4:7501
         #[arg(value_name = "ID=PEERS/CLIENTS", value_parser = input::member)]
         member: input::MemberAddresses,
+        /// Let it replace a voter that has been dead for `replace_after`, without waiting for you
+        #[arg(long)]
+        spare: bool,
     },
     /// Promote learners to voters once they have caught up
     Promote(MemberIds),

@@ -22,7 +22,8 @@ pub async fn run(shared: &Shared, command: MemberCommand) -> Result<(), Failure>
     let (change, done) = match command {
         MemberCommand::Ls => return list(shared).await,
         MemberCommand::Recover(args) => return recover::run(shared, args).await,
-        MemberCommand::Add { member } => {
+        MemberCommand::Add { member, spare: true } => return add_spare(shared, addresses(member)).await,
+        MemberCommand::Add { member, spare: false } => {
             let done = format!(
                 "replica {} is a learner; give it a vote with `bramah member promote {0}`",
                 member.id
@@ -59,6 +60,22 @@ pub async fn run(shared: &Shared, command: MemberCommand) -> Result<(), Failure>
     };
     let members = change_at_any(shared, &change).await?;
     print(shared, done, &members)
+}
+
+async fn add_spare(shared: &Shared, new: MemberAddresses) -> Result<(), Failure> {
+    let id = new.replica;
+    let members = change_at_any(shared, &MemberChange::AddSpare(new)).await?;
+    if !members.iter().any(|member| member.replica == id && (member.spare || member.voter)) {
+        let failure = Failure::refused(format!(
+            "replica {id} is a learner, but the answer does not show it as a spare"
+        ));
+        return Err(failure.with_next("upgrade all replicas, and repeat this command"));
+    }
+    print(
+        shared,
+        format!("replica {id} is a spare: it replaces a voter that has been dead for `replace_after`"),
+        &members,
+    )
 }
 
 async fn replace(
@@ -150,6 +167,7 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
         let role = match member.voter {
             _ if member.replica == leader => "leader",
             true => "voter",
+            false if member.spare => "spare",
             false => "learner",
         };
         let row = [
@@ -170,6 +188,7 @@ fn as_json(members: &[Member]) -> Vec<Value> {
         json!({
             "replica": member.replica,
             "voter": member.voter,
+            "spare": member.spare,
             "peer_address": member.peer_address,
             "client_address": member.client_address,
         })

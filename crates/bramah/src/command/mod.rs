@@ -14,6 +14,7 @@ pub mod cert;
 pub mod dev;
 mod cell_proxy;
 pub mod proxy;
+mod large_tree;
 pub mod tree;
 pub mod show_tree;
 pub mod counter;

@@ -26,6 +26,11 @@ pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
     let remains = survivor.remains();
     let living = living(shared, remains).await?;
     check_lost(remains, &living)?;
+    if let Some(damage) = survivor.damage() {
+        eprintln!(
+            "warning: {damage}. If other replicas still have data, start them all instead: they repair each other"
+        );
+    }
     if !args.yes {
         if shared.is_json() {
             return Err(Failure::usage("--json does not ask for confirmation: add --yes"));

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use bramah_server::internal::memory_limit_of;
 use bramah_server::{LogOptions, Member, Server, ServerConfig, StartError, Tuning, dns};
 use serde_json::{Map, Value};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -40,7 +41,7 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let stop_timeout = settings.stop_timeout;
     let mut options = settings.options.clone();
     if let Some(limit) = options.memory_limit {
-        crate::memory_limit::adapt_to(limit);
+        crate::memory_limit::adapt_to(limit.min(memory_limit_of("/proc/self").unwrap_or(limit)));
     }
     let backups = settings.backups.clone();
     options.backups =

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::connect::client;
-use super::table;
+use super::{large_tree, table};
 use crate::cli::{LsArgs, MkdirArgs, PathArgs, RmArgs, SetArgs, Shared};
 use crate::input::read_at_most;
 use crate::numbers::with_separators;
@@ -206,8 +206,8 @@ pub async fn stat(shared: &Shared, args: PathArgs) -> Result<(), Failure> {
 pub async fn rm(shared: &Shared, args: RmArgs) -> Result<(), Failure> {
     let client = client(shared).await?;
     let deleted = match args.if_generation {
-        _ if args.recursive => client.delete_tree(&args.path).await,
-        generation => client.delete(&args.path).if_generation(generation).await,
+        _ if args.recursive => large_tree::delete(&client, &args.path, !shared.is_json()).await,
+        generation => client.delete(&args.path).if_generation(generation).await.map(drop),
     };
     client.close().await;
     deleted?;

@@ -125,6 +125,7 @@ impl Settings {
             options.memory_limit = Some(values.parse("memory_limit", value::memory_limit)?);
         }
         options.leader_priority = Some(values.parse("leader_priority", value::priority)?);
+        options.replace_after = Some(values.parse("replace_after", crate::input::duration)?);
         callers::add_to(&mut options, &values)?;
         let settings = Settings {
             cell: text("cell")?,

@@ -197,10 +197,16 @@ pub const SETTINGS: &[Setting] = &[
         help: "The leader transfers leadership to a healthy voter with a higher priority. 0 makes this replica an arbiter, which votes but never keeps the lead",
     },
     Setting {
+        key: "replace_after",
+        kind: Kind::Duration,
+        default: Default::Value("10m"),
+        help: "The leader replaces a voter that has been dead for this long by a spare, if the cell has one. 0s: never",
+    },
+    Setting {
         key: "memory_limit",
         kind: Kind::Bytes,
         default: Default::Derived("the limit of the container, or the memory of the machine"),
-        help: "How much memory the replica may use. The cell refuses data that would not fit into its smallest voter. Set it if the replica shares its machine",
+        help: "How much memory the replica may use, unless its container allows less. The cell refuses data that would not fit into its smallest voter. Set it if the replica shares its machine",
     },
     Setting {
         key: "slow_disk",

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{PATIENCE, ProcessCell};
+use crate::support::{Layout, PATIENCE, ProcessCell, Replica};
 
 const VALUE_BYTES: usize = 1 << 20;
 
@@ -95,4 +95,25 @@ async fn overwrites_beside_stalled_lists_stay_within_the_memory_limit() {
     assert!(peak < 512, "{peak} MiB");
     let status = std::fs::read_to_string(format!("/proc/{}/status", cell.replicas[0].pid())).unwrap();
     assert!(!status.contains("THP_enabled:\t1"));
+}
+
+/// The log has the descriptors that it needs, however many clients come.
+#[tokio::test]
+async fn connections_leave_the_replica_its_own_descriptors() {
+    let (layout, folder) = (Layout::new(1), tempfile::tempdir().unwrap());
+    let server = layout.server(1, folder.path());
+    let mut limited = std::process::Command::new("sh");
+    limited
+        .args(["-c", r#"ulimit -n 600 && exec "$0" "$@""#])
+        .arg(server.get_program())
+        .args(server.get_args());
+    let replica = Replica::spawn(&mut limited);
+    replica.wait_for_log("allows only 72 client connections");
+    replica.wait_for_log("the replica is running");
+    let mut crowd = Vec::new();
+    for _ in 0..700 {
+        crowd.push(send(&layout.addresses(), b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await);
+    }
+    let open = std::fs::read_dir(format!("/proc/{}/fd", replica.pid())).unwrap().count();
+    assert!(open < 500, "{open}");
 }

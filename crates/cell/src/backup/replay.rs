@@ -110,13 +110,23 @@ pub struct Replay {
     until: Until,
     /// The next change would be too late.
     has_stopped: bool,
+    doubt: Option<Doubt>,
+}
+
+/// The wall clock has passed the moment, but the cell's own time has not. Either the cell was down over the moment, or the
+/// clock has jumped, and will go back when it is corrected. The entries are applied until that is clear.
+#[derive(Debug)]
+struct Doubt {
+    /// The state before these entries.
+    before: Backup,
+    unreported: Vec<Changes>,
 }
 
 impl Replay {
     /// Begins with a backup that `until` [admits](Until::admits).
     pub fn new(backup: Backup, until: Until) -> Self {
         let has_stopped = until == Until::Entry(backup.header.index);
-        Self { backup, until, has_stopped }
+        Self { backup, until, has_stopped, doubt: None }
     }
 
     /// The index of the last entry that was applied.
@@ -137,6 +147,7 @@ impl Replay {
     /// Whether the state has reached the target, even if no further entry follows.
     pub fn has_arrived(&self) -> bool {
         self.has_stopped
+            || self.doubt.is_some()
             || match self.until {
                 Until::End => true,
                 Until::Time(time_ms) => self.time_ms() == time_ms,
@@ -174,9 +185,11 @@ impl Replay {
 
     fn apply_entry(&mut self, entry: &Entry, seen: &mut impl FnMut(Changes)) -> Result<(), BatchError> {
         let time_ms = Batch::wall_time_ms(&entry.batch);
-        if matches!(self.until, Until::Time(until_ms) if time_ms > Some(until_ms)) {
-            self.has_stopped = true;
-            return Ok(());
+        if let (Until::Time(until_ms), Some(time_ms)) = (self.until, time_ms) {
+            self.weigh_time(until_ms, time_ms, Batch::cell_time_ms(&entry.batch).unwrap_or(0), seen);
+            if self.has_stopped {
+                return Ok(());
+            }
         }
         let Backup { header, state, .. } = &mut self.backup;
         header.index += 1;
@@ -195,13 +208,55 @@ impl Replay {
                 *state = last_within(&before, &LogEntry::decode(&entry.batch)?, entry.term, self.until);
                 self.has_stopped = true;
             }
-            None => seen(Changes { time_ms: header.time_ms, nodes, keys: effects.events }),
+            None => {
+                let changes = Changes { time_ms: header.time_ms, nodes, keys: effects.events };
+                match &mut self.doubt {
+                    Some(doubt) => doubt.unreported.push(changes),
+                    None => seen(changes),
+                }
+            }
         }
         Ok(())
     }
 
+    /// Decides whether an entry with these times is past the moment.
+    fn weigh_time(&mut self, until_ms: u64, wall_ms: u64, cell_ms: u64, seen: &mut impl FnMut(Changes)) {
+        // The cell's time never runs faster than real time, so an entry is no earlier than this.
+        let earliest =
+            |base: &Backup| base.header.time_ms.saturating_add(cell_ms.saturating_sub(base.state.time_ms()));
+        let went_back_ms = self.backup.header.time_ms.saturating_sub(wall_ms);
+        let corrected = self
+            .doubt
+            .take_if(|it| wall_ms <= until_ms || wall_ms.abs_diff(earliest(&it.before)) < went_back_ms);
+        let was_corrected = corrected.is_some();
+        if let Some(doubt) = corrected {
+            doubt.unreported.into_iter().for_each(seen);
+            self.backup.header.time_ms = wall_ms.min(until_ms);
+        }
+        if wall_ms <= until_ms {
+            return;
+        }
+        if was_corrected
+            || earliest(self.doubt.as_ref().map_or(&self.backup, |doubt| &doubt.before)) > until_ms
+        {
+            self.has_stopped = true;
+            self.end_doubt();
+        } else if self.doubt.is_none() {
+            let before = Backup::new(self.backup.header.clone(), self.backup.state.clone());
+            self.doubt = Some(Doubt { before, unreported: Vec::new() });
+        }
+    }
+
+    /// No correction has come, so the cell was down.
+    fn end_doubt(&mut self) {
+        if let Some(doubt) = self.doubt.take() {
+            self.backup = doubt.before;
+        }
+    }
+
     /// Converts the current state to a backup.
-    pub fn into_backup(self) -> Backup {
+    pub fn into_backup(mut self) -> Backup {
+        self.end_doubt();
         let Backup { header, state, .. } = self.backup;
         Backup::new(header.describing(&state), state)
     }
@@ -218,4 +273,40 @@ fn last_within(before: &State, entry: &LogEntry, term: u64, until: Until) -> Sta
     };
     let counts: Vec<usize> = (1..=entry.batch.requests.len()).collect();
     after(counts.partition_point(|count| !until.is_passed_by(&after(*count))))
+}
+
+#[cfg(test)]
+mod tests {
+    use bramah_machine::{BatchBuilder, Command, CreateDirectory, Identity, Path, Request};
+
+    use super::*;
+
+    /// Guarantee B-8. Each case has the wall clock of five entries in seconds. They are one second of cell time apart.
+    #[test]
+    fn a_replay_to_a_time_tells_a_corrected_clock_from_a_cell_that_was_down() {
+        for (seconds, until_ms, applied) in [
+            ([1, 9_002, 9_003, 4, 5], 4_500, 4),
+            ([1, 9_002, 9_003, 4, 5], 3_500, 3),
+            ([1, 9_002, 9_003, 9_004, 9_005], 4_500, 1),
+            ([1, 9_002, 9_003, 9_004, 9_005], 60_000, 1),
+            ([1, 2, 3, 0, 0], 2_500, 2),
+        ] {
+            let header = BackupHeader::default();
+            let mut replay = Replay::new(Backup::new(header, State::default()), Until::Time(until_ms));
+            for (number, wall_s) in (1..).zip(seconds) {
+                let path = Path::parse(&format!("/{number}")).unwrap();
+                let command = Command::CreateDirectory(CreateDirectory { path, parents: false });
+                let mut batch = BatchBuilder::new();
+                batch
+                    .push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap())
+                    .unwrap();
+                let entry = Entry { term: 1, batch: batch.finish_at(number * 1_000, wall_s * 1_000) };
+                if !replay.has_stopped() {
+                    replay.apply_entry(&entry, &mut drop).unwrap();
+                }
+            }
+            assert!(replay.has_arrived());
+            assert_eq!(replay.into_backup().header().revision, applied, "{seconds:?} until {until_ms}");
+        }
+    }
 }

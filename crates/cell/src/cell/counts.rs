@@ -21,6 +21,8 @@ pub struct Counts {
     pub log_bytes_waiting: u64,
     /// Snapshots that were written here or received.
     pub snapshots: u64,
+    /// Repairs of the data folder. This counter survives a restart.
+    pub repairs: u64,
     /// Client requests that are queued or in progress, including those that other replicas forwarded.
     pub requests_waiting: u64,
     /// Open handles in the cell.
@@ -53,6 +55,7 @@ impl Cell {
             sync_times: replica.log.sync_times(),
             log_bytes_waiting: replica.log.bytes_waiting(),
             snapshots: replica.network.snapshots.count(),
+            repairs: replica.repairs.lock().count,
             requests_waiting: replica.intake.requests_waiting() as u64,
             handles: handles as u64,
             locks: locks as u64,

@@ -3,14 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_machine::internal::capacity_of_disk;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use super::Cell;
 use crate::memory::Memory;
-use crate::policy::{Ailment, Outage, OutageCause, Serving};
+use crate::policy::{Ailment, Outage, OutageCause, STATE_SHARE, Serving};
 use crate::pressure::ViewPermit;
 use crate::raft::RESTART_TO_INSTALL;
+use crate::storage::data_folder::Repairs;
 use crate::storage::log::Space;
 
 /// A disk with less free space counts as full, even if no write has failed yet.
@@ -30,9 +32,17 @@ impl Cell {
         replica.intake.save_memory(is_tight.then_some(limit));
         let mut memory = replica.network.links.local.gossip.memory.lock();
         let was_short = memory.is_some_and(|memory| memory.is_short);
-        let now = *memory.insert(Memory::of(limit, resident, was_short, is_stalled));
+        let mut now = Memory::of(limit, resident, was_short, is_stalled);
         replica.machine.set_install_limit(now.install_limit());
-        now
+        let of_disk =
+            replica.elections.vitals.size_bytes.lock().map(|size| capacity_of_disk(size / STATE_SHARE));
+        now.capacity = now.capacity.min(of_disk.unwrap_or(u64::MAX));
+        *memory.insert(now)
+    }
+
+    /// How often this replica has repaired its data folder.
+    pub fn repairs(&self) -> Repairs {
+        self.inner.replica.repairs.lock().clone()
     }
 
     /// The permit for a [view](Cell::view) that is taken now, and kept for as long as a client or a store needs.
@@ -90,6 +100,21 @@ impl Cell {
         let ailment = self.inner.replica.elections.vitals.ailment();
         if let Some(why) = self.ended().or_else(|| self.absence()) {
             return Some(why);
+        }
+        if let Some(what) = self.inner.replica.folder_trouble.lock().clone() {
+            return Some(what);
+        }
+        if let Some(what) = network.log.damage() {
+            return Some(format!(
+                "{what}; the log is being replaced by a snapshot, so do not restart this replica now"
+            ));
+        }
+        if let Some(Ailment::FullDisk { free, needed }) = ailment
+            && free >= needed
+        {
+            return Some(
+                "the log cannot grow now, although the disk has space: the replica's log says why".to_owned(),
+            );
         }
         if let Some(full @ Ailment::FullDisk { .. }) = ailment {
             return Some(format!("{full}, and this replica accepts no writes: {FREE_SOME}"));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::limits::DEFAULT_PRIORITY;
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
@@ -26,26 +27,34 @@ use crate::consensus::ReplicaId;
 use crate::election::Elections;
 use crate::error::StartError;
 use crate::events::Bounds;
-use crate::membership::{Participation, Reconfiguration, Versions, identify};
+use crate::membership::{Participation, REPLACE_AFTER, Reconfiguration, Versions, identify};
+use crate::memory::Gauge;
 use crate::peers::{Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
-use crate::policy::archive_hold_bytes;
+use crate::policy::{SEGMENT_SHARE, archive_hold_bytes};
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, follow_server_state, has_history};
+use crate::repair;
 use crate::replica::Replica;
 use crate::requests::leases::Leases;
 use crate::requests::{
     BatchScheduler, CacheGate, Forwarders, Intake, ProposedBatches, Proposer, ReadIndexes, WaitingRequests,
 };
 use crate::spans::SpanRecorder;
-use crate::storage::data_folder::{DataFolder, Entrance, Owner};
+use crate::storage::data_folder::{DataFolder, Entrance, Owner, Repairs};
 use crate::storage::disk;
 use crate::storage::log::{Log, Needed};
 use crate::storage::snapshots::SnapshotStore;
 use crate::upkeep::{StateDigests, parse_addresses};
 use crate::vitals::Vitals;
 
+/// A start gives up if its folder is still damaged after this many repairs.
+const MAX_REPAIRS: u32 = 3;
+
+/// A small disk gets smaller segments, down to this size.
+const LEAST_SEGMENT_BYTES: u64 = 1 << 20;
+
 impl Cell {
     /// Starts a replica on the caller's runtime. That runtime should have a thread of its own, so that busy
-    /// clients cannot delay a heartbeat.
+    /// clients cannot delay a heartbeat. A damaged data folder is first repaired from the other members.
     ///
     /// # Errors
     /// When the settings, the data folder or the peer port can't be used. Each error says what to do.
@@ -62,26 +71,49 @@ impl Cell {
         world: World,
         spans: SpanRecorder,
     ) -> Result<Cell, StartError> {
-        boxed(config, world, spans).await
+        Self::start_gauged(config, world, spans, None).await
+    }
+
+    /// The box makes this crate compile the consensus engine. An async function is compiled anew in every crate that awaits
+    /// it, with all that it calls, but one behind `dyn` only here.
+    #[inline(never)]
+    pub(crate) fn start_gauged(
+        config: CellConfig,
+        world: World,
+        spans: SpanRecorder,
+        gauge: Option<Gauge>,
+    ) -> Pin<Box<dyn Future<Output = Result<Cell, StartError>> + Send>> {
+        Box::pin(async move {
+            config.check()?;
+            let mut repairs = 0..MAX_REPAIRS;
+            loop {
+                let error = match start(config.clone(), world.clone(), spans.clone(), gauge.clone()).await {
+                    Ok(cell) => return Ok(cell),
+                    Err(error) => error,
+                };
+                match (&error, &gauge) {
+                    (StartError::Snapshot(cause), Some(gauge))
+                        if cause.kind() == io::ErrorKind::OutOfMemory =>
+                    {
+                        repair::wait_until_data_fits(&config, &world, gauge).await?;
+                    }
+                    _ if repairs.next().is_some() => repair::heal(&config, &world, error).await?,
+                    _ => return Err(error),
+                }
+            }
+        })
     }
 }
 
-/// Makes this crate compile the consensus engine. An async function is compiled anew in every crate that awaits it, with
-/// all that it calls, but one behind `dyn` only here.
-#[inline(never)]
-fn boxed(
+async fn start(
     config: CellConfig,
     world: World,
     spans: SpanRecorder,
-) -> Pin<Box<dyn Future<Output = Result<Cell, StartError>> + Send>> {
-    Box::pin(start(config, world, spans))
-}
-
-async fn start(config: CellConfig, world: World, spans: SpanRecorder) -> Result<Cell, StartError> {
-    config.check()?;
+    gauge: Option<Gauge>,
+) -> Result<Cell, StartError> {
     let (owner, entrance) = identify(&config, &world).await?;
     let cell_id = owner.cell_id;
-    let mut opened = open(&config, &world, owner, entrance).await?;
+    let mut opened = open(&config, &world, owner, entrance, gauge).await?;
     // This replica will ask the members in its settings whether the cell is new. They must be the members
     // with which the cell was to begin.
     if opened.folder.entrance() == Some(Entrance::Founding) && cell_id != config.cell_id() {
@@ -109,6 +141,7 @@ struct Opened {
     snapshots: SnapshotStore,
     state_machine: StateMachineAdapter,
     found: BTreeMap<ReplicaId, Target>,
+    repairs: Repairs,
 }
 
 /// Opens the data folder. This reads and checks whole files, so it runs where blocking is allowed.
@@ -117,31 +150,46 @@ async fn open(
     world: &World,
     owner: Owner,
     entrance: Option<Entrance>,
+    gauge: Option<Gauge>,
 ) -> Result<Opened, StartError> {
     let (config, disk) = (config.clone(), Arc::clone(&world.disk));
     let open_all = move || {
         let mut folder = DataFolder::open_by(Arc::clone(&disk), &config.data, owner, entrance)?;
+        folder.check_not_contradicted()?;
         let snapshots = folder.open_snapshots().map_err(StartError::Snapshot)?;
         let (events, bytes) = (config.tuning.events_kept, config.tuning.events_kept_bytes);
         let bounds = Bounds { events, bytes, ..Bounds::default() };
-        let load = || {
-            StateMachineAdapter::open(
-                Arc::clone(&disk),
-                snapshots.clone(),
-                bounds,
-                config.tuning.newest_version,
-            )
-        };
+        let (shared, version) = (Arc::clone(&disk), config.tuning.newest_version);
+        let load = || StateMachineAdapter::open_within(shared, snapshots.clone(), bounds, version, gauge);
         let needed = needed_at_start(&config.tuning, &snapshots);
-        let open_log = || folder.open_log_part(config.tuning.log.clone(), needed);
-        let (log, state_machine) = disk::both(&*disk, open_log, load);
-        let (log, state_machine) = (log?, state_machine.map_err(StartError::Snapshot)?);
+        let mut options = config.tuning.log.clone();
+        let share = disk.size_bytes(&config.data).map_or(u64::MAX, |size| size / SEGMENT_SHARE);
+        options.segment_bytes = options.segment_bytes.min(share.max(LEAST_SEGMENT_BYTES));
+        let (log, state_machine) = disk::both(&*disk, || folder.open_log_part(options, needed), load);
+        // Decoding reports damage in many ways.
+        let damage = || snapshots.newest()?.verify().err().map(io::Error::from);
+        let explain = |error: io::Error| match error.kind() {
+            io::ErrorKind::OutOfMemory => error,
+            _ => damage().unwrap_or(error),
+        };
+        let state_machine = state_machine.map_err(|error| StartError::Snapshot(explain(error)));
         let found = parse_addresses(&folder.addresses());
-        Ok(Opened { folder, log, snapshots, state_machine, found })
+        Ok((folder, log?, snapshots, state_machine, found, Repairs::of(&*disk, &config.data)))
     };
     let opened = disk::run(&world.disk, move || Ok(open_all())).await;
     let engine = |error: io::Error| StartError::Engine(error.to_string());
-    let mut opened = opened.map_err(engine).flatten()?;
+    let (folder, mut log, snapshots, state_machine, found, repairs) = opened.map_err(engine).flatten()?;
+    let covered = snapshots.newest().and_then(|snapshot| snapshot.meta().last_log_id).map(|last| last.index);
+    let purged = log.get_log_state().await.map_err(engine)?.last_purged_log_id.map(|last| last.index);
+    let state_machine = match purged.filter(|_| purged > covered) {
+        Some(purged) => Err(folder.lacks_snapshot(purged).into()),
+        None => state_machine,
+    };
+    if state_machine.is_err() {
+        // A repair needs the folder.
+        log.close().await;
+    }
+    let mut opened = Opened { folder, log, snapshots, state_machine: state_machine?, found, repairs };
     if let Some(last) = opened.snapshots.newest().and_then(|snapshot| snapshot.meta().last_log_id) {
         opened.log.continue_after_snapshot(last).await.map_err(engine)?;
     }
@@ -172,7 +220,7 @@ async fn build(
     opened: Opened,
     spans: SpanRecorder,
 ) -> Result<(Cell, Tasks), StartError> {
-    let Opened { folder, log, snapshots, mut state_machine, found } = opened;
+    let Opened { folder, log, snapshots, mut state_machine, found, repairs } = opened;
     let entrance = entrance_of(&folder);
     let (machine, inherited_index) = (state_machine.machine(), log.last_index());
     if config.tuning.newest_version < LAPSE_VERSION && machine.read(State::delays_all_locks) {
@@ -183,6 +231,11 @@ async fn build(
     if spans.is_on() {
         log.entry_syncs().turn_on();
         machine.applications().turn_on();
+    }
+    let addresses = PeerAddresses::new(&config.members, &config.join);
+    if entrance.is_some() {
+        // The settings of a replica that replaces itself may name no member.
+        addresses.add_seeds(found.values().map(|target| target.address.clone()).collect());
     }
     let local = Local {
         config: config.clone(),
@@ -201,14 +254,17 @@ async fn build(
         resigned: Arc::default(),
         confirmations: Arc::default(),
         snapshots,
-        addresses: PeerAddresses::new(&config.members, &config.join),
+        addresses,
         log: log.clone(),
     };
     let (settings, raft_log) = (raft_config(&config)?, state_machine.attach(&log));
-    let raft: CellRaft =
-        Raft::new(config.replica, Arc::new(settings), network.clone(), raft_log, state_machine)
-            .await
-            .map_err(|error| StartError::Engine(error.to_string()))?;
+    let raft = Raft::new(config.replica, Arc::new(settings), network.clone(), raft_log, state_machine).await;
+    *machine.gauge.lock() = None;
+    if machine.is_too_large.load(Ordering::Relaxed) {
+        log.close().await;
+        return Err(StartError::Snapshot(io::ErrorKind::OutOfMemory.into()));
+    }
+    let raft: CellRaft = raft.map_err(|error| StartError::Engine(error.to_string()))?;
     let (intake, submitted, barriers_asked) = Intake::new(&config.tuning);
     let (publish, leadership) = watch::channel(Leadership { role: "follower", ..Leadership::default() });
     let vitals = Vitals::new(raft.clone(), network.clone(), config.tuning.clone());
@@ -230,6 +286,9 @@ async fn build(
         stop: watch::Sender::new(false),
         ended_because: OnceLock::new(),
         folder,
+        repairs: Mutex::new(repairs),
+        folder_trouble: Mutex::default(),
+        replace_after: Mutex::new(REPLACE_AFTER),
     });
     let (caches, incoming, outgoing) = CacheLinks::new(replica.id());
     let cell = services(&replica, Participation::new(entrance, experienced), peer_address, caches);

@@ -10,14 +10,14 @@ use tokio::sync::{mpsc, watch};
 use super::Inner;
 use crate::caches::Relay;
 use crate::leader::{close_handles, end_lock_delays, expire_sessions, set_capacity};
-use crate::membership::{enter_cell, raise_version_when_possible, reconcile};
+use crate::membership::{enter_cell, raise_version_when_possible, reconcile, use_spares};
 use crate::peer_service::{PeerService, serve};
-use crate::raft::Leadership;
+use crate::raft::{Leadership, defragment};
 use crate::replica::Replica;
 use crate::requests::{BarrierRequest, Proposer, ReadIndexes};
 use crate::storage::data_folder::Entrance;
 use crate::supervisor::run_policy;
-use crate::upkeep::{compare_states, forget_confirmed_answers, stop_if_wrong, store_addresses};
+use crate::upkeep::{compare_states, forget_confirmed_answers, scrub, stop_if_wrong, store_addresses};
 
 /// What the tasks need besides the parts of [`Inner`].
 pub(super) struct Tasks {
@@ -52,6 +52,7 @@ impl Tasks {
         spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
         spawn("caches", self.relay.run().boxed());
         let peer_service = PeerService {
+            replica: replica(),
             raft: raft.clone(),
             intake: intake.clone(),
             leases: Arc::clone(&cell.leases),
@@ -80,7 +81,11 @@ impl Tasks {
             spawn("joining", enter_cell(replica(), participation(), entrance).boxed());
         }
         spawn("membership", reconcile(replica(), participation(), reconfiguration()).boxed());
+        spawn("spares", use_spares(replica(), reconfiguration()).boxed());
 
+        spawn("the scrub", scrub(replica(), participation()).boxed());
+        let (machine, disk) = (Arc::clone(&cell.replica.machine), Arc::clone(&cell.replica.world.disk));
+        spawn("scattered values", defragment(machine, disk).boxed());
         spawn("digests", compare_states(replica(), Arc::clone(&cell.digests)).boxed());
         spawn("a wrong state", stop_if_wrong(replica(), Arc::clone(&cell.digests)).boxed());
         spawn("the cell version", raise_version_when_possible(replica(), reconfiguration()).boxed());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::internal::capacity_of_memory;
 use bramah_machine::{HISTORY_VERSION, Request, State};
 use tokio::time::{Instant, sleep};
 
@@ -64,8 +65,8 @@ fn wanted(voters: &[Memory], state: &State) -> Option<u64> {
     // A compaction leaves the history more than a third of the free room, so it does not lower the capacity.
     let ceiling = present + 2 * state.keyspace().store().history_bytes();
     Some(match state.capacity().filter(|capacity| *capacity < smallest) {
-        Some(frozen) if frozen > ceiling + margin => ceiling,
+        Some(frozen) if frozen > ceiling + margin => capacity_of_memory(ceiling),
         Some(frozen) => frozen,
-        None => present.min(smallest),
+        None => capacity_of_memory(present).min(smallest),
     })
 }

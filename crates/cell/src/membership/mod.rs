@@ -14,6 +14,7 @@ mod participation;
 mod join;
 mod copied_folder;
 mod reconcile;
+mod spares;
 
 pub use change::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 pub(crate) use identify::identify;
@@ -22,4 +23,5 @@ pub(crate) use participation::Participation;
 pub(crate) use reconcile::reconcile;
 pub(crate) use reconfigure::{Reconfiguration, Standing, raise_version_when_possible, refusal};
 pub(crate) use route::change_members;
+pub(crate) use spares::{REPLACE_AFTER, use_spares};
 pub(crate) use versions::Versions;

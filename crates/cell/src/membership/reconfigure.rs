@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bramah_machine::internal::is_capacity_of_disk;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -452,8 +453,9 @@ impl Reconfiguration {
         let needed =
             self.machine.read(|state| state.memory_bytes().min(state.capacity().unwrap_or(u64::MAX)));
         let Some(memory) = memory.filter(|memory| memory.capacity < needed) else { return Ok(()) };
+        let resource = if is_capacity_of_disk(memory.capacity) { "disk space" } else { "memory" };
         let why = format!(
-            "replica {id} has memory for {} MiB of data, but the cell has {} MiB: restart it with more memory",
+            "replica {id} has {resource} for {} MiB of data, but the cell has {} MiB: restart it with more {resource}",
             memory.capacity >> 20,
             needed.div_ceil(1 << 20)
         );

@@ -12,7 +12,7 @@ use tonic::{Code, Status, Streaming};
 use super::{PeerService, Replies};
 use crate::consensus::TypeConfig;
 use crate::peers::codec::internal;
-use crate::storage::log::{Log, Space};
+use crate::storage::log::{Log, Reserve, Space, weight};
 
 /// How often a stream checks whether a full disk delays its answers.
 const SHORTAGE_TICK: Duration = Duration::from_millis(500);
@@ -58,8 +58,11 @@ fn log_refusal(status: &Status) {
 /// Refuses entries for which there is no space, before openraft sees them. It would have to keep what it has
 /// accepted, and the rest of the space is needed for elections (guarantee G-8).
 fn check_space(log: &Log, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+    let bytes = || rpc.entries.iter().map(weight).sum();
     match shortage(log) {
-        Some(shortage) if !rpc.entries.is_empty() => Err(shortage),
+        Some(shortage) if !rpc.entries.is_empty() && !log.has_reserve(bytes(), Reserve::Following) => {
+            Err(shortage)
+        }
         _ => Ok(()),
     }
 }

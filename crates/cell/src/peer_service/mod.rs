@@ -44,6 +44,8 @@ use crate::membership::{Change, Participation, Reconfiguration, Standing, refusa
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{Body, Local, PeerNetwork, Reports};
 use crate::raft::{CellRaft, Preload, Preloaded};
+use crate::repair::Source;
+use crate::replica::Replica;
 use crate::requests::Intake;
 use crate::requests::leases::Leases;
 use crate::storage::disk::{self, is_no_space};
@@ -69,6 +71,7 @@ type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Answers the other replicas. A stream that outlives its call has a clone.
 #[derive(Clone)]
 pub(crate) struct PeerService {
+    pub(crate) replica: Arc<Replica>,
     pub(crate) raft: CellRaft,
     pub(crate) intake: Intake,
     pub(crate) leases: Arc<Leases>,
@@ -99,6 +102,7 @@ pub(crate) async fn serve(service: PeerService, listener: Box<dyn Listener>) {
         .add_service(PeerReportsServer::new(service.clone()))
         .add_service(PeerCachesServer::new(service.clone()))
         .add_service(PeerHeartbeatsServer::new(service.clone()))
+        .add_service(Source::of_running(&service.replica).into_service())
         .serve_with_incoming_shutdown(incoming, service.stopped())
         .await;
     if let Err(error) = served {
@@ -145,6 +149,16 @@ impl PeerService {
         self.check_receiver(message.cell_id, message.to)?;
         let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
+        let (log, ids) = (&self.network.log, rpc.entries.iter().map(|entry| entry.log_id));
+        // An earlier leader may well have entries that were replaced.
+        if let Some(committed) = log.contradicted_by(rpc.prev_log_id.into_iter().chain(ids))
+            && log.vote().is_none_or(|own| rpc.vote.leader_id >= own.leader_id)
+        {
+            self.replica.end_as_contradicted(committed.index);
+            return Err(Status::failed_precondition(
+                "this replica has committed entries that the leader lacks",
+            ));
+        }
         self.elections.vitals.hear(&rpc.vote, message.resigned, on);
         Ok(rpc)
     }

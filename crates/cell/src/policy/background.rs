@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use super::limits::{
-    ABSENCE, ARCHIVE_HOLD_BYTES, BEHIND_ENTRIES, CATCH_UP_BYTES, LARGE_BYTES, NOTICE_PROBES, REPORT_AGE, TICK,
+    ABSENCE, ARCHIVE_HOLD_BYTES, BEHIND_ENTRIES, CATCH_UP_BYTES, KEPT_LOG_SHARE, LARGE_BYTES, NEW_LOG_SHARE,
+    NOTICE_PROBES, REPORT_AGE, STATE_SHARE, TICK, UNUSED_SHARE,
 };
 use super::verdict::Action;
 use super::view::{Peer, View};
@@ -23,6 +24,12 @@ struct Budget {
 
 impl Budget {
     fn of(view: &View) -> Budget {
+        let (Budget { limit, slack, keep }, share) =
+            (Budget::on_any_disk(view), share_of(view, NEW_LOG_SHARE));
+        Budget { limit: limit.min(share), slack: slack.min(share / 2), keep }
+    }
+
+    fn on_any_disk(view: &View) -> Budget {
         let (tuning, bytes) = (&view.tuning, view.state.snapshot_bytes);
         if bytes < LARGE_BYTES {
             return Budget { limit: tuning.snapshot_log_bytes.max(bytes), slack: 0, keep: 0 };
@@ -59,15 +66,19 @@ impl Background {
         let (budget, View { log, state, .. }) = (Budget::of(view), view);
         let peak_bytes = self.peak_bytes.unwrap_or(state.snapshot_bytes).max(state.bytes);
         let has_shrunk = peak_bytes >= 3 * state.bytes + LARGE_BYTES && !state.is_swept;
-        let is_due = (self.has_grown(view, &budget) || has_shrunk) && log.applied > log.snapshot;
+        let frees_log = is_cramped(view) && log.bytes_since_snapshot > state.bytes / 2;
+        let is_due = (self.has_grown(view, &budget) || has_shrunk || frees_log) && log.applied > log.snapshot;
+        let covers_damage =
+            log.damaged_until.is_some_and(|last| (log.snapshot + 1..=log.applied).contains(&last));
         self.peak_bytes = Some(peak_bytes);
         // One at a time: the next snapshot is requested only when the last one is there.
-        if log.snapshot >= self.asked_for && (is_due || state.snapshot_is_damaged) {
+        if log.snapshot >= self.asked_for && (is_due || state.snapshot_is_damaged || covers_damage) {
             (self.asked_for, self.peak_bytes) = (log.applied, Some(state.bytes));
             actions.push(Action::Snapshot);
         }
         if log.snapshot > log.purged {
-            actions.push(purge(view, &budget));
+            let damaged = log.damaged_until.filter(|last| (log.purged + 1..=log.snapshot).contains(last));
+            actions.push(damaged.map_or_else(|| purge(view, &budget), Action::PurgeDamaged));
         }
     }
 
@@ -105,12 +116,29 @@ fn purge(view: &View, budget: &Budget) -> Action {
         true => (2 * budget.slack).max(CATCH_UP_BYTES.min(free_bytes / 4)),
         false => 0,
     };
+    let keep_bytes = budget.keep.saturating_add(extra).min(spare_bytes(view)).max(view.tuning.log_keep_bytes);
     Action::Purge {
-        keep_bytes: budget.keep.saturating_add(extra).min(spare_bytes(view)).max(view.tuning.log_keep_bytes),
+        keep_bytes: if is_cramped(view) { 0 } else { keep_bytes.min(share_of(view, KEPT_LOG_SHARE)) },
         // Followers wait for the archive too, because each may be the next leader.
         archived: view.log.archived.unwrap_or(u64::MAX),
         hold_bytes: archive_hold_bytes(free_bytes),
     }
+}
+
+/// How much of a disk the log may take, so that the next snapshot still fits beside the last one.
+pub(crate) fn most_log_bytes(disk_bytes: u64, snapshot_bytes: u64, state_bytes: u64) -> u64 {
+    // A state beyond its share must not keep the log from taking the entries that delete it.
+    let snapshots = (snapshot_bytes + state_bytes).min(disk_bytes / STATE_SHARE * 2);
+    disk_bytes - disk_bytes / UNUSED_SHARE - snapshots
+}
+
+fn share_of(view: &View, divisor: u64) -> u64 {
+    view.disk.size_bytes.map_or(u64::MAX, |size| size / divisor)
+}
+
+/// Whether the log cannot grow, although a snapshot would fit and let it be purged.
+fn is_cramped(view: &View) -> bool {
+    view.disk.log_cannot_grow && view.disk.free_bytes > Some(view.state.bytes)
 }
 
 /// How much log may wait for the archive. A store that is unreachable must not fill the disk.

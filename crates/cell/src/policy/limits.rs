@@ -88,6 +88,23 @@ pub(super) const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
 /// state faster than a member can restart and load it.
 pub(super) const CATCH_UP_BYTES: u64 = 2 << 30;
 
+// Shares of the whole disk, as divisors. Two snapshots take half of it at most.
+
+/// The state.
+pub(crate) const STATE_SHARE: u64 = 4;
+
+/// The log since the last snapshot. The next one may wait for half as much again.
+pub(super) const NEW_LOG_SHARE: u64 = 8;
+
+/// The log that is kept for other members.
+pub(super) const KEPT_LOG_SHARE: u64 = 6;
+
+/// One segment of the log.
+pub(crate) const SEGMENT_SHARE: u64 = 32;
+
+/// What neither the snapshots nor the log may take. The file system needs some, and the state grows between two looks.
+pub(super) const UNUSED_SHARE: u64 = 8;
+
 const _: () = {
     assert!(OUTAGE_BEGINS.as_millis() < HANG.as_millis(), "an outage begins before it is lasting");
     assert!(REPORT_AGE.as_millis() < PROBATION.as_millis(), "a probation sees several probes");

@@ -20,7 +20,7 @@ mod tests;
 use std::time::Duration;
 
 use self::background::Background;
-pub(crate) use self::background::{archive_hold_bytes, is_cell_busy};
+pub(crate) use self::background::{archive_hold_bytes, is_cell_busy, most_log_bytes};
 use self::cause::Doubt;
 pub(crate) use self::cause::{Ailment, Loss, Motive, NoLeader};
 pub use self::cause::{Outage, OutageCause};
@@ -29,7 +29,7 @@ pub(crate) use self::fitness::{answers, successor};
 use self::follower::Follower;
 pub(crate) use self::follower::{is_loyal, round_allowance};
 use self::leader::Tenure;
-pub(crate) use self::limits::LARGE_BYTES;
+pub(crate) use self::limits::{LARGE_BYTES, SEGMENT_SHARE, STATE_SHARE};
 use self::limits::{PROBATION, REPORT_AGE};
 use self::serving::Outages;
 pub(crate) use self::verdict::{Action, Stance, Verdict};

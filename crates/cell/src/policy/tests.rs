@@ -196,6 +196,7 @@ impl Script {
         lines.extend(actions.iter().map(|action| match *action {
             Action::Probe(id) => format!("probe {id}"),
             Action::HandOver(id, motive) => format!("hand over to {id}: {motive}"),
+            Action::PurgeDamaged(last) => format!("purge the damage up to {last}"),
             Action::Snapshot => "snapshot".to_owned(),
             Action::Purge { keep_bytes, archived: u64::MAX, .. } => {
                 format!("purge, keep {}M", keep_bytes >> 20)

@@ -98,6 +98,8 @@ pub(crate) enum Action {
     Probe(ReplicaId),
     HandOver(ReplicaId, Motive),
     Snapshot,
+    /// Purges the log up to this entry, whoever still needs it.
+    PurgeDamaged(u64),
     /// Delete the entries that the snapshot covers, except for the last `keep_bytes` of the log. Entries after
     /// `archived` stay, too, if they are within the last `hold_bytes`.
     Purge {

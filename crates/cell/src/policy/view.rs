@@ -68,6 +68,9 @@ pub(crate) struct Disk {
     pub(crate) shortage: Option<(u64, u64)>,
     /// `None` until it has been measured.
     pub(crate) free_bytes: Option<u64>,
+    pub(crate) size_bytes: Option<u64>,
+    /// Whether the log cannot create its next file.
+    pub(crate) log_cannot_grow: bool,
 }
 
 /// Positions in the log are entry indexes.
@@ -85,6 +88,8 @@ pub(crate) struct Log {
     pub(crate) bytes: u64,
     pub(crate) bytes_since_snapshot: u64,
     pub(crate) unapplied_bytes: u64,
+    /// The log has to be purged up to this entry, because it is damaged.
+    pub(crate) damaged_until: Option<u64>,
 }
 
 /// The state in memory, and the work on it.

@@ -8,18 +8,20 @@ use std::time::Duration;
 
 use bramah_machine::internal::revokes;
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Batch, Change, Command, Event, LogEntry, RaiseVersion, Request};
+use bramah_machine::{Batch, Change, Command, Event, LogEntry, RaiseVersion, Request, State};
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftLogReader, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, Raft};
 use tokio::time::Instant;
 
+use super::defragment::Defragmenter;
 use super::snapshot_builder::SnapshotBuilder;
 use super::snapshot_codec;
 use super::state_machine::{AppliedState, StateMachine, check_version};
 use crate::consensus::TypeConfig;
 use crate::events::Bounds;
+use crate::memory::{Gauge, Memory};
 use crate::storage::disk::{self, Disk};
 use crate::storage::log::Log;
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
@@ -46,6 +48,9 @@ pub(crate) struct StateMachineAdapter {
     newest_version: u32,
     /// The source of the batches that are [missing](Log::without_batches) in the entries to apply.
     log: Option<Log>,
+    /// For the entries that a start applies: the applied bytes at which it last measured its memory.
+    gauged_at: u64,
+    defragmenter: Defragmenter,
 }
 
 impl StateMachineAdapter {
@@ -56,12 +61,48 @@ impl StateMachineAdapter {
         events: Bounds,
         newest_version: u32,
     ) -> Result<Self, io::Error> {
-        let (applied, snapshot_bytes) = match snapshots.newest() {
-            Some(file) => (snapshot_codec::read(&file, newest_version, None)?, file.length()),
-            None => (AppliedState::default(), 0),
+        Self::open_within(disk, snapshots, events, newest_version, None)
+    }
+
+    /// The same, but the error is [`io::ErrorKind::OutOfMemory`] if the gauge shows that the snapshot does not fit.
+    pub(crate) fn open_within(
+        disk: Arc<dyn Disk>,
+        snapshots: SnapshotStore,
+        events: Bounds,
+        newest_version: u32,
+        gauge: Option<Gauge>,
+    ) -> Result<Self, io::Error> {
+        let (applied, snapshot_bytes) = match (snapshots.newest(), &gauge) {
+            (Some(file), Some(gauge)) => {
+                (snapshot_codec::read_within(&file, newest_version, gauge)?, file.length())
+            }
+            (Some(file), None) => (snapshot_codec::read(&file, newest_version, None)?, file.length()),
+            (None, _) => (AppliedState::default(), 0),
         };
         let machine = Arc::new(StateMachine::new(applied, events, snapshot_bytes));
-        Ok(Self { machine, disk, snapshots, newest_version, log: None })
+        *machine.gauge.lock() = gauge;
+        let defragmenter = Defragmenter::default();
+        Ok(Self { machine, disk, snapshots, newest_version, log: None, gauged_at: 0, defragmenter })
+    }
+
+    /// Lets a start move scattered values as the running replica did, and ends it before the kernel would.
+    async fn mind_memory(&mut self) -> io::Result<()> {
+        let machine = &self.machine;
+        if machine.pressure.applied_bytes() - self.gauged_at < snapshot_codec::GAUGE_BYTES {
+            return Ok(());
+        }
+        self.gauged_at = machine.pressure.applied_bytes();
+        let Some(gauge) = machine.gauge.lock().clone() else { return Ok(()) };
+        let memory = gauge();
+        machine.pressure.report(memory.limit, memory.resident);
+        self.defragmenter.pass_if_due(machine, &self.disk).await?;
+        // Memory that was freed stays resident for a while, and a state within the capacity reuses it.
+        let capacity = Memory::capacity_within(memory.hard_limit);
+        if memory.is_exhausted() && machine.read(State::memory_bytes) > capacity {
+            machine.is_too_large.store(true, Ordering::Relaxed);
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        Ok(())
     }
 
     /// Returns the log that openraft must be given with this state machine.
@@ -197,6 +238,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             }
             let followed = self.apply_one(entry).await?;
             self.machine.publish_index(index);
+            self.mind_memory().await?;
             if followed {
                 if is_awaited {
                     // Lets the proposer pass the answers on first.

@@ -7,12 +7,14 @@ mod state_machine;
 mod snapshot_codec;
 mod snapshot_builder;
 mod preload;
+mod defragment;
 mod adapter;
 mod leadership;
 mod first_entry;
 mod server_state;
 
 pub(crate) use adapter::{CellRaft, RESTART_TO_INSTALL, StateMachineAdapter};
+pub(crate) use defragment::defragment;
 pub(crate) use first_entry::{begin_log, has_history};
 pub use leadership::Leadership;
 pub(crate) use leadership::{is_majority, role};

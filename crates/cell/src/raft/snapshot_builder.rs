@@ -61,6 +61,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                     tracing::warn!(%error, "no space for a snapshot; trying again in {NO_SPACE_PAUSE:?}");
                     tokio::time::sleep(NO_SPACE_PAUSE).await;
                 }
+                // The scrub restores a folder that was deleted.
+                Err(error) if disk::is_exhausted(&error) || error.kind() == io::ErrorKind::NotFound => {
+                    tracing::warn!(%error, "cannot create a snapshot; trying again in {NO_SPACE_PAUSE:?}");
+                    tokio::time::sleep(NO_SPACE_PAUSE).await;
+                }
                 written => break written?,
             }
         };

@@ -9,6 +9,7 @@ use bramah_machine::{SnapshotError, State};
 
 use super::state_machine::{AppliedState, ReadmittedMembers, Removed, StateMachine, check_version};
 use crate::consensus::ReplicaId;
+use crate::memory::Gauge;
 use crate::storage::snapshots::{Meta, SnapshotFile};
 
 /// Begins the list of removed members: their count, then their numbers. Written only if there are any.
@@ -24,6 +25,9 @@ const MAX_REMOVED: u32 = 1 << 20;
 /// The most bytes of members that are away, for the same reason.
 const MAX_AWAY_BYTES: u32 = 1 << 16;
 
+/// A start measures its memory whenever it has loaded this much. Small nodes take ten times their size in a file.
+pub(super) const GAUGE_BYTES: u64 = 1 << 20;
+
 /// Writes the body of a snapshot.
 pub(super) fn write(applied: &AppliedState, body: &mut impl Write) -> io::Result<()> {
     applied.state.write_snapshot(body)?;
@@ -38,6 +42,38 @@ pub(super) fn read(
     replaced: Option<&StateMachine>,
 ) -> io::Result<AppliedState> {
     file.read_body(|body| decode(body, file.path(), file.meta(), newest_version, replaced))
+}
+
+/// The same at a start. It gives up before the kernel would kill the process.
+pub(super) fn read_within(
+    file: &SnapshotFile,
+    newest_version: u32,
+    gauge: &Gauge,
+) -> io::Result<AppliedState> {
+    if file.body_bytes() > gauge().hard_limit {
+        return Err(io::ErrorKind::OutOfMemory.into());
+    }
+    file.read_body(|body| {
+        decode(&mut Gauged { body, gauge, unchecked: 0 }, file.path(), file.meta(), newest_version, None)
+    })
+}
+
+struct Gauged<'a> {
+    body: &'a mut dyn Read,
+    gauge: &'a Gauge,
+    unchecked: u64,
+}
+
+impl Read for Gauged<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.unchecked >= GAUGE_BYTES {
+            if (self.gauge)().is_exhausted() {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
+            self.unchecked = 0;
+        }
+        self.body.read(buffer).inspect(|read| self.unchecked += *read as u64)
+    }
 }
 
 /// The same for the body of the file at `path`.

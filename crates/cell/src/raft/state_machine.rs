@@ -22,6 +22,7 @@ use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
 use crate::entry_times::EntryTimes;
 use crate::events::{Bounds, Hub};
 use crate::keyspace_feed::{KeyspaceFeed, Mailbox};
+use crate::memory::Gauge;
 use crate::pressure::Pressure;
 
 /// After a call of a client, a follower expects more for this long. Readiness probes come less often.
@@ -119,6 +120,10 @@ pub(crate) struct StateMachine {
     has_begun_transfer: AtomicBool,
     /// The index of the last batch that this process has applied.
     pub(crate) last_batch: AtomicU64,
+    /// Watches the memory while a start applies the log, before anybody reports it.
+    pub(crate) gauge: Mutex<Option<Gauge>>,
+    /// Whether the start has given up because the state does not fit.
+    pub(crate) is_too_large: AtomicBool,
     /// The snapshot that is about to be installed, if it has been decoded already.
     pub(super) preloaded: Mutex<Option<AppliedState>>,
 }
@@ -147,6 +152,11 @@ impl StateMachine {
     /// A copy of the state as it is now. It costs a few pointer copies, and does not change any more.
     pub(crate) fn view(&self) -> AppliedState {
         self.applied.read().clone()
+    }
+
+    /// The term of the last applied entry.
+    pub(crate) fn applied_term(&self) -> u64 {
+        self.applied.read().last.map_or(0, |last| last.leader_id.term)
     }
 
     /// Follows the index of the last applied entry, without any effect on replication.
@@ -246,6 +256,8 @@ impl StateMachine {
             needs_restart: AtomicBool::new(false),
             has_begun_transfer: AtomicBool::new(false),
             last_batch: AtomicU64::new(0),
+            gauge: Mutex::default(),
+            is_too_large: AtomicBool::new(false),
             preloaded: Mutex::default(),
         }
     }
@@ -324,6 +336,11 @@ impl StateMachine {
         if let Some(mailbox) = self.keyspace.get() {
             mailbox.post(effects, state);
         }
+    }
+
+    /// Changes where the state is in memory, and nothing else.
+    pub(super) fn rearrange(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.applied.write().state);
     }
 
     /// Replaces the state by a copy with less history. Call it where blocking is allowed.

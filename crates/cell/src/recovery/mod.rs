@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::{NEWEST_VERSION, Refusal, State};
-use futures_util::TryStreamExt;
+use futures_util::{TryStreamExt, stream};
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use self::beginning::InitialState;
@@ -24,6 +24,7 @@ use crate::clock::WallClock;
 use crate::consensus::{Members, ReplicaId};
 use crate::events::Bounds;
 use crate::raft::{AppliedState, StateMachineAdapter};
+use crate::repair::Remains;
 use crate::storage::data_folder::{DataFolder, FolderError};
 pub use crate::storage::data_folder::{Owner, Succession};
 use crate::storage::disk::RealDisk;
@@ -109,7 +110,9 @@ pub struct SurvivingData {
 /// The data folder of a replica that is not running.
 pub struct Survivor {
     folder: DataFolder,
-    log: Log,
+    /// `None` if it is damaged.
+    log: Option<Log>,
+    damage: Option<String>,
     applied: AppliedState,
     remains: SurvivingData,
 }
@@ -118,43 +121,49 @@ impl Survivor {
     /// Reads everything that the replica's folder holds, and locks the folder against other processes.
     ///
     /// # Errors
-    /// If the replica is running, or if the folder is damaged or empty.
+    /// If the replica is running, or if the folder is empty or has a damaged snapshot.
     pub async fn open(path: &Path) -> Result<Survivor, RecoveryError> {
         let (disk, path) = (Arc::new(RealDisk), path.to_owned());
         let open = move || {
             let owner = DataFolder::owner_of(&RealDisk, &path)?;
             let owner = owner.ok_or_else(|| RecoveryError::Nothing(path.display().to_string()))?;
             let mut folder = DataFolder::open_by(disk.clone(), &path, owner.clone(), None)?;
-            let log = folder.open_log(LogOptions::default())?;
+            let log = match folder.open_log(LogOptions::default()) {
+                Err(damage @ LogError::Damaged { .. }) => Err((damage, Remains::of(&folder, disk.clone())?)),
+                log => Ok(log?),
+            };
             let snapshots = folder.open_snapshots()?;
             let store = StateMachineAdapter::open(disk, snapshots, Bounds::default(), NEWEST_VERSION)?;
             Ok((owner, folder, log, store))
         };
-        let (owner, folder, mut log, mut store) = blocking(open).await?;
-        let committed = log.read_committed().await?;
-        let snapshot = store.applied_state().await?.0;
-        if let Some(last) = snapshot {
-            log.continue_after_snapshot(last).await?;
-        }
-        let next = snapshot.map_or(0, |last| last.index + 1);
-        if log.get_log_state().await?.last_purged_log_id.is_some_and(|purged| purged.index >= next) {
-            return Err(RecoveryError::NoSnapshot { replica: owner.replica });
-        }
-        let entries = log.entries_stream(next..).await.map_ok(|entry| (entry, None));
-        store.apply(Box::pin(entries)).await?;
+        let (owner, folder, log, mut store) = blocking(open).await?;
+        let (log, committed, damage) = match log {
+            Ok(mut log) => {
+                let committed = apply_log(&mut log, &mut store, owner.replica).await?;
+                (Some(log), committed, None)
+            }
+            Err((damage, remains)) => {
+                (None, None, Some(apply_salvaged(&remains, &mut store, &damage).await?))
+            }
+        };
         let applied = store.machine().view();
         let last = applied.last.ok_or(RecoveryError::Empty { replica: owner.replica })?;
         let remains = SurvivingData {
             members: applied.members(),
             last_index: last.index,
             last_term: last.leader_id.term,
-            committed_index: committed.map_or(0, |committed| committed.index),
+            committed_index: committed.unwrap_or(0),
             nodes: applied.state.node_count() as u64,
             revision: applied.state.revision(),
             incomplete: folder.entrance().is_some(),
             owner,
         };
-        Ok(Survivor { folder, log, applied, remains })
+        Ok(Survivor { folder, log, damage, applied, remains })
+    }
+
+    /// If the log is damaged: where, and which of its entries are left out for that.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
     }
 
     /// What the folder contains.
@@ -179,8 +188,10 @@ impl Survivor {
         self,
         lock_delay: Option<Duration>,
     ) -> Result<Succession, RecoveryError> {
-        let Survivor { folder, log, applied, remains: SurvivingData { owner, members, .. } } = self;
-        log.close().await;
+        let Survivor { folder, log, applied, remains: SurvivingData { owner, members, .. }, .. } = self;
+        if let Some(log) = log {
+            log.close().await;
+        }
         let state = blocking(move || begin_history(applied.state, lock_delay)).await?;
         let member = members.into_iter().find(|(id, ..)| *id == owner.replica);
         let (Some((_, member, _)), Some(after)) = (member, applied.last) else {
@@ -191,6 +202,49 @@ impl Survivor {
         InitialState { owner, member, state, after }.write(prepared).await?;
         blocking(move || Ok(folder.succeed()?)).await
     }
+}
+
+/// Applies all entries after the snapshot. Returns the last index that is known to be committed.
+async fn apply_log(
+    log: &mut Log,
+    store: &mut StateMachineAdapter,
+    replica: ReplicaId,
+) -> Result<Option<u64>, RecoveryError> {
+    let committed = log.read_committed().await?;
+    let snapshot = store.applied_state().await?.0;
+    if let Some(last) = snapshot {
+        log.continue_after_snapshot(last).await?;
+    }
+    let next = snapshot.map_or(0, |last| last.index + 1);
+    if log.get_log_state().await?.last_purged_log_id.is_some_and(|purged| purged.index >= next) {
+        return Err(RecoveryError::NoSnapshot { replica });
+    }
+    let entries = log.entries_stream(next..).await.map_ok(|entry| (entry, None));
+    store.apply(Box::pin(entries)).await?;
+    Ok(committed.map(|committed| committed.index))
+}
+
+/// Applies the entries before the damage, and says what is lost.
+async fn apply_salvaged(
+    remains: &Remains,
+    store: &mut StateMachineAdapter,
+    damage: &LogError,
+) -> Result<String, RecoveryError> {
+    let (spans, newest) = remains.before_damage();
+    for mut span in spans {
+        while span.first <= span.last {
+            let entries = remains.own_entries(span).await?;
+            span.first += entries.len().max(1) as u64;
+            store.apply(stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await?;
+        }
+    }
+    let next = store.machine().next_index();
+    let lost = match (next <= newest, remains.knows_its_end()) {
+        (true, true) => format!("Log entries {next} to {newest} are lost"),
+        (_, false) => format!("All log entries from {next} on are lost"),
+        (false, true) => "No log entry is lost".to_owned(),
+    };
+    Ok(format!("{}. {lost}", damage.finding()))
 }
 
 /// Whether a folder belongs to a replica. A restore that was interrupted in its last steps is [finished](finish) first.

@@ -61,8 +61,8 @@ pub async fn rehearse(backup: Backup, path: &Path) -> Result<(), RecoveryError> 
     let into = Restored { cell: backup.header().cell.clone(), replica: 1, member };
     let (_, written) = fill(backup, into, path, None).await?;
     let expected = blocking(move || Ok(written.digest())).await?;
-    let Survivor { log, applied, .. } = Survivor::open(path).await?;
-    log.close().await;
+    let Survivor { log, damage, applied, .. } = Survivor::open(path).await?;
+    log.ok_or_else(|| std::io::Error::other(damage.unwrap_or_default()))?.close().await;
     let found = blocking(move || Ok(applied.state.digest())).await?;
     if found == expected { Ok(()) } else { Err(RecoveryError::Differs { found, expected }) }
 }

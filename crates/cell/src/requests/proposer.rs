@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION};
+use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION, are_remedies};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
     BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, max_batch_bytes,
@@ -30,7 +30,7 @@ use crate::error::ProposeError;
 use crate::peers::PeerAddresses;
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
-use crate::storage::log::{Log, Space};
+use crate::storage::log::{Log, Reserve, Space};
 
 /// Why a proposed batch has no outcomes.
 enum BatchFailure {
@@ -230,14 +230,38 @@ impl Proposer {
     fn propose(&mut self) {
         while self.batch_is_due() && Instant::now() >= self.pause_until {
             if let Space::Short { free, needed } = self.log.space() {
-                for submission in self.gate.take_all().into_iter().chain(self.waiting.take()) {
-                    submission.fail(ProposeError::NoSpace { free, needed });
+                if self.log.waits_for_snapshot() {
+                    return;
                 }
-                return;
+                self.refuse_all_but_remedies(&ProposeError::NoSpace { free, needed });
+                if self.waiting.is_empty() && self.gate.ready_requests() == 0 {
+                    return;
+                }
             }
             let may_propose = !self.awaits_version() && !self.awaits_memory();
             let Some(leader) = self.gate.leader().filter(|_| may_propose) else { return };
             self.propose_batch(leader);
+        }
+    }
+
+    /// Keeps only the submissions that may use the reserve of a full log.
+    fn refuse_all_but_remedies(&mut self, error: &ProposeError) {
+        let mut bytes = 0;
+        let mut may_stay = |submission: &Submission| {
+            let needed = bytes + submission.requests.len() as u64;
+            let stays = self.log.has_reserve(needed, Reserve::Remedies)
+                && are_remedies(submission.count as usize, &submission.requests);
+            bytes = if stays { needed } else { bytes };
+            stays
+        };
+        if !self.gate.first_ready().is_none_or(&mut may_stay) {
+            self.waiting.put_back(self.gate.take_all());
+        }
+        for submission in self.waiting.take() {
+            match may_stay(&submission) {
+                true => self.waiting.push_back(submission),
+                false => submission.fail(error.clone()),
+            }
         }
     }
 
@@ -384,7 +408,9 @@ impl Proposer {
         if self.waiting.submissions.iter().all(|submission| submission.deadline > now) {
             return;
         }
-        let is_throttled = self.log.is_congested() || self.machine.pressure.throttled_for().is_some();
+        let is_throttled = self.log.is_congested()
+            || self.log.waits_for_snapshot()
+            || self.machine.pressure.throttled_for().is_some();
         let (is_overloaded, waiting) = (is_throttled && self.leadership.borrow().here, self.waiting.requests);
         for submission in self.waiting.take() {
             if submission.deadline > now {

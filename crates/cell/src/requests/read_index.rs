@@ -92,6 +92,10 @@ impl ReadIndexes {
                 let barrier = self.forwarders.barrier(id, sessions, handover.as_ref()).await?;
                 handover.inspect(|handover| self.leases.note_delivered(handover));
                 self.machine.until_applied(barrier.index).await;
+                // That entry is the leader's own, unless the cell has lost entries that this replica has applied.
+                if self.machine.applied_term() < leadership.term {
+                    return None;
+                }
                 Some(barrier)
             } else {
                 None

@@ -4,12 +4,14 @@
 mod successor;
 mod first_contents;
 mod inspection;
+mod repairs;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) use self::first_contents::EmptyFolder;
+pub use self::repairs::Repairs;
 pub use self::successor::Succession;
 use crate::storage::disk::{Access, Disk, Lock, advice};
 use crate::storage::log::{Identity, Log, LogError, LogOptions, Needed};
@@ -116,6 +118,14 @@ pub enum FolderError {
         /// Index of the entry after which the state differed.
         index: u64,
     },
+    /// The cell has lost entries that this replica has applied.
+    #[error("the data folder {} was not used again: {}", path.display(), contradiction(*index))]
+    Contradicted {
+        /// The folder.
+        path: PathBuf,
+        /// The last entry that the replica knew to be committed.
+        index: u64,
+    },
     /// The folder contains files, but none that says which replica it belongs to.
     #[error(
         "the folder {} contains {name}, but no file named {IDENTITY}: it is not the data folder of a \
@@ -176,6 +186,17 @@ pub enum FolderError {
     },
 }
 
+/// What it means that a leader lacks a committed entry.
+pub(crate) fn contradiction(index: u64) -> String {
+    format!(
+        "the leader lacks log entries up to {index} that were committed, so the data folder of another replica was probably \
+         rolled back, as by a disk or VM snapshot. This replica has kept its log, which may be the only copy of acknowledged \
+         writes. To continue from it, stop the others and run `bramah member recover`. To give those writes up, move the \
+         folder away and start the replica with {}",
+        crate::storage::log::REPLACE_OPTION
+    )
+}
+
 impl FolderError {
     /// Whether a file or folder does not exist.
     fn is_missing(&self) -> bool {
@@ -228,7 +249,12 @@ enum Stage {
     Removed,
     /// The replica's state differed from that of the others after the entry with this index.
     Differs(u64),
+    /// A leader lacked the committed entry with this index.
+    Contradicted(u64),
 }
+
+/// The text before the index of that entry.
+const CONTRADICTED: &str = "ahead of its cell at ";
 
 /// The text before the index at which the state differed.
 const DIFFERS: &str = "differs at ";
@@ -240,6 +266,7 @@ impl Stage {
             Stage::InUse => "in use".to_owned(),
             Stage::Removed => "removed".to_owned(),
             Stage::Differs(index) => format!("{DIFFERS}{index}"),
+            Stage::Contradicted(index) => format!("{CONTRADICTED}{index}"),
         }
     }
 
@@ -248,7 +275,10 @@ impl Stage {
             ("new", _) => Stage::New,
             ("removed", _) => Stage::Removed,
             (_, Some(index)) => Stage::Differs(index.parse().unwrap_or(0)),
-            _ => Stage::InUse,
+            _ => match text.strip_prefix(CONTRADICTED) {
+                Some(index) => Stage::Contradicted(index.parse().unwrap_or(0)),
+                None => Stage::InUse,
+            },
         }
     }
 }
@@ -276,6 +306,8 @@ pub struct DataFolder {
     new: bool,
     /// What the replica still has to do before it takes part in everything.
     entrance: Option<Entrance>,
+    /// The lock of a folder that was deleted and created again.
+    later_lock: parking_lot::Mutex<Option<Arc<dyn Lock>>>,
 }
 
 impl DataFolder {
@@ -345,7 +377,15 @@ impl DataFolder {
             write_identity(&*disk, path, &owner, Stage::New)?;
         }
         close_to_others(&*disk, path);
-        Ok(Self { disk, path: path.to_owned(), owner, lock, new, entrance })
+        Ok(Self {
+            disk,
+            path: path.to_owned(),
+            owner,
+            lock,
+            new,
+            entrance,
+            later_lock: parking_lot::Mutex::default(),
+        })
     }
 
     /// How the replica must still join its cell before it may take part fully. `None` means that no such step
@@ -527,7 +567,8 @@ fn check_is_usable(path: &Path, found: &Owner, stage: Stage, owner: Owner) -> Re
         }),
         Stage::Removed => Err(FolderError::Removed { path, owner }),
         Stage::Differs(index) => Err(FolderError::Differs { path, owner, index }),
-        Stage::New | Stage::InUse => Ok(()),
+        // A recovery may use it.
+        Stage::New | Stage::InUse | Stage::Contradicted(_) => Ok(()),
     }
 }
 

@@ -33,6 +33,7 @@ pub(crate) struct Vitals {
     pub(crate) news: Notify,
     /// Asking the disk may take long, so this is the last answer.
     pub(crate) free_bytes: Mutex<Option<u64>>,
+    pub(crate) size_bytes: Mutex<Option<u64>>,
     contact: Mutex<Contact>,
     has_entered: AtomicBool,
 }
@@ -68,6 +69,7 @@ impl Vitals {
             began: Instant::now(),
             news: Notify::new(),
             free_bytes: Mutex::default(),
+            size_bytes: Mutex::default(),
             contact: Mutex::default(),
             has_entered: AtomicBool::new(false),
         }
@@ -149,6 +151,8 @@ impl Vitals {
             wait: log.longest_wait(),
             shortage,
             free_bytes: *self.free_bytes.lock(),
+            size_bytes: *self.size_bytes.lock(),
+            log_cannot_grow: log.shortage().is_some(),
         }
     }
 
@@ -168,6 +172,7 @@ impl Vitals {
             bytes: log.bytes_since(0),
             bytes_since_snapshot: log.bytes_since(index(raft.snapshot)),
             unapplied_bytes: log.bytes_since(applied + 1),
+            damaged_until: log.damaged_until(),
         }
     }
 

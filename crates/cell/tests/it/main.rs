@@ -24,6 +24,7 @@ mod paused;
 mod priorities;
 mod released;
 mod repair;
+mod healing;
 mod replication;
 mod slow_disks;
 mod snapshots;

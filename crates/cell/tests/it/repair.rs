@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_cell::log::LogError;
 use bramah_cell::{Cell, FolderError, ReplicaId, StartError, Tuning};
 use bramah_machine::{Command, Identity, Request, SetContents};
 use tokio::time::Instant;
@@ -39,23 +38,6 @@ pub(crate) async fn repaired(trio: &Trio, id: ReplicaId) {
     }
 }
 
-/// Changes a byte of a record half-way through the oldest segment.
-fn damage(data: &Path) -> PathBuf {
-    let names =
-        std::fs::read_dir(data.join("log")).expect("there is a log").flatten().map(|entry| entry.path());
-    let is_segment = |path: &PathBuf| {
-        path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"segment-"))
-    };
-    let segment = names.filter(is_segment).min().expect("the log has a segment");
-    let mut bytes = std::fs::read(&segment).expect("it can be read");
-    let end = bytes.iter().rposition(|byte| *byte != 0).expect("it is not empty");
-    let middle = (4_096 + end) / 2;
-    let at = (middle..).find(|at| bytes[*at] != 0).expect("the last one is not 0");
-    bytes[at] ^= 0x10;
-    std::fs::write(&segment, bytes).expect("it can be written");
-    segment
-}
-
 /// Enough for snapshots to be written and the log before them to be dropped.
 pub(crate) async fn write_much(cell: &Cell) {
     for i in 0..300_usize {
@@ -82,28 +64,22 @@ pub(crate) async fn keep_adding(cell: Cell, stop: Arc<AtomicBool>) -> i64 {
     added
 }
 
-/// Guarantee G-4: a damaged replica does not start; with its folder moved away and one option it is repaired from the
-/// others, which go on meanwhile, and counts again in a majority.
+/// Guarantee G-4: a replica that has lost its vote sets its files aside and is repaired from the others, which go on
+/// meanwhile. It then counts again in a majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_is_repaired_from_the_others() {
     let mut trio = Trio::start(small()).await;
     let damaged = trio.leader_id().await;
     write_much(trio.cell(damaged)).await;
     trio.kill(damaged).await;
-    let segment = damage(&trio.data(damaged));
-    let error = trio.start_replica(damaged).await.expect_err("the log is damaged");
-    assert!(matches!(error, StartError::Log(LogError::Damaged { .. })), "{error}");
-    let text = error.to_string();
-    let way_out =
-        format!("move the folder {} away, start it again with --replace", trio.data(damaged).display());
-    assert!(text.contains(&format!("{} at byte ", segment.display())) && text.contains(&way_out), "{text}");
-
+    std::fs::remove_file(trio.data(damaged).join("log/control")).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let adding: Vec<_> =
         trio.running().map(|id| tokio::spawn(keep_adding(trio.cell(id).clone(), stop.clone()))).collect();
-    std::fs::rename(trio.data(damaged), trio.folder.path().join("away")).expect("it is nobody's now");
-    replace(&mut trio, damaged).await;
+    trio.start_replica(damaged).await.expect("the others have a leader");
     repaired(&trio, damaged).await;
+    assert!(trio.data(damaged).join("damaged").read_dir().unwrap().count() > 0);
+    assert!(trio.cell(damaged).repairs().last.contains("replaced its data"));
     stop.store(true, Ordering::Relaxed);
     let mut total = 0;
     for task in adding {

@@ -81,6 +81,8 @@ pub(crate) fn small() -> Tuning {
     }
 }
 
+type Starting = (tokio::task::JoinHandle<Result<Cell, StartError>>, tokio::runtime::Runtime);
+
 impl Drop for Trio {
     fn drop(&mut self) {
         for replica in self.replicas.drain(..).flatten() {
@@ -156,6 +158,18 @@ impl Trio {
         id: ReplicaId,
         change: impl FnOnce(&mut CellConfig),
     ) -> Result<(), StartError> {
+        let starting = self.begin_start(id, change);
+        self.finish_start(id, starting).await
+    }
+
+    /// Starts the three at the same time, as replicas must that need each other to start.
+    pub(crate) async fn start_together(&mut self) {
+        for (id, starting) in [1, 2, 3].map(|id| (id, self.begin_start(id, |_| ()))) {
+            self.finish_start(id, starting).await.expect("it starts");
+        }
+    }
+
+    fn begin_start(&self, id: ReplicaId, change: impl FnOnce(&mut CellConfig)) -> Starting {
         let mut config = CellConfig {
             cell: "test".to_owned(),
             replica: id,
@@ -177,7 +191,11 @@ impl Trio {
             transport: Arc::new(self.cable(id).clone()),
             clock: WallClock::system(),
         };
-        match runtime.spawn(Cell::start(config, world)).await.expect("starting does not panic") {
+        (runtime.spawn(Cell::start(config, world)), runtime)
+    }
+
+    async fn finish_start(&mut self, id: ReplicaId, (task, runtime): Starting) -> Result<(), StartError> {
+        match task.await.expect("starting does not panic") {
             Ok(cell) => {
                 self.replicas[id as usize - 1] = Some(Replica { cell, runtime });
                 Ok(())

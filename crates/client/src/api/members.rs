@@ -37,6 +37,9 @@ pub enum MemberChange {
     /// Adds a replica as a learner, which does not vote yet. The replica number must not have been used by an
     /// earlier member.
     Add(MemberAddresses),
+    /// Adds a learner as a spare, which replaces a voter that has been dead for the replicas' `replace_after`. An existing
+    /// learner becomes a spare. Replicas of earlier releases add a plain learner, so check [`Member::spare`].
+    AddSpare(MemberAddresses),
     /// Promotes these learners to voters as soon as they have caught up.
     Promote(Vec<u64>),
     /// Demotes these voters to learners.
@@ -104,6 +107,7 @@ impl ClientBuilder {
             .map_err(|error| unavailable(format!("{address}: {}", with_causes(&error)), false))?;
         let request = v1::ChangeMembersRequest {
             deadline_ms: u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX).max(1),
+            spare: matches!(change, MemberChange::AddSpare(_)),
             change: Some(wire(change)),
         };
         let request = self.token.sign(request).await.map_err(|message| Error::InvalidArgument { message })?;
@@ -123,7 +127,7 @@ impl ClientBuilder {
 fn wire(change: MemberChange) -> Wire {
     let numbers = |replicas| v1::ReplicaNumbers { replicas };
     match change {
-        MemberChange::Add(member) => Wire::Add(addresses(member)),
+        MemberChange::Add(member) | MemberChange::AddSpare(member) => Wire::Add(addresses(member)),
         MemberChange::Promote(ids) => Wire::Promote(numbers(ids)),
         MemberChange::Demote(ids) => Wire::Demote(numbers(ids)),
         MemberChange::Remove(ids) => Wire::Remove(numbers(ids)),

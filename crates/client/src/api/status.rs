@@ -187,6 +187,8 @@ pub struct Member {
     pub peer_address: String,
     /// Whether the replica votes. If not, it is a learner.
     pub voter: bool,
+    /// Whether it is a learner that replaces a voter which stays dead.
+    pub spare: bool,
 }
 
 impl From<v1::StatusReply> for ReplicaStatus {
@@ -274,8 +276,8 @@ impl From<v1::ElectionTimes> for ElectionTimes {
 
 impl From<v1::Member> for Member {
     fn from(member: v1::Member) -> Self {
-        let v1::Member { replica, client_address, peer_address, voter } = member;
-        Self { replica, client_address, peer_address, voter }
+        let v1::Member { replica, client_address, peer_address, voter, spare } = member;
+        Self { replica, client_address, peer_address, voter, spare }
     }
 }
 

@@ -104,7 +104,8 @@ impl<'a> Collector<'a> {
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
-            | Op::BeginTimeline(_) => {}
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_) => {}
         }
     }
 

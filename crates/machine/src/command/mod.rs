@@ -16,6 +16,7 @@ mod raise_version;
 mod confirm_answers;
 mod declare_cache;
 mod lapse;
+mod spare;
 
 pub use confirm_answers::ConfirmAnswers;
 pub use counter::{Increment, ResetCounter};
@@ -30,6 +31,7 @@ pub use raise_version::RaiseVersion;
 pub use session::{EndSession, ExpireSession, OpenSession};
 pub use set_acl::{SetAcl, SetQuota};
 pub use set_contents::{MAX_CONTENTS_BYTES, SetContents};
+pub use spare::{SetSpare, spares};
 pub use txn::{Comparison, Guard, Txn, TxnOperation};
 
 use crate::keyspace::Call;

@@ -143,7 +143,8 @@ impl OpenNode {
             NodeKind::Counter => Kind::Counter(0),
         };
         let acl = creation.acl.clone().map(Arc::new);
-        let properties = NewNode { ephemeral: creation.ephemeral, acl };
+        let coordinates = creation.ephemeral || creation.contents.is_empty();
+        let properties = NewNode { ephemeral: creation.ephemeral, coordinates, acl };
         state.tree.create(self.path.clone(), kind, creation.parents, properties, events)?;
         Ok(())
     }

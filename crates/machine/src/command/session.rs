@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::Principal;
 use crate::lock::ReleaseCause;
+use crate::session::SESSIONS_SHARE;
+use crate::state::bookkeeping::LEAST_SESSIONS;
 use crate::{
     Answer, Event, HandleId, Invalid, MAX_CLIENT_BYTES, MAX_LEASE_MS, MIN_LEASE_MS, Outcome, Refusal,
     SECRET_BYTES, Session, SessionId, State,
@@ -55,6 +57,13 @@ pub struct ExpireSession {
 impl OpenSession {
     pub(crate) fn apply(self, state: &mut State, principal: &Principal) -> Outcome {
         self.check()?;
+        let sessions = state.session_count();
+        if state.is_crowded()
+            && sessions >= LEAST_SESSIONS
+            && state.sessions.openers.of(principal) >= SESSIONS_SHARE
+        {
+            return Err(Refusal::TooManySessions { sessions: sessions as u64 });
+        }
         let session = Session {
             lease_ms: self.lease_ms,
             client: self.client.into(),

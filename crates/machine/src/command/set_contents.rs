@@ -30,6 +30,12 @@ pub struct SetContents {
 
 impl SetContents {
     pub(crate) fn apply(self, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
+        self.apply_as(false, tree, events)
+    }
+
+    /// A write that `coordinates` may use the reserve for locks, as that of an elected leader must.
+    pub(crate) fn apply_as(self, coordinates: bool, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
+        let claim = tree.claim(&self.path, coordinates);
         if self.contents.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::TooLarge {
                 path: self.path,
@@ -43,7 +49,7 @@ impl SetContents {
         self.check(node)?;
         let kind = Kind::File(self.contents.into());
         let (before, after) = (Usage::of(&node.kind), Usage::of(&kind));
-        tree.quotas.check(&self.path, before, after)?;
+        tree.quotas.check(&self.path, claim, before, after)?;
         tree.quotas.count(&self.path, before, after);
         tree.acls.wrote(&self.path, &kind);
         let revision = tree.revisions.stamp();

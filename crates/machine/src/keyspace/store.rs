@@ -386,6 +386,21 @@ impl Store {
         own.filter(|own| ***own == version).cloned().unwrap_or_else(|| Arc::new(version))
     }
 
+    /// Moves the version of a key with this revision and index into new memory, if the store still has it.
+    pub(crate) fn relocate(&mut self, key: &[u8], place: (i64, u64)) {
+        let mut copy = None;
+        let mut replace = |old: &mut Arc<Version>| {
+            if (old.revision, old.index) == place {
+                let moved = || Version { value: Bytes::copy_from_slice(&old.value), ..Version::clone(old) };
+                *old = Arc::clone(copy.get_or_insert_with(|| Arc::new(moved())));
+            }
+        };
+        self.keys.update(key, |key| key.base.iter_mut().chain([&mut key.newest]).for_each(&mut replace));
+        if let Ok(at) = self.log.binary_search_by(|it| (it.version.revision, it.version.index).cmp(&place)) {
+            replace(&mut self.log[at].version);
+        }
+    }
+
     /// Compacts up to a revision, or as far as possible, and frees the memory at once.
     pub(crate) fn drop_history(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision.min(self.revision));

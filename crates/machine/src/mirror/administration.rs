@@ -167,7 +167,7 @@ impl State {
             // A new instance, so that no handle can write to it.
             let quota = self.quota(top)?;
             self.remove_node(top.clone(), events);
-            self.tree.create(top.clone(), directory, false, NewNode { ephemeral: false, acl }, events)?;
+            self.tree.create(top.clone(), directory, false, NewNode { acl, ..NewNode::default() }, events)?;
             self.tree.set_quota(top.clone(), quota)?;
         } else if let Some(parent) = self.tree.ancestors(top, true)?.1.pop() {
             self.tree.create(parent, directory, true, NewNode::default(), events)?;

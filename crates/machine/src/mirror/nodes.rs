@@ -19,7 +19,7 @@ impl State {
 
     /// Checks the quotas of `top` and the directories above it.
     pub(super) fn check_room_at(&self, top: &Path, before: Usage, after: Usage) -> Result<(), Refusal> {
-        self.tree.quotas.check(&top.child_bound("*"), before, after).map_err(|mut refusal| {
+        self.tree.quotas.check(&top.child_bound("*"), None, before, after).map_err(|mut refusal| {
             if let Refusal::QuotaExceeded { path, .. } = &mut refusal {
                 *path = top.clone();
             }
@@ -58,7 +58,7 @@ impl State {
         let (parent, _) = self.tree.ancestors(&path, false).map_err(|_| malformed())?;
         let acl = new.acl.unwrap_or_default();
         let is_inherited = self.node(&parent).is_some_and(|parent| parent.acl == acl);
-        let properties = NewNode { ephemeral: false, acl: (!is_inherited).then_some(acl) };
+        let properties = NewNode { acl: (!is_inherited).then_some(acl), ..NewNode::default() };
         self.tree.insert(&parent, path.clone(), kind_of(new.value), properties, events);
         if new.is_ephemeral
             && let Some(node) = self.tree.node_mut(&path)

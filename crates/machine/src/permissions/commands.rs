@@ -20,6 +20,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RevokeSession(_)
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
+        | Op::SetSpare(_)
             if *sender != Identity::Anonymous =>
         {
             Err(Refusal::Invalid(Invalid::LeadersAlone))
@@ -31,7 +32,8 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::NameHistory { .. }
         | Op::RevokeSession(_)
         | Op::RecordLapses(_)
-        | Op::BeginTimeline(_) => Ok(()),
+        | Op::BeginTimeline(_)
+        | Op::SetSpare(_) => Ok(()),
     }
 }
 
@@ -120,7 +122,8 @@ impl Permissions<'_> {
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
-            | Op::BeginTimeline(_) => Ok(()),
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_) => Ok(()),
         }
     }
 
@@ -136,7 +139,8 @@ impl Permissions<'_> {
             | Op::NameHistory { .. }
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
-            | Op::BeginTimeline(_) => self.permit_op(op),
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_) => self.permit_op(op),
         }
     }
 

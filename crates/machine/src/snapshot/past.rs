@@ -1,5 +1,5 @@
 //! What a snapshot keeps of a cell's past: a record with its history and its capacity, and from version 6 on one with the highest
-//! lock generation of a deleted node, and one with its timelines.
+//! lock generation of a deleted node, one with its timelines, and one with its spares.
 
 use std::io::{self, Read, Write};
 
@@ -18,6 +18,7 @@ pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -
     if state.version >= LAPSE_VERSION {
         records.record(&state.tree.deleted_lock_generation.unwrap_or(0))?;
         records.record(&(state.timelines.begun.iter().collect::<Vec<_>>(), state.timelines.restart))?;
+        records.record(&state.spares.iter().collect::<Vec<_>>())?;
     }
     Ok(())
 }
@@ -26,7 +27,7 @@ pub(super) fn read(
     records: &mut RecordReader<'_, impl Read>,
     version: u32,
     tree: &mut Tree,
-) -> Result<(History, Timelines), SnapshotError> {
+) -> Result<(History, Timelines, Vec<u64>), SnapshotError> {
     const WHAT: &str = "the history";
     records.read(WHAT, 0)?;
     let (history, capacity) = match records.decode(WHAT, 0) {
@@ -35,9 +36,9 @@ pub(super) fn read(
     };
     tree.quotas.capacity = capacity;
     if version < LAPSE_VERSION {
-        return Ok((history, Timelines::default()));
+        return Ok((history, Timelines::default(), Vec::new()));
     }
     tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
     let (begun, restart): (Vec<(u64, u64)>, _) = records.record("the timelines", 0)?;
-    Ok((history, Timelines { begun: begun.into(), restart }))
+    Ok((history, Timelines { begun: begun.into(), restart }, records.record("the spares", 0)?))
 }

@@ -72,7 +72,7 @@ impl State {
         self.check_room_for_names(session)?;
         let all = self.handle_count() as u64;
         let own = if self.version < 2 { u64::MAX } else { mine };
-        if !HANDLE_LIMIT.admits(own, all) {
+        if !HANDLE_LIMIT.admits(own, all) || (self.is_crowded() && mine >= crate::HANDLES_SHARE) {
             return Err(Refusal::TooManyHandles { handles: all, whose: None });
         }
         Ok(())

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bramah_cell::internal::Backoff;
 use bramah_cell::{Cell, WallClock};
+use bramah_machine::State;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -18,6 +19,9 @@ use super::target::BackupTarget;
 
 /// The time from one segment to the next. It leaves as much for an upload and an election (guarantee B-8).
 const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Room for the parts of a backup that the size of the state does not count.
+const BACKUP_MARGIN_BYTES: u64 = 1 << 20;
 
 pub(super) struct Archiver<'a> {
     pub(super) cell: &'a Cell,
@@ -125,7 +129,15 @@ impl Archiver<'_> {
             return Ok(true);
         };
         let stored = StoredSegment::of(&segment, now_ms);
-        self.target.put_segment(&self.start.archive(), stored, segment.encode()?).await?;
+        let bytes = segment.encode()?;
+        // Only a new backup lets old files be removed. The state may grow until then.
+        let reserve = self.cell.read(State::memory_bytes) / 2 * 3 + BACKUP_MARGIN_BYTES;
+        if !self.target.has_room(bytes.len() as u64 + reserve).await {
+            let why = "the rest of the backup folder is reserved for the next backup: enlarge the folder, or lower \
+                       `backup.keep` or `backup.every`";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        self.target.put_segment(&self.start.archive(), stored, bytes).await?;
         *archived = Some(Position { index: segment.last(), follows_gap: false });
         self.report(segment.last(), if segment.is_up_to_date() { now_ms } else { stored.time_ms });
         if position.follows_gap {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::backup::{Backup, BackupFile};
+use bramah_cell::disk::{Disk, RealDisk};
 use bytes::Bytes;
 use rustix::fs::{Access, access};
 use tokio::sync::Semaphore;
@@ -94,6 +95,10 @@ impl Folder {
         }
         // This reads the whole file again, which has no fixed duration.
         tokio::task::spawn_blocking(move || file.finish().map(drop)).await.map_err(io::Error::other)?
+    }
+
+    pub(super) async fn free_bytes(&self) -> io::Result<u64> {
+        self.aside(|path| RealDisk.free_bytes(path)).await
     }
 
     pub(super) async fn put(&self, within: &str, name: &str, bytes: Bytes) -> io::Result<()> {

@@ -137,6 +137,12 @@ impl BackupTarget {
         Ok(StoredSegment::among(&names).into_iter().filter(|segment| segment.last >= from).collect())
     }
 
+    /// Whether this many more bytes fit. Only a folder can tell that they do not.
+    pub(super) async fn has_room(&self, bytes: u64) -> bool {
+        let Place::Folder(folder) = &self.0 else { return true };
+        folder.free_bytes().await.ok().is_none_or(|free| free >= bytes)
+    }
+
     pub(super) async fn put_segment(
         &self,
         archive: &str,

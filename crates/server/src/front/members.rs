@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bramah_cell::internal::make_spare;
 use bramah_cell::{Cell, Change, ChangeError, Member, ReplicaId};
-use bramah_machine::Principal;
+use bramah_machine::internal::{LAPSE_VERSION, spares};
+use bramah_machine::{Principal, State};
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change as Wire;
 use bramah_wire::v1::failure::Code;
@@ -20,11 +22,13 @@ const SEEN_LIMIT: Duration = Duration::from_millis(500);
 const MAX_REPLICAS: usize = 64;
 
 pub(crate) fn members(cell: &Cell) -> Vec<v1::Member> {
+    let spares = cell.read(spares);
     let member = |(replica, member, voter): (u64, bramah_cell::Member, bool)| v1::Member {
         replica,
         client_address: member.client_address,
         peer_address: member.peer_address,
         voter,
+        spare: !voter && spares.contains(&replica),
     };
     cell.members().into_iter().map(member).collect()
 }
@@ -52,11 +56,35 @@ pub(super) async fn permit(cell: &Cell, principal: &Principal, deadline: Instant
 pub(super) async fn change(cell: &Cell, request: v1::ChangeMembersRequest) -> Result<(), v1::Failure> {
     let deadline = translate::deadline(request.deadline_ms);
     let change = translated(request.change)?;
+    let spare = request.spare.then(|| new_spare(cell, &change)).transpose()?;
     // Boxed, because this future is nested too deeply for the compiler.
     Box::pin(cell.change_members(change, deadline)).await.map_err(|error| failed(&error))?;
+    if let Some(id) = spare {
+        let made = make_spare(cell, id, deadline).await;
+        drop(made.map_err(|error| v1::Failure {
+            may_have_been_done: true,
+            ..translate::propose_failure(&error)
+        })?);
+    }
     // The answer should show the change. A replica that was itself removed never sees it.
     let _ = cell.read_barrier(deadline.min(Instant::now() + SEEN_LIMIT)).await;
     Ok(())
+}
+
+/// The replica that a change adds as a spare.
+fn new_spare(cell: &Cell, change: &Change) -> Result<ReplicaId, v1::Failure> {
+    let Change::Add { id, .. } = change else {
+        return Err(translate::invalid("only `add` can make a spare"));
+    };
+    match () {
+        () if cell.read(State::version) < LAPSE_VERSION => Err(translate::invalid(
+            "spares need cell version 6: upgrade all replicas, and remove --hold-version",
+        )),
+        () if cell.members().iter().any(|(member, _, votes)| member == id && *votes) => {
+            Err(translate::invalid("a voter cannot be a spare: demote it first"))
+        }
+        () => Ok(*id),
+    }
 }
 
 pub(super) fn translated(change: Option<Wire>) -> Result<Change, v1::Failure> {

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bramah_machine::text_lines;
+use bramah_machine::{MAX_CONTENTS_BYTES, text_lines};
 use sha2::{Digest, Sha256};
 
 use super::principals::{TokenError, contents};
@@ -65,8 +65,11 @@ impl TokenInfo {
     }
 }
 
-/// Returns the contents of [`REVOKED_TOKENS`] with this token added, and with the tokens that have expired by `now` (in
-/// seconds since 1970) removed. `expires` is the token's own expiry time, and `comment` is a human-readable note.
+/// Returns the contents of [`REVOKED_TOKENS`] with this token added. `expires` is the token's own expiry time, and `comment`
+/// is a human-readable note.
+///
+/// Tokens that have expired by `now` (in seconds since 1970) are removed only if the file would be too large, the oldest
+/// first. A clock that is ahead would otherwise make them valid again.
 pub fn revoke(
     file: impl AsRef<[u8]>,
     token: TokenId,
@@ -74,13 +77,21 @@ pub fn revoke(
     comment: &str,
     now: u64,
 ) -> String {
-    let is_needed = |line: &String| match parse(line) {
-        Some((id, expires)) => id != token && expires.is_none_or(|expires| expires > now),
-        None => true,
-    };
+    let mut lines = text_lines(file.as_ref());
+    lines.retain(|line| parse(line).is_none_or(|(id, _)| id != token));
+    let expiry = |(at, line): (usize, &String)| Some((parse(line)?.1.filter(|expires| *expires <= now)?, at));
+    let mut expired: Vec<(u64, usize)> = lines.iter().enumerate().filter_map(expiry).collect();
+    expired.sort_unstable();
     let expires = expires.map(|expires| format!(" {expires}")).unwrap_or_default();
-    let added = format!("{token}{expires} # {}", comment.replace(char::is_control, " "));
-    text_lines(file.as_ref()).into_iter().filter(is_needed).chain([added]).map(|line| line + "\n").collect()
+    lines.push(format!("{token}{expires} # {}", comment.replace(char::is_control, " ")));
+    lines.iter_mut().for_each(|line| line.push('\n'));
+    let mut bytes: usize = lines.iter().map(String::len).sum();
+    for (_, at) in expired {
+        if bytes > MAX_CONTENTS_BYTES {
+            bytes -= std::mem::take(&mut lines[at]).len();
+        }
+    }
+    lines.concat()
 }
 
 fn parse(line: &str) -> Option<(TokenId, Option<u64>)> {
@@ -109,16 +120,19 @@ mod tests {
         assert!(TokenInfo::of("ann").is_err());
     }
 
-    /// Guarantee A-7: the list grows with each token, and shrinks when tokens expire.
+    /// Guarantee A-7: the clock may be ahead, so an expired token leaves the list only to make room.
     #[test]
     fn expired_tokens_leave_the_list() {
         let (ann, ben) = (info("ann", Some(5_000)), info("ben", None));
         let file = revoke("# kept\n", ann.id, ann.expires, "ann\nlost it", 1_000);
         assert_eq!(file, format!("# kept\n{} 5000 # ann lost it\n", ann.id));
-        let file = revoke(&file, ben.id, ben.expires, "ben", 4_999);
-        assert_eq!(file.lines().count(), 3);
-        let file = revoke(&file, ben.id, ben.expires, "ben", 5_000);
-        assert_eq!(file, format!("# kept\n{} # ben\n", ben.id), "ann's has expired, and ben's is there once");
+        let longer = revoke(revoke(&file, ben.id, None, "ben", 9_000), ben.id, None, "ben", 9_000);
+        assert_eq!(longer, format!("{file}{} # ben\n", ben.id));
+
+        let older = format!("{} 4000 # has expired before ann's\n", TokenId([1; 16]));
+        let padding = "#".repeat(MAX_CONTENTS_BYTES - file.len() - older.len() - 1) + "\n";
+        let full = revoke(format!("{file}{older}{padding}"), ben.id, None, "ben", 9_000);
+        assert!(full == format!("{file}{padding}{} # ben\n", ben.id));
     }
 
     /// Guarantee A-7: whichever editor wrote the list, no token in it is lost when another one is added.

@@ -114,6 +114,8 @@ fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts, pri
     text.gauge("raft_apply_lag_entries", "Number of committed entries not yet applied")
         .set(status.committed_index.saturating_sub(status.applied_index));
     text.gauge("snapshot_index", "Index of the last entry in the snapshot").set(status.snapshot_index);
+    text.counter("repairs_total", "Number of repairs of the data folder, across restarts")
+        .set(counts.repairs);
     text.counter("snapshots_total", "Number of snapshots written or received").set(counts.snapshots);
 }
 

@@ -9,7 +9,7 @@ use bramah_wire::tls::CertificateFiles;
 use super::etcd::EtcdOptions;
 use crate::audit::AuditOptions;
 use crate::backups::BackupSchedule;
-use crate::process::memory_limit::memory_limit_of;
+use crate::process::memory_limit::machine_memory;
 use crate::traces::TraceOptions;
 
 /// More front-end threads than this would only wait for the consensus thread.
@@ -55,8 +55,8 @@ pub struct ServerOptions {
     pub principal_rates: Vec<(String, u32)>,
     /// Reverse proxies whose `X-Forwarded-For` header is trusted to give the client address.
     pub trusted_proxies: Vec<IpAddr>,
-    /// How many bytes of memory the process may use. The cell refuses data that would not fit. The default is the
-    /// memory of the machine or of its control group. `None` sets no limit.
+    /// How many bytes of memory the process may use, unless its control groups allow less. The cell refuses data that
+    /// would not fit. The default is the memory of the machine. `None` sets no limit.
     pub memory_limit: Option<u64>,
     /// The number of front-end threads, which serve clients. The default is half the cores, and at most eight. `None`
     /// means one.
@@ -64,16 +64,14 @@ pub struct ServerOptions {
     /// How much this replica is preferred as the leader. 0 makes it an arbiter, which votes but never keeps the lead.
     /// `None` means 1.
     pub leader_priority: Option<u8>,
+    /// How long a voter must be dead until a spare replaces it. Zero means never, and `None` ten minutes.
+    pub replace_after: Option<std::time::Duration>,
 }
 
 impl Default for ServerOptions {
     fn default() -> Self {
         let threads = default_threads(std::thread::available_parallelism().map_or(1, usize::from));
-        Self {
-            memory_limit: memory_limit_of("/proc/self"),
-            client_threads: Some(threads),
-            ..Self::on_any_machine()
-        }
+        Self { memory_limit: machine_memory(), client_threads: Some(threads), ..Self::on_any_machine() }
     }
 }
 
@@ -99,6 +97,7 @@ impl ServerOptions {
             memory_limit: None,
             client_threads: None,
             leader_priority: None,
+            replace_after: None,
         }
     }
 }

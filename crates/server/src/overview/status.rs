@@ -98,11 +98,13 @@ pub(crate) struct Member {
     client_address: String,
     peer_address: String,
     voter: bool,
+    /// Whether it is a learner that replaces a dead voter.
+    spare: bool,
 }
 
 impl From<v1::Member> for Member {
-    fn from(v1::Member { replica, client_address, peer_address, voter }: v1::Member) -> Self {
-        Self { replica, client_address, peer_address, voter }
+    fn from(v1::Member { replica, client_address, peer_address, voter, spare }: v1::Member) -> Self {
+        Self { replica, client_address, peer_address, voter, spare }
     }
 }
 

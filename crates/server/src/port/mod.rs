@@ -10,5 +10,6 @@ mod protocols;
 mod serve;
 
 pub(crate) use connection::connections;
+pub(crate) use places::within_descriptors;
 pub(crate) use protocols::grpc_server;
 pub(crate) use serve::Port;

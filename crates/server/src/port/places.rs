@@ -28,6 +28,24 @@ const MIN_SILENT: usize = 64;
 /// How many connections the runtime may accept before those that they evict get a turn to close.
 const CLOSING: usize = 256;
 
+/// The file descriptors for the log, the snapshots, the peers and the runtimes. A larger limit reserves more.
+const OWN_DESCRIPTORS: usize = 192;
+
+/// The number of connections that leaves the replica its own file descriptors, and at most `wanted`.
+pub(crate) fn within_descriptors(wanted: usize) -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+    let own = (limit / 8).clamp(OWN_DESCRIPTORS, 4 * OWN_DESCRIPTORS);
+    let possible = limit.saturating_sub(Places::to_accept(own)).max(RESERVE);
+    if possible < wanted {
+        tracing::warn!(
+            "the limit of {limit} open files allows only {possible} client connections instead of {wanted}: raise it with \
+             `LimitNOFILE` or `ulimit -n`"
+        );
+    }
+    wanted.min(possible)
+}
+
 /// The places for connections. Clones share them.
 #[derive(Clone, Debug)]
 pub(super) struct Places {

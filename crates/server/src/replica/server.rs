@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bramah_cell::disk::RealDisk;
+use bramah_cell::internal::{self, Gauge};
 use bramah_cell::recovery::{RestorePart, roll_call};
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, StartError, Status, WallClock, World};
@@ -21,6 +22,8 @@ use crate::backups;
 use crate::front::dns_directory;
 use crate::front::observer::Observer;
 use crate::options::ServerOptions;
+use crate::port::within_descriptors;
+use crate::process::memory_limit::gauge;
 use crate::traces::{Exporting, TraceOptions};
 
 /// A running replica. Dropping it has the same effect as [`Server::kill`].
@@ -48,7 +51,8 @@ impl Server {
     ///
     /// # Errors
     /// As for [`Server::start`], and if a certificate or the audit log cannot be used.
-    pub async fn start_with(config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
+    pub async fn start_with(mut config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
+        config.max_connections = within_descriptors(config.max_connections);
         let (clients, peers) = (options.client_transport()?, options.peer_transport(&config.cell)?);
         let audit = options.audit.as_ref().map(|audit| open_audit(audit, &config)).transpose()?;
         let traced = options.traces.as_ref().map(|traces| SpanRecorder::new(traces.one_in));
@@ -60,10 +64,14 @@ impl Server {
         let traces = options.traces.map(|options| (options, spans.clone()));
 
         let cell_config = cell_config(&config);
-        let start = async |told| start_consensus(cell_config, peers, spans, told).await;
+        let gauge = options.memory_limit.map(gauge);
+        let start = async |told| start_consensus(cell_config, peers, spans, gauge, told).await;
         let (consensus, cell) = Thread::start("consensus", NonZeroUsize::MIN, start).await?;
         if let Some(priority) = options.leader_priority {
             cell.set_leader_priority(priority);
+        }
+        if let Some(time) = options.replace_after {
+            cell.set_replace_after(time);
         }
         let (served, workers) = (cell.clone(), options.client_threads.unwrap_or(NonZeroUsize::MIN));
         let start = async |told| start_front(config, clients, services, traces, served, told).await;
@@ -178,10 +186,11 @@ async fn start_consensus(
     config: CellConfig,
     transport: Arc<dyn Transport>,
     spans: SpanRecorder,
+    gauge: Option<Gauge>,
     instructions: Instructions,
 ) -> Result<(Cell, impl Future<Output = ()>), StartError> {
     let world = World { disk: Arc::new(RealDisk), transport, clock: WallClock::system() };
-    let cell = Cell::start_traced(config, world, spans).await?;
+    let cell = internal::start(config, world, spans, gauge).await?;
     Ok((cell.clone(), async move {
         tokio::select! {
             ending = instructions.clone() => match ending {

@@ -23,6 +23,7 @@ use crate::mirrors::{Dialer, Mirrors};
 use crate::options::{EtcdOptions, ServerOptions};
 use crate::overview::Overview;
 use crate::port::Port;
+use crate::process::memory_limit::gauge;
 use crate::upkeep;
 use crate::warnings::Warnings;
 
@@ -64,7 +65,10 @@ impl Services {
                 by_certificate: options.identifies_by_certificate(),
                 requires_identity: options.require_identity,
             },
-            admission: Admission::new(&options.principal_rates, options.memory_limit),
+            admission: Admission::new(
+                &options.principal_rates,
+                options.memory_limit.map(|it| gauge(it)().limit),
+            ),
             trusted_proxies: options.trusted_proxies.iter().map(|address| address.to_canonical()).collect(),
             sources: StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 },
             observer,

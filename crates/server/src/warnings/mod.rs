@@ -9,8 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::backup::utc_text;
 use bramah_cell::{Cell, WallClock};
-use bramah_wire::diagnosis::{ANONYMOUS, PLAIN_TEXT};
+use bramah_wire::diagnosis::{ANONYMOUS, PLAIN_TEXT, REPAIR};
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -33,7 +34,7 @@ const PANIC: &str = "panic";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 11] = [
+pub(crate) const TOPICS: [&str; 12] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -44,11 +45,14 @@ pub(crate) const TOPICS: [&str; 11] = [
     room::QUOTA,
     room::HISTORY,
     PANIC,
+    REPAIR,
     mirror_status::TOPIC,
 ];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
 const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
+/// How long the status reports a repair.
+const REPAIR_SHOWN_MS: u64 = 24 * 3_600_000;
 /// How often the certificates are read, however often somebody asks.
 const READ_EVERY: Duration = Duration::from_secs(10);
 
@@ -102,6 +106,13 @@ impl Warnings {
             )
         });
         all.extend(about(OTHER_CELL, namesake));
+        let repairs = cell.repairs();
+        if repairs.count > 0 && WallClock::system().now_ms().abs_diff(repairs.last_ms) < REPAIR_SHOWN_MS {
+            let (count, time) = (repairs.count, utc_text(repairs.last_ms));
+            let text =
+                format!("repair {count} of its data folder, at {time}: {}. Check the disk", repairs.last);
+            all.extend(about(REPAIR, [text]));
+        }
         all
     }
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::internal::MemoryUse;
 use bramah_cell::{Cell, Memory};
+use bramah_machine::internal::is_capacity_of_disk;
 use bramah_machine::{Path, State};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::admission::Budget;
-use crate::process;
+use crate::process::memory_limit::gauge;
 
 /// The topics of the warnings.
 pub(crate) const MEMORY: &str = "memory";
@@ -22,9 +24,6 @@ pub(crate) const HISTORY: &str = "history";
 const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// The next check comes before growth at this rate could use up the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
-
-/// The budget for clients is smallest at this share of the limit.
-const CLIENTS_PERCENT: u64 = 95;
 
 /// A warning that returns within this time is not logged again.
 const QUIET_TIME: Duration = Duration::from_secs(30);
@@ -65,15 +64,12 @@ impl Room {
 
     /// Runs for as long as it is polled.
     pub(crate) async fn watch(self, cell: Cell, clients: Arc<Budget>) {
+        let gauge = self.memory_limit.map(gauge);
         loop {
             let mut tick = TICK.1;
-            if let Some(limit) = self.memory_limit {
-                let resident = process::resident_bytes();
+            if let Some(used @ MemoryUse { limit, resident, .. }) = gauge.as_ref().map(|gauge| gauge()) {
                 let memory = cell.report_memory(limit, resident);
-                if memory.is_short {
-                    process::prompt_allocator();
-                }
-                clients.fit_into((limit / 100 * CLIENTS_PERCENT).saturating_sub(resident));
+                clients.fit_into(used.headroom());
                 tick = Duration::from_millis(limit.saturating_sub(resident) / GROWTH_BYTES_PER_MS);
                 self.note(MEMORY, cell.read(|state| about_memory(state, memory, limit, resident)));
             }
@@ -98,13 +94,16 @@ fn data_bytes(state: &State) -> u64 {
 }
 
 fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Option<String> {
-    const ADVICE: &str = "delete data, or restart this replica with more memory";
+    const ADVICE: &str = "delete data, or give this replica more memory";
     let data = data_bytes(state);
     if memory.is_short {
         let [resident, limit] = [resident, limit].map(mebibytes);
+        return Some(format!("the process uses {resident} of its memory limit of {limit}: {ADVICE}"));
+    }
+    if is_nearly_full(data, memory.capacity) && is_capacity_of_disk(memory.capacity) {
+        let [data, capacity] = [data, memory.capacity].map(mebibytes);
         return Some(format!(
-            "the process uses {resident} of its memory limit of {limit}: {ADVICE}. A restart also frees \
-             the memory that deletions have fragmented"
+            "the data takes {data} of the {capacity} for which this replica's disk has room: delete data, or enlarge the disk"
         ));
     }
     if is_nearly_full(data, memory.capacity) {
@@ -120,9 +119,10 @@ fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Opt
 fn about_capacity(state: &State) -> Option<String> {
     let data = data_bytes(state);
     state.capacity().filter(|capacity| is_nearly_full(data, *capacity)).map(|capacity| {
+        let resource = if is_capacity_of_disk(capacity) { "disk space" } else { "memory" };
         let [data, capacity] = [data, capacity].map(mebibytes);
         format!(
-            "the data takes {data}, and another voter limits it to {capacity}: delete data, give that voter more memory, \
+            "the data takes {data}, and another voter limits it to {capacity}: delete data, give that voter more {resource}, \
              or remove it if it is down for good"
         )
     })

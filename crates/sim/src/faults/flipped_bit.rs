@@ -14,7 +14,7 @@ impl Fault for FlippedBit {
     }
 
     fn why(&self) -> &'static str {
-        "checksums detect the damage, the replica stops, and the others repair it (guarantee G-4)"
+        "checksums detect the damage, and the replica repairs it from the others (guarantee G-4)"
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {

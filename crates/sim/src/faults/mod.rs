@@ -13,8 +13,10 @@ mod copied_requests;
 mod crash;
 mod crash_at_step;
 mod curious_caller;
+mod damage_everywhere;
 mod damaged_snapshot;
 mod dead_cell;
+mod dead_voter;
 mod delay;
 mod disasters;
 mod duplication;
@@ -67,7 +69,7 @@ pub const BESIDES: [(&str, &str); 7] = [
     ("snapshots and purges", "occur all the time: the log is short, so it never contains the whole history"),
     (
         "repair from the others",
-        "occurs after a flipped bit: a replica begins without data, and votes when it has caught up",
+        "occurs after a flipped bit: a replica rebuilds its log from theirs, or begins again without data",
     ),
     ("service during a fault", "is due when a lasting fault leaves a healthy majority"),
     (
@@ -131,6 +133,8 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         Box::new(crash_at_step::CrashAtStep),
         Box::new(curious_caller::CuriousCaller),
         Box::new(damaged_snapshot::DamagedSnapshot),
+        Box::new(damage_everywhere::DamageEverywhere),
+        Box::new(dead_voter::DeadVoter),
         Box::new(delay::Delay),
         Box::new(duplication::Duplication),
         Box::new(ending_tokens::EndingTokens),

@@ -49,6 +49,7 @@ impl Plan {
                 &["frequent elections"]
             }
             Bug::RevocationEndsAtOnce | Bug::LossUnconfirmed => &["ended session"],
+            Bug::RepairCutsLog => &["damage everywhere"],
             Bug::RestoredLocksFree => &["restored cell"],
             Bug::CellNameIgnored => &["foreign cell"],
             Bug::HistoryNotReported => &["refilled cell"],

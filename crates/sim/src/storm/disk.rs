@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -363,6 +364,41 @@ impl HostDisk {
         let length = self.disk.contents(&path).len() as u64;
         self.inner.state.lock().damaged = true;
         length > 0 && self.disk.flip(&path, random.random_range(0..length), random.random_range(0..8))
+    }
+
+    /// Where the log has the entries that a later record shows to be synced, by their indexes (`docs/formats.md`).
+    pub(super) fn synced_entries(&self) -> BTreeMap<u64, (PathBuf, Range<u64>)> {
+        let (mut entries, mut segments) = (BTreeMap::new(), self.disk.files());
+        segments.retain(|path| path.starts_with(LOG_FOLDER));
+        segments.sort();
+        for path in segments {
+            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let Some(Ok(sequence)) = name.strip_prefix("segment-").map(str::parse::<u64>) else { continue };
+            let (bytes, mut at, mut unsynced) = (self.disk.contents(&path), 4_096, Vec::new());
+            while let Some(header) = bytes.get(at as usize..at as usize + 56) {
+                let field = |at: usize, length| {
+                    header[at..at + length].iter().rfold(0, |sum, it| sum << 8 | u64::from(*it))
+                };
+                if field(8, 4) != sequence {
+                    break;
+                }
+                let synced =
+                    unsynced.extract_if(.., |(_, place): &mut (u64, Range<u64>)| place.end <= field(48, 4));
+                entries.extend(synced.map(|(index, place)| (index, (path.clone(), place))));
+                if (1..=3).contains(&field(12, 1)) {
+                    entries.remove(&field(16, 8));
+                    unsynced.push((field(16, 8), at..at + 56 + field(0, 4)));
+                }
+                at += 56 + field(0, 4).next_multiple_of(8);
+            }
+        }
+        entries
+    }
+
+    /// Inverts one bit of each of these bytes. A second call undoes that.
+    pub(super) fn garble(&self, path: &Path, bytes: Range<u64>) {
+        self.inner.state.lock().damaged = true;
+        bytes.for_each(|at| _ = self.disk.flip(path, at, (at % 8) as u8));
     }
 
     /// Adds an operation that fails.

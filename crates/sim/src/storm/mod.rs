@@ -33,6 +33,7 @@ mod lock_delay;
 mod overtaken;
 mod slow_syncs;
 mod snapshots;
+mod healing;
 mod keyspace_trials;
 mod http;
 mod late_requests;
@@ -527,6 +528,9 @@ impl Storm {
                 }
             }
         }
+        if self.replicas.iter().filter_map(Replica::cell).any(|cell| cell.repairs().count > 0) {
+            self.fired.entry("repair from the others").or_insert(1);
+        }
         self.restore_old_moments();
     }
 
@@ -587,9 +591,11 @@ impl Storm {
             return;
         }
         match self.replicas[replica].disk.explains_end(why) {
+            // It repairs itself at its next start.
             disk::Explanation::Damage => {
-                self.fired("repair from the others");
-                self.replace_data(replica);
+                self.replicas[replica].stops_for_damage += 1;
+                self.replicas[replica].disk.died();
+                self.restart_later(replica, 700);
             }
             disk::Explanation::Passing => {
                 self.fired("failing disk");

@@ -76,6 +76,8 @@ pub struct Replica {
     /// If it lost its folder: the last entry of the cell at that time. It may only take full part when it has
     /// that entry again.
     pub(super) lost_at: Option<u64>,
+    /// How often it has stopped because of damage.
+    pub(super) stops_for_damage: u32,
     /// Whether it joins the cell, and is not one of its initial members.
     pub(super) joins: bool,
     /// Whether the cell has removed it permanently.
@@ -107,6 +109,7 @@ impl Replica {
             has_name: plan.host_names,
             replaced: false,
             lost_at: None,
+            stops_for_damage: 0,
             joins: false,
             retired: false,
             newest_version: NEWEST_VERSION,

@@ -27,9 +27,13 @@ pub const PLAIN_TEXT: &str = "plain_text";
 /// The topic of the warning that callers without a certificate are served, although certificates are verified.
 pub const ANONYMOUS: &str = "anonymous";
 
+/// The topic of the notice that a replica has repaired its data folder.
+pub const REPAIR: &str = "repair";
+
 /// Whether a warning needs action soon. Plain text and anonymous access do not, because many cells have them on purpose.
+/// Neither does a repair that is done.
 pub fn is_urgent(about: &str) -> bool {
-    about != PLAIN_TEXT && about != ANONYMOUS
+    ![PLAIN_TEXT, ANONYMOUS, REPAIR].contains(&about)
 }
 
 /// The state of a cell at one moment.

@@ -12,6 +12,7 @@ fn member(replica: u64) -> Member {
         client_address: format!("host{replica}:1"),
         peer_address: format!("host{replica}:2"),
         voter: true,
+        spare: false,
     }
 }
 

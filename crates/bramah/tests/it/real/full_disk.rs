@@ -1,7 +1,7 @@
 //! Disks that get full: writes are refused clearly, everything else goes on, and once there is space again so do they, by
 //! themselves.
 
-use bramah_client::Client;
+use bramah_client::{Client, Code};
 
 use super::cell::{Plan, RealCell, eventually};
 use super::disks::Kind;
@@ -121,4 +121,44 @@ async fn check_reads(cell: &RealCell, reader: &Client) {
     assert!(value["value"].as_i64() > Some(0), "{value}");
     let status = json(&cell.run(&["--json", "status"]));
     assert!(status["leader"].is_u64(), "{status}");
+}
+
+/// Guarantee G-8: the log keeps a reserve for the first entry of a new leader, and for deletions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disks_still_allow_a_new_leader_a_deletion_and_a_revocation() {
+    let Some(mut cell) = RealCell::start(Plan { patient: true, ..PLAN }).await else { return };
+    let client = cell.client().await;
+    client.set("/junk/file", "x").parents().await.unwrap();
+    cell.disks.iter().for_each(|disk| disk.fill());
+    let is_refused =
+        async || client.set("/junk/file", vec![7; 4_000]).await.is_err_and(|it| it.code() == Code::NoSpace);
+    while !is_refused().await {}
+    let leader = cell.leader().await;
+    cell.kill(leader);
+    for command in [&["get", "/junk/file"][..], &["token", "revoke", &"a".repeat(32)], &["rm", "-r", "/junk"]]
+    {
+        eventually(command[0], async || cell.run(command).status.success()).await;
+    }
+}
+
+/// Guarantee N-10.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_stops_growing_before_it_fills_the_disk() {
+    let Some(cell) = RealCell::start(Plan { replicas: 1, ..PLAN }).await else { return };
+    let client = cell.client().await;
+    for number in 0.. {
+        let Err(error) = client.set(format!("/junk/{number}"), vec![7; 200_000]).parents().await else {
+            continue;
+        };
+        if error.code() == Code::QuotaExceeded {
+            assert!(
+                error.to_string().contains("the disk of its smallest voter") && number > 150,
+                "{number}: {error}"
+            );
+            break;
+        }
+        assert!(number < 400, "{error}");
+    }
+    client.delete_tree("/junk").await.unwrap();
+    client.set("/after", "x").await.unwrap();
 }

@@ -26,5 +26,6 @@ mod archive;
 mod record;
 mod rolling;
 mod slow;
+mod soak;
 pub(crate) mod tool;
 mod upgrade;

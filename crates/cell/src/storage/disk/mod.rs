@@ -79,6 +79,11 @@ pub trait Disk: Send + Sync + 'static {
     /// How many more bytes can be written to the file system that contains `path`.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
 
+    /// The size of the file system that contains `path`, if it is known.
+    fn size_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+
     /// Locks a file against every other opener until the guard is dropped. The file is created if necessary.
     /// Fails with [`io::ErrorKind::WouldBlock`] if somebody else holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>>;
@@ -232,4 +237,21 @@ pub(crate) fn advice(error: &io::Error) -> &'static str {
 /// Whether an error means that the disk is full. Unlike other disk failures, this may be temporary.
 pub fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether the disk is full, or the process may open no more files. Both may be temporary.
+pub(crate) fn is_exhausted(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    let outermost: &(dyn std::error::Error + 'static) = error;
+    let causes = std::iter::successors(Some(outermost), |error| error.source());
+    let mut numbers = causes.filter_map(|cause| Errno::from_io_error(cause.downcast_ref()?));
+    is_no_space(error) || numbers.any(|number| [Errno::MFILE, Errno::NFILE].contains(&number))
+}
+
+/// The names in a folder. A folder that is missing has none.
+pub(crate) fn names_in(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<String>> {
+    match disk.list(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => names,
+    }
 }

@@ -91,6 +91,12 @@ impl Disk for RealDisk {
         Ok(statistics.f_bavail.saturating_mul(statistics.f_frsize))
     }
 
+    fn size_bytes(&self, path: &Path) -> Option<u64> {
+        let statistics = rustix::fs::statvfs(path).ok()?;
+        // Some file systems have no size, and report 0.
+        Some(statistics.f_blocks.saturating_mul(statistics.f_frsize)).filter(|bytes| *bytes > 0)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);

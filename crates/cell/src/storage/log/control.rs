@@ -72,10 +72,19 @@ impl Control {
 
     /// Creates the control file of a new log. The file is either complete or missing.
     pub(super) fn create(disk: &dyn Disk, folder: &Path, identity: Identity) -> Result<Self, LogError> {
+        Self::create_with(disk, folder, identity, ControlData { first_segment: 1, ..ControlData::default() })
+    }
+
+    /// The same with this data, in place of any other control file.
+    pub(super) fn create_with(
+        disk: &dyn Disk,
+        folder: &Path,
+        identity: Identity,
+        data: ControlData,
+    ) -> Result<Self, LogError> {
         let path = folder.join(CONTROL_NAME);
         let new = folder.join(NEW_NAME);
         let file = disk.open(&new, Access::Create).map_err(LogError::io("create", &new))?;
-        let data = ControlData { first_segment: 1, ..ControlData::default() };
         let mut control = Self::of(file, path.clone(), identity, (1, 0), data);
         control.save()?;
         disk.rename(&new, &path).map_err(LogError::io("create", &path))?;
@@ -152,6 +161,14 @@ impl Control {
         self.took = began.elapsed() + disk::simulated_delay();
         Ok(())
     }
+}
+
+/// Reads a control file that is in use, and returns whether one of its copies is intact. One page may be half written.
+pub(super) fn is_readable(disk: &dyn Disk, folder: &Path, identity: Identity) -> Result<bool, LogError> {
+    let path = folder.join(CONTROL_NAME);
+    let file = disk.open(&path, Access::Read).map_err(LogError::io("open", &path))?;
+    file.evict(0, 2 * PAGE_BYTES as u64);
+    Ok(read_page(&*file, &path, identity, 0)?.or(read_page(&*file, &path, identity, 1)?).is_some())
 }
 
 fn encode(identity: Identity, generation: u64, data: &ControlData) -> Vec<u8> {

@@ -24,8 +24,9 @@ pub enum LogError {
     },
     /// The log has lost data that it had promised to keep (guarantee G-4).
     #[error(
-        "the log is damaged: {} at byte {offset}: {what}. This replica must not vote with a damaged log; \
-         repair it from the others: stop it, move the folder {} away, start it again with {REPLACE_OPTION}",
+        "the log is damaged: {} at byte {offset}: {what}. A replica repairs this at its start, if the other \
+         members are running and have what it lacks. If they have a majority, you can also move the folder {} away and \
+         use {REPLACE_OPTION}. Otherwise restore a backup, or salvage the log with `bramah member recover`",
         path.display(), folder.display()
     )]
     Damaged {
@@ -76,6 +77,16 @@ impl LogError {
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LogError {
         let path = path.to_owned();
         move |source| LogError::Io { doing, path, source }
+    }
+
+    /// What is wrong, without advice.
+    pub(crate) fn finding(&self) -> String {
+        match self {
+            LogError::Damaged { path, offset, what, .. } => {
+                format!("{} is damaged at byte {offset}: {what}", path.display())
+            }
+            other => other.to_string(),
+        }
     }
 
     /// `path` is a file in the folder that has to be moved away.

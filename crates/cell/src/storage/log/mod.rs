@@ -9,6 +9,7 @@
 mod error;
 mod record;
 mod segment;
+mod lineage;
 mod control;
 mod tail;
 mod reader;
@@ -19,6 +20,9 @@ mod writer;
 mod votes;
 mod storage;
 mod after_snapshot;
+mod scrub;
+mod salvage;
+mod rewrite;
 #[cfg(test)]
 mod fuzz;
 
@@ -34,8 +38,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::error::{LogError, REPLACE_OPTION};
+pub(crate) use self::lineage::{Run, Span, trace};
+pub(crate) use self::record::{Entry, LogId, weight};
 pub(crate) use self::recovery::Needed;
 use self::recovery::{Active, Recovered, recover};
+pub(crate) use self::salvage::Salvage;
+pub(crate) use self::scrub::ScrubPosition;
 use self::segment::{PAGE_BYTES, Segment, encode_head, segment_name};
 use self::spares::{SpareMaker, Spares, URGENT_STEP_BYTES, ZeroFill};
 use self::sync_time::SyncTime;
@@ -97,14 +105,23 @@ const LEAST_SEGMENT_BYTES: u64 = 16 << 10;
 pub enum Space {
     /// It can.
     Enough,
-    /// The disk is full. The remaining space is reserved for elections: propose nothing, and accept no
-    /// entries from a leader. The log returns to `Enough` by itself when there is space again.
+    /// The disk is full. The remaining space is reserved for deletions and elections: propose nothing else.
+    /// The log returns to `Enough` by itself when there is space again.
     Short {
         /// Free bytes on the disk.
         free: u64,
         /// How many free bytes are needed.
         needed: u64,
     },
+}
+
+/// What may use the reserve of a full log, and by what the reserve is divided to get the part that it must leave.
+#[derive(Clone, Copy)]
+pub(crate) enum Reserve {
+    /// A leader's entries that delete data or revoke a right.
+    Remedies = 2,
+    /// All entries from a leader, which has its own limits. The rest is for elections.
+    Following = 8,
 }
 
 /// What the log has done since it was opened.
@@ -153,6 +170,8 @@ struct Shared {
     /// How many bytes the newest segment has left, part of which is reserved for elections on a full disk.
     room_bytes: AtomicU64,
     reserve_bytes: AtomicU64,
+    /// No further file is created while the files of the log take this much.
+    most_bytes: AtomicU64,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
     sync_time: Mutex<SyncTime>,
@@ -183,6 +202,17 @@ impl Shared {
         if let Some(maker) = self.maker.get() {
             maker.wake();
         }
+    }
+
+    fn bytes_on_disk(&self) -> u64 {
+        let segments: u64 = self.tail.lock().segments.values().map(|segment| segment.size).sum();
+        segments + self.spares.lock().bytes() + 2 * PAGE_BYTES as u64
+    }
+
+    /// Has the writer restore the folder and the control file, and leave the present segments behind.
+    fn note_damage(&self, what: String) {
+        self.tail.lock().note_damage(what);
+        self.wake_writer();
     }
 
     fn close(&self) {
@@ -264,6 +294,7 @@ impl Log {
             broken: watch::Sender::default(),
             room_bytes: AtomicU64::new(0),
             reserve_bytes: AtomicU64::new(0),
+            most_bytes: AtomicU64::new(u64::MAX),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
             sync_time: Mutex::new(SyncTime::of(recovered.control.took)),
@@ -299,6 +330,19 @@ impl Log {
         if room < shared.reserve_bytes.load(Ordering::Relaxed) { shortage } else { Space::Enough }
     }
 
+    /// Whether a log that is [short](Space::Short) of space still takes this many bytes for this purpose.
+    pub(crate) fn has_reserve(&self, bytes: u64, purpose: Reserve) -> bool {
+        let room = self.shared.room_bytes.load(Ordering::Relaxed).saturating_sub(self.bytes_waiting());
+        room >= bytes + self.shared.reserve_bytes.load(Ordering::Relaxed) / purpose as u64
+    }
+
+    /// Whether only its [limit](Log::limit_to) keeps the log from taking more, which the next snapshot ends.
+    pub(crate) fn waits_for_snapshot(&self) -> bool {
+        let Shared { most_bytes, options, .. } = &*self.shared;
+        matches!(self.space(), Space::Short { free, .. } if free >= most_bytes.load(Ordering::Relaxed) / 4)
+            && self.bytes_on_disk() + options.segment_bytes > most_bytes.load(Ordering::Relaxed)
+    }
+
     /// Reports a full disk that can't hold the log's next file, even while the log can still accept more.
     pub(crate) fn shortage(&self) -> Option<Space> {
         self.shared.spares.lock().shortage
@@ -306,8 +350,13 @@ impl Log {
 
     /// The size of all files of the log, including spare ones.
     pub fn bytes_on_disk(&self) -> u64 {
-        let segments: u64 = self.shared.tail.lock().segments.values().map(|segment| segment.size).sum();
-        segments + self.shared.spares.lock().bytes() + 2 * PAGE_BYTES as u64
+        self.shared.bytes_on_disk()
+    }
+
+    /// Keeps the files of the log below this size. Beyond it, the log behaves as on a full disk until it is purged.
+    pub(crate) fn limit_to(&self, bytes: u64) {
+        // The newest segment is never purged, and needs a successor.
+        self.shared.most_bytes.store(bytes.max(4 * self.shared.options.segment_bytes), Ordering::Relaxed);
     }
 
     /// The size of the entries from `index` on.

@@ -13,8 +13,8 @@ use super::{Identity, LogError};
 use crate::consensus::{EncodedBatch, TypeConfig};
 use crate::storage::head::{u32_at, u64_at};
 
-pub(super) type Entry = EntryOf<TypeConfig>;
-pub(super) type LogId = LogIdOf<TypeConfig>;
+pub(crate) type Entry = EntryOf<TypeConfig>;
+pub(crate) type LogId = LogIdOf<TypeConfig>;
 
 /// The size of a record's header.
 pub(super) const HEADER_BYTES: usize = 56;
@@ -53,7 +53,7 @@ pub(super) enum Kind {
     Truncate = 4,
     /// The entries up to the log id were removed.
     Purge = 5,
-    /// Records only that the segment is on disk up to `durable`.
+    /// Records that the segment is on disk up to `durable`. Its log id is that of the last entry, or zeros.
     Mark = 6,
     /// The last record of a segment.
     Seal = 7,
@@ -85,6 +85,11 @@ pub(super) struct Header {
 
 pub(super) fn leader_id(term: u64, node_id: u64) -> CommittedLeaderIdOf<TypeConfig> {
     CommittedLeaderIdOf::<TypeConfig> { term, node_id }
+}
+
+/// For records that have an index but belong to no leader.
+pub(super) fn index_only(index: u64) -> LogId {
+    LogId { leader_id: leader_id(0, 0), index }
 }
 
 /// The writer of a segment. Every checksum in the segment starts from it.
@@ -244,7 +249,7 @@ pub(super) fn decode_entry(header: &Header, payload: Bytes) -> Result<Entry, Str
 }
 
 /// Roughly how much space an entry takes on disk and in memory. The same entry always has the same weight.
-pub(super) fn weight(entry: &Entry) -> u64 {
+pub(crate) fn weight(entry: &Entry) -> u64 {
     let payload = match &entry.payload {
         EntryPayload::Blank => 0,
         EntryPayload::Normal(batch) => batch.0.len(),

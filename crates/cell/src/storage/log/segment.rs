@@ -209,7 +209,7 @@ impl<'a> Scanner<'a> {
 
     /// The first offset at or after `offset` with this segment's number where a record has it. Most of the
     /// bytes are zeros or leftovers from an earlier use of the file, so the search is fast.
-    fn candidate(&mut self, offset: u64) -> Result<Option<u64>, LogError> {
+    pub(super) fn candidate(&mut self, offset: u64) -> Result<Option<u64>, LogError> {
         let name = self.segment.seed.segment().to_le_bytes();
         let mut at = offset;
         while at + HEADER_BYTES as u64 <= self.segment.size {

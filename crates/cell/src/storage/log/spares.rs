@@ -7,6 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -95,16 +96,28 @@ impl Spares {
         };
         let path = self.new_path(folder);
         match disk.rename(&segment.path, &path) {
-            Ok(()) => self.ready.push(Spare { path, file: segment.file, size }),
+            Ok(()) => {
+                self.ready.push(Spare { path, file: segment.file, size });
+                if self.wanted.is_some_and(|wanted| wanted <= size) && self.shortage.take().is_some() {
+                    (self.wanted, self.urgent) = (None, false);
+                }
+            }
             Err(_) => Self::discard(disk, &segment.path),
         }
     }
 
     /// Removes a file that isn't needed. If that fails, the next start tries again.
     pub(super) fn discard(disk: &dyn Disk, path: &Path) {
-        if let Err(error) = disk.remove(path) {
+        if let Err(error) = disk.remove(path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
             tracing::warn!(path = %path.display(), %error, "cannot remove a log file that is no longer needed");
         }
+    }
+
+    /// Forgets the spares whose files are not among these.
+    pub(super) fn retain(&mut self, names: &[String]) {
+        self.ready.retain(|spare| names.iter().any(|name| spare.path.ends_with(name)));
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -194,6 +207,9 @@ impl SpareMaker {
         }
         let making = match &mut self.making {
             Some(making) => making,
+            None if self.shared.bytes_on_disk() + size > self.shared.most_bytes.load(Ordering::Relaxed) => {
+                return Err(io::Error::other("the log has its share of the disk, and waits for a snapshot"));
+            }
             None => {
                 let path = self.shared.spares.lock().new_path(&self.shared.folder);
                 self.making.insert(ZeroFill::begin(&*self.shared.disk, path.with_extension(PARTIAL), size)?)
@@ -222,9 +238,12 @@ impl SpareMaker {
         let shortage = Space::Short { free, needed: size };
         let mut spares = self.shared.spares.lock();
         if spares.shortage.is_none() {
-            let reason =
-                if is_no_space(error) { "the disk is full" } else { "cannot create a spare segment" };
-            tracing::warn!(folder = %self.shared.folder.display(), %error, free, needed = size, "{reason}: this replica will soon stop accepting writes; free some space, no restart is needed");
+            let reason = if is_no_space(error) {
+                "the disk is full, so free some space"
+            } else {
+                "the log cannot grow"
+            };
+            tracing::warn!(folder = %self.shared.folder.display(), %error, free, needed = size, "{reason}: this replica will soon stop accepting writes, and resumes without a restart");
         }
         spares.shortage = Some(shortage);
         drop(spares);

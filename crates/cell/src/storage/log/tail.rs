@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::control::Vote;
+use super::lineage::{Run, Span};
 use super::record::{Entry, LogId, weight};
 use super::segment::Segment;
 use crate::consensus::TypeConfig;
@@ -97,6 +98,14 @@ impl Waiting {
     }
 }
 
+/// Damage that was found while the log is in use. It is gone once the segments up to this one are purged.
+pub(super) struct Damage {
+    pub(super) what: String,
+    pub(super) segment: u64,
+    /// Whether the writer has restored the folder and the control file since.
+    pub(super) is_restored: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Tail {
     /// The index of `slots[0]`, or of the next entry.
@@ -123,6 +132,9 @@ pub(super) struct Tail {
     pub(super) closing: bool,
     /// Whether the cache and the queue are smaller than their settings.
     pub(super) saves_memory: bool,
+    /// The segment that was last written, and the offset up to which it is on disk.
+    pub(super) durable: (u64, u64),
+    pub(super) damage: Option<Damage>,
 }
 
 impl Tail {
@@ -274,6 +286,27 @@ impl Tail {
             }
         }
         plan
+    }
+
+    pub(super) fn note_damage(&mut self, what: String) {
+        let segment = self.segments.last_key_value().map_or(0, |(sequence, _)| *sequence);
+        self.damage = Some(Damage { what, segment, is_restored: false });
+    }
+
+    /// The ids of all entries, after that of the last purged one.
+    pub(super) fn run(&self) -> Run {
+        let mut run: Run = self.purged.into_iter().map(Span::of).collect();
+        let mut at = 0;
+        while let Some(Slot { leader_id, .. }) = self.slots.get(at) {
+            let end = self.slots.partition_point(|slot| slot.leader_id <= *leader_id).max(at + 1);
+            run.push(Span {
+                leader: *leader_id,
+                first: self.first + at as u64,
+                last: self.first + end as u64 - 1,
+            });
+            at = end;
+        }
+        run
     }
 
     /// The last log id of each leader in `first..=last`, which is what openraft calls key log ids.

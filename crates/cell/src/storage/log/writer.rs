@@ -16,15 +16,16 @@ use tokio::time::Instant;
 
 use super::control::Control;
 use super::record::{
-    Entry, HEADER_BYTES, Header, Kind, LogId, MAX_PAYLOAD_BYTES, encode, encode_payload, record_bytes, weight,
+    Entry, HEADER_BYTES, Header, Kind, LogId, MAX_PAYLOAD_BYTES, encode, encode_payload, index_only,
+    record_bytes, weight,
 };
 use super::recovery::Active;
 use super::segment::{MAX_SEGMENT_BYTES, PAGE_BYTES, Segment, encode_head, segment_name};
-use super::spares::Spare;
+use super::spares::{Spare, Spares};
 use super::tail::{Job, Place};
 use super::{LogError, Shared};
 use crate::consensus::TypeConfig;
-use crate::storage::disk::{self, Turn, Worker, is_no_space};
+use crate::storage::disk::{self, Turn, Worker, is_exhausted};
 
 /// A group that has reached this size is written, even if more is queued.
 const GROUP_BYTES: usize = 8 << 20;
@@ -44,7 +45,7 @@ const SEAL_BYTES: usize = HEADER_BYTES;
 pub(super) enum WriteError {
     /// A spare segment is not ready yet.
     Waiting,
-    /// The disk is full.
+    /// The disk is full, or the process has no file descriptor left.
     NoSpace(io::Error),
     /// The disk failed. It is unknown what is on it, so nothing more can be promised.
     Failed(io::Error),
@@ -52,7 +53,7 @@ pub(super) enum WriteError {
 
 impl From<io::Error> for WriteError {
     fn from(error: io::Error) -> Self {
-        if is_no_space(&error) { WriteError::NoSpace(error) } else { WriteError::Failed(error) }
+        if is_exhausted(&error) { WriteError::NoSpace(error) } else { WriteError::Failed(error) }
     }
 }
 
@@ -113,6 +114,13 @@ impl Worker for Writer {
                 self.hold(&error);
                 Turn::WaitAtMost(self.shared.options.retry_interval)
             }
+            // Only names can be missing, so everything that was written is still known.
+            Err(WriteError::Failed(error))
+                if error.kind() == io::ErrorKind::NotFound && !self.shared.tail.lock().closing =>
+            {
+                self.shared.tail.lock().note_damage(format!("a file of the log is missing: {error}"));
+                Turn::WaitAtMost(self.shared.options.retry_interval)
+            }
             Err(WriteError::NoSpace(error) | WriteError::Failed(error)) => {
                 self.fail(&error);
                 Turn::Done
@@ -137,6 +145,7 @@ impl Writer {
         gone: oneshot::Sender<()>,
     ) -> Self {
         let next_index = shared.tail.lock().next();
+        shared.tail.lock().durable = (active.segment.sequence, active.end);
         let writer = Self {
             shared,
             control,
@@ -161,6 +170,7 @@ impl Writer {
     fn work(&mut self, rested: bool) -> Result<Turn, WriteError> {
         loop {
             let closing = self.take();
+            self.leave_damage()?;
             if self.jobs.is_empty() && self.group.bytes.is_empty() {
                 return self.rest(rested, closing);
             }
@@ -177,6 +187,43 @@ impl Writer {
                 return Ok(Turn::Again);
             }
         }
+    }
+
+    /// Restores the folder and the control file, and begins a new segment, so that the damaged ones can be purged. A full
+    /// disk only postpones this.
+    fn leave_damage(&mut self) -> Result<(), WriteError> {
+        let damage = self.shared.tail.lock().damage.as_ref().map(|it| (it.segment, it.is_restored));
+        let Some((damaged, is_restored)) = damage else { return Ok(()) };
+        if !is_restored {
+            match self.restore_folder() {
+                Err(WriteError::NoSpace(_)) => return Ok(()),
+                restored => restored?,
+            }
+        }
+        if self.segment.sequence <= damaged {
+            if self.shared.spares.lock().is_empty() && self.activating.is_none() {
+                if self.want_spare() {
+                    self.shared.wake_maker();
+                }
+                return Ok(());
+            }
+            self.next_segment(0)?;
+            // Their entries may all be purged already.
+            let purged = self.shared.tail.lock().purged.filter(|_| self.jobs.is_empty());
+            purged.map_or(Ok(()), |purged| self.retire_segments(purged))?;
+        }
+        Ok(())
+    }
+
+    fn restore_folder(&mut self) -> Result<(), WriteError> {
+        let Shared { disk, folder, identity, spares, tail, .. } = &*self.shared;
+        disk::make_folder(&**disk, folder)?;
+        let names = disk.list(folder)?;
+        spares.lock().retain(&names);
+        self.activating = None;
+        self.control = Control::create_with(&**disk, folder, *identity, self.control.data.clone())?;
+        tail.lock().damage.iter_mut().for_each(|damage| damage.is_restored = true);
+        Ok(())
     }
 
     /// Takes what is queued. Returns whether the log is being closed.
@@ -313,6 +360,7 @@ impl Writer {
         for placed in group.placed.drain(..) {
             tail.place(placed.index, placed.serial, placed.place);
         }
+        tail.durable = (self.segment.sequence, self.durable);
         tail.shrink(self.shared.options.cache_bytes);
         tail.queued_bytes = tail.queued_bytes.saturating_sub(group.weight);
         drop(tail);
@@ -412,13 +460,18 @@ impl Writer {
             self.control.data = before;
             return Err(error.into());
         }
-        let retired: Vec<Arc<Segment>> = {
+        let (retired, was_damaged) = {
             let mut tail = self.shared.tail.lock();
-            let kept = tail.segments.split_off(&first);
-            std::mem::replace(&mut tail.segments, kept).into_values().collect()
+            let (kept, was_damaged) = (tail.segments.split_off(&first), tail.damage.is_some());
+            tail.damage.take_if(|damage| damage.is_restored && damage.segment < first);
+            (std::mem::replace(&mut tail.segments, kept), was_damaged)
         };
         let mut spares = self.shared.spares.lock();
-        for segment in retired {
+        for segment in retired.into_values() {
+            if was_damaged {
+                Spares::discard(&*self.shared.disk, &segment.path);
+                continue;
+            }
             spares.retire(
                 &*self.shared.disk,
                 &self.shared.folder,
@@ -442,7 +495,11 @@ impl Writer {
             return Ok(Turn::WaitAtMost(self.shared.options.mark_delay));
         }
         if !self.marked && !self.sealed && self.room() >= HEADER_BYTES + SEAL_BYTES {
-            self.push(Kind::Mark, index_only(0), &[]);
+            // If the last entry is damaged later, this still says which one it was.
+            let tail = self.shared.tail.lock();
+            let last = tail.last().filter(|_| tail.queue.is_empty());
+            drop(tail);
+            self.push(Kind::Mark, last.unwrap_or(index_only(0)), &[]);
             self.flush()?;
         }
         self.marked = true;
@@ -479,7 +536,7 @@ impl Writer {
     fn hold(&mut self, error: &io::Error) {
         if !self.held {
             self.held = true;
-            tracing::warn!(folder = %self.shared.folder.display(), %error, "the disk is full and the log's reserved space is used up: writes wait until there is space");
+            tracing::warn!(folder = %self.shared.folder.display(), %error, "the log cannot grow, and its reserved space is used up: writes wait until that changes");
         }
     }
 
@@ -516,9 +573,4 @@ impl Writer {
         }
         self.shared.room.notify_waiters();
     }
-}
-
-/// For records that have an index but belong to no leader.
-fn index_only(index: u64) -> LogId {
-    LogId { leader_id: super::record::leader_id(0, 0), index }
 }

@@ -22,8 +22,9 @@ pub enum SnapshotError {
     },
     /// The file is not what was written (guarantee G-4).
     #[error(
-        "the snapshot {} is damaged at byte {offset}: {what}. Repair this replica from the others: stop it, move \
-         its data folder away, start it again with {REPLACE_OPTION}",
+        "the snapshot {} is damaged at byte {offset}: {what}. A replica repairs this at its start, if the other \
+         members are running and have what it lacks. If they have a majority, you can also move its data folder away and \
+         use {REPLACE_OPTION}. Otherwise restore a backup",
         path.display()
     )]
     Damaged {
@@ -73,7 +74,17 @@ impl SnapshotError {
         move |source| SnapshotError::Io { doing, path, source }
     }
 
-    pub(super) fn damaged(path: &Path, offset: u64, what: impl Into<String>) -> SnapshotError {
+    /// What is wrong, without advice.
+    pub(crate) fn finding(&self) -> String {
+        match self {
+            SnapshotError::Damaged { path, offset, what } => {
+                format!("the snapshot {} is damaged at byte {offset}: {what}", path.display())
+            }
+            other => other.to_string(),
+        }
+    }
+
+    pub(crate) fn damaged(path: &Path, offset: u64, what: impl Into<String>) -> SnapshotError {
         SnapshotError::Damaged { path: path.to_owned(), offset, what: what.into() }
     }
 }

@@ -94,7 +94,7 @@ impl SnapshotFile {
         self.reader()?.skip_to_end()
     }
 
-    fn reader(&self) -> Result<SnapshotReader, SnapshotError> {
+    pub(super) fn reader(&self) -> Result<SnapshotReader, SnapshotError> {
         Ok(SnapshotReader::begin(self.path(), Arc::clone(&self.inner.file), self.inner.cell_id)?.0)
     }
 }

@@ -12,6 +12,7 @@ mod read_ahead;
 mod write;
 mod following;
 mod receiving;
+mod damage;
 #[cfg(test)]
 mod fuzz;
 
@@ -36,6 +37,9 @@ use crate::storage::disk::{self, Access, Disk};
 use crate::storage::log::Identity;
 
 pub(crate) type Meta = SnapshotMetaOf<TypeConfig>;
+
+/// The index and the term in the name of a snapshot.
+pub(crate) type SnapshotName = (u64, u64);
 
 const PARTIAL: &str = ".partial";
 const RECEIVING: &str = "receiving-";
@@ -96,7 +100,11 @@ impl SnapshotStore {
         // The newest snapshot was complete on disk before it got its name.
         found.iter().for_each(|(_, _, name)| remove(&*disk, &folder.join(name)));
         disk.sync_directory(folder).map_err(SnapshotError::io("sync", folder))?;
-        Ok(Self {
+        Ok(Self::with_newest(disk, folder, cell_id, newest))
+    }
+
+    fn with_newest(disk: Arc<dyn Disk>, folder: &Path, cell_id: u64, newest: Option<SnapshotFile>) -> Self {
+        Self {
             inner: Arc::new(Inner {
                 disk,
                 folder: folder.to_owned(),
@@ -109,7 +117,7 @@ impl SnapshotStore {
                 placed: AtomicU64::new(0),
                 arriving: Mutex::default(),
             }),
-        })
+        }
     }
 
     /// The newest complete snapshot. Does not block.
@@ -136,25 +144,6 @@ impl SnapshotStore {
     /// Whether a snapshot is waiting for room on the disk.
     pub(crate) fn waits_for_room(&self) -> bool {
         self.inner.no_room_at.lock().is_some_and(|at| at.elapsed() < TRIED_AGAIN)
-    }
-
-    /// Reads a whole snapshot and returns what is wrong with it. If it is the newest one, the result is
-    /// recorded.
-    pub fn look_for_damage(&self, file: &SnapshotFile) -> Option<String> {
-        let damage = match file.verify().err()? {
-            SnapshotError::Damaged { path, offset, what } => {
-                format!("the snapshot {} is damaged at byte {offset}: {what}", path.display())
-            }
-            other => other.to_string(),
-        };
-        let damage = format!("{damage}; it is being rewritten from the in-memory state");
-        // While this lock is held, no other snapshot can be put in place.
-        let newest = self.inner.newest.lock();
-        if newest.as_ref().is_some_and(|newest| Arc::ptr_eq(&newest.inner.file, &file.inner.file)) {
-            *self.inner.damage.lock() = Some(damage.clone());
-        }
-        drop(newest);
-        Some(damage)
     }
 
     /// How many more bytes can be written to the disk. Check this before writing a snapshot that could wait.

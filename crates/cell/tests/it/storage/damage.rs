@@ -139,7 +139,7 @@ fn damage_is_explained() {
     disk.set_contents(&segment(1), flipped);
     let message = reopen(&disk).err().expect("damage").to_string();
     let record = FIRST_RECORD + 120;
-    for part in ["/log/segment-0000000000000001", &format!("byte {record}"), "must not vote", "--replace"] {
+    for part in ["/log/segment-0000000000000001", &format!("byte {record}"), "member recover", "--replace"] {
         assert!(message.contains(part), "{part:?} is missing in {message:?}");
     }
 }

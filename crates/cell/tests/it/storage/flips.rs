@@ -119,9 +119,9 @@ fn every_flipped_bit_is_noticed_or_means_nothing() {
     }
     println!("noticed and harmless flips: {tried:?}");
     let noticed = |name: &str| tried[&Path::new(FOLDER).join(name)].0;
-    // Every bit of the head and of every record: of five entries, a truncation, a purge and the mark at the end, where
-    // of four bytes amid zeros only one bit is tried. Padding carries nothing.
-    assert_eq!(noticed("log/segment-0000000000000001"), 8 * (56 + 5 * (56 + 60) + 3 * 56) - 31);
+    // Every bit of the head and of every record: of five entries, a truncation, a purge and the mark at the end.
+    // Padding carries nothing.
+    assert_eq!(noticed("log/segment-0000000000000001"), 8 * (56 + 5 * (56 + 60) + 3 * 56));
     assert!(noticed("identity") >= 8 * 100);
     let snapshot = Path::new(FOLDER).join("snapshots/snapshot-1-2");
     assert_eq!(tried[&snapshot], (8 * disk.contents(&snapshot).len(), 0));

@@ -82,6 +82,8 @@ struct Members {
 pub(super) enum MemberChange {
     /// Adds a learner.
     Add(MemberAddresses),
+    /// Adds a learner that replaces a voter which stays dead.
+    AddSpare(MemberAddresses),
     /// Promotes learners to voters once they have caught up.
     Promote(Vec<u64>),
     /// Demotes voters to learners.
@@ -135,8 +137,9 @@ async fn list_members(call: Call, _: Empty, (): ()) -> Result<Members> {
 }
 
 async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChange>) -> Result<Members> {
+    let spare = matches!(change, MemberChange::AddSpare(_));
     let change = match change {
-        MemberChange::Add(new) => Change::Add(new.into()),
+        MemberChange::Add(new) | MemberChange::AddSpare(new) => Change::Add(new.into()),
         MemberChange::Promote(replicas) => Change::Promote(v1::ReplicaNumbers { replicas }),
         MemberChange::Demote(replicas) => Change::Demote(v1::ReplicaNumbers { replicas }),
         MemberChange::Remove(replicas) => Change::Remove(v1::ReplicaNumbers { replicas }),
@@ -146,8 +149,11 @@ async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChang
         }
         MemberChange::SetAddress(moved) => Change::SetAddress(moved.into()),
     };
-    let request =
-        v1::ChangeMembersRequest { deadline_ms: call.timeout.as_millis() as u32, change: Some(change) };
+    let request = v1::ChangeMembersRequest {
+        deadline_ms: call.timeout.as_millis() as u32,
+        change: Some(change),
+        spare,
+    };
     call.front().change_members(&call.identity, call.sender(), request).await?;
     list_members(call, query, ()).await
 }

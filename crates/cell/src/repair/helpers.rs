@@ -1,0 +1,119 @@
+//! The other members, as a replica that cannot start asks them for help.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_wire::v1::peer_repair_client::PeerRepairClient;
+use bramah_wire::v1::{IntroduceReply, IntroduceRequest, PeerMessage};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::source::{Holdings, Offer, Question};
+use crate::config::{CellConfig, World};
+use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
+use crate::peers::{PeerAddresses, UNLINKED_LIMIT, introduce, unlinked};
+use crate::storage::disk::{self, Disk};
+use crate::storage::snapshots::SnapshotStore;
+
+/// How long a piece of a log or a snapshot may take.
+const PIECE_LIMIT: Duration = Duration::from_secs(20);
+
+/// The addresses at which other members may be.
+pub(super) struct Helpers<'a> {
+    config: &'a CellConfig,
+    world: &'a World,
+    addresses: BTreeSet<String>,
+}
+
+/// A member that has answered.
+pub(super) struct Helper {
+    connection: Connection,
+    pub(super) holdings: Holdings,
+}
+
+struct Connection {
+    cell_id: u64,
+    client: PeerRepairClient<Channel>,
+}
+
+impl<'a> Helpers<'a> {
+    /// `found` are the addresses that the data folder has.
+    pub(super) fn new(config: &'a CellConfig, world: &'a World, found: Vec<String>) -> Self {
+        let addresses = PeerAddresses::new(&config.members, &[&config.join[..], &found].concat());
+        Self { config, world, addresses: addresses.others(config.replica) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.addresses.is_empty()
+    }
+
+    /// Those that say what they have. Replicas of older releases do not.
+    pub(super) async fn survey(&self, cell_id: u64) -> Vec<Helper> {
+        let ask = async |address: &String| {
+            let channel = unlinked(&self.world.transport, address, UNLINKED_LIMIT).ok()?;
+            let client = PeerRepairClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            let connection = Connection { cell_id, client };
+            let holdings = connection.ask(Question::Holdings, UNLINKED_LIMIT).await.ok()?;
+            Some(Helper { connection, holdings })
+        };
+        let mut asked = Vec::new();
+        for address in &self.addresses {
+            asked.push(ask(address));
+        }
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// What the leader says of this replica, if there is one. A `cell_id` of 0 is unknown.
+    pub(super) async fn leader(&self, cell_id: u64) -> Option<IntroduceReply> {
+        let CellConfig { cell, replica, .. } = self.config;
+        let request =
+            IntroduceRequest { cell: cell.clone(), cell_id, replica: *replica, ..Default::default() };
+        let mut asked = Vec::new();
+        for address in &self.addresses {
+            asked.push(introduce(&self.world.transport, address, request.clone(), UNLINKED_LIMIT));
+        }
+        join_all(asked).await.into_iter().flatten().find(|reply| reply.leads && reply.replica != *replica)
+    }
+}
+
+impl Connection {
+    async fn ask<A: DeserializeOwned>(&self, question: Question, limit: Duration) -> Result<A, Status> {
+        let body = encode(&question).map_err(internal)?;
+        let message = PeerMessage { cell_id: self.cell_id, body, ..PeerMessage::default() };
+        let answer = timeout(limit, self.client.clone().ask(message)).await;
+        decode(&answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner().body)
+    }
+}
+
+impl Helper {
+    pub(super) async fn ask<A: DeserializeOwned>(&self, question: Question) -> io::Result<A> {
+        let answer = self.connection.ask(question, PIECE_LIMIT).await;
+        answer.map_err(|status| io::Error::other(status.message().to_owned()))
+    }
+
+    /// Makes the snapshot of this member the newest one of a store.
+    pub(super) async fn copy_snapshot(
+        &self,
+        offer: Offer,
+        disk: &Arc<dyn Disk>,
+        into: &SnapshotStore,
+    ) -> io::Result<()> {
+        let (Offer { meta, length, checksum }, store) = (offer, into.clone());
+        let mut receiving = disk::run(disk, move || store.receive(meta, length, checksum)).await?;
+        while receiving.offset() < length {
+            let piece: Bytes = self.ask(Question::Snapshot { checksum, offset: receiving.offset() }).await?;
+            if piece.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            receiving = disk::run(disk, move || receiving.append(&piece).map(|()| receiving)).await?;
+        }
+        let store = into.clone();
+        disk::run(disk, move || store.adopt(&receiving.finish()?)).await
+    }
+}

@@ -1,0 +1,148 @@
+//! What a data folder needs for its repair, and its record of repairs (guarantees G-4, G-17).
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{
+    DataFolder, Entrance, FolderError, IDENTITY, LOG, Owner, SNAPSHOTS, Stage, io_error, lock, read_identity,
+    read_small, replace_file, write_identity, write_marker,
+};
+use crate::storage::disk::{self, Disk};
+use crate::storage::log::{LogError, Salvage};
+use crate::storage::snapshots::{SnapshotName, SnapshotStore};
+
+const REPAIRS: &str = "repairs";
+const REPAIRS_NEW: &str = "repairs.new";
+/// The folder with the files that could not be repaired the last time.
+const DAMAGED: &str = "damaged";
+
+/// How often a replica has repaired its data folder.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repairs {
+    /// The number of repairs since the folder was created.
+    pub count: u64,
+    /// The wall-clock time of the last one, in milliseconds since 1970.
+    pub last_ms: u64,
+    /// What was found then, and what was done.
+    pub last: String,
+}
+
+impl Repairs {
+    /// The record of a folder. It is only for people, so it is empty if it cannot be read. Blocks.
+    pub(crate) fn of(disk: &dyn Disk, folder: &Path) -> Repairs {
+        let text = String::from_utf8(read_small(disk, &folder.join(REPAIRS)).unwrap_or_default());
+        let parse = |text: String| {
+            let [count, time, last] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else { return None };
+            Some(Repairs {
+                count: count.parse().ok()?,
+                last_ms: time.parse().ok()?,
+                last: last.trim_end().to_owned(),
+            })
+        };
+        text.ok().and_then(parse).unwrap_or_default()
+    }
+
+    /// Logs and stores a further repair. Blocks.
+    pub(crate) fn add(self, disk: &dyn Disk, folder: &Path, now_ms: u64, what: String) -> Repairs {
+        let count = self.count.saturating_add(1);
+        tracing::warn!(repairs = count, "repaired the data folder: {what}");
+        if let Err(error) =
+            replace_file(disk, folder, (REPAIRS_NEW, REPAIRS), &format!("{count} {now_ms} {what}\n"))
+        {
+            tracing::warn!(%error, "cannot store the number of repairs");
+        }
+        Repairs { count, last_ms: now_ms, last: what }
+    }
+}
+
+impl DataFolder {
+    /// What is intact of the log and the snapshot, and the name of the newest snapshot. Blocks.
+    pub(crate) fn salvage(&self) -> io::Result<(Salvage, SnapshotStore, Option<SnapshotName>)> {
+        let disk = || Arc::clone(&self.disk);
+        let (snapshots, named) = SnapshotStore::salvage(disk(), &self.path.join(SNAPSHOTS), self.identity())?;
+        let index = named.map_or(0, |(index, _)| index);
+        Ok((Salvage::read(disk(), &self.path.join(LOG), self.identity(), index)?, snapshots, named))
+    }
+
+    /// The error for a log that does not reach back to the snapshot.
+    pub(crate) fn lacks_snapshot(&self, purged: u64) -> LogError {
+        let what = format!("no snapshot has the entries up to {purged}, which the log no longer has");
+        LogError::Damaged { path: self.path.join(SNAPSHOTS), offset: 0, what, folder: self.path.clone() }
+    }
+
+    /// Moves the log and the snapshots into a subfolder, in place of earlier ones. The replica then starts as with an empty
+    /// folder. Blocks.
+    pub(crate) fn set_aside(
+        disk: &dyn Disk,
+        path: &Path,
+        owner: &Owner,
+        entrance: Entrance,
+    ) -> Result<String, FolderError> {
+        let (_lock, aside) = (lock(disk, path)?, path.join(DAMAGED));
+        // First, so that the replica never votes with a part of its files.
+        write_marker(disk, path, entrance)?;
+        let move_all = || {
+            disk::make_folder(disk, &aside)?;
+            disk.list(&aside)?.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
+            for folder in [LOG, SNAPSHOTS].map(|name| path.join(name)) {
+                disk::make_folder(disk, &folder)?;
+                for name in disk.list(&folder)? {
+                    disk.rename(&folder.join(&name), &aside.join(&name))?;
+                }
+                disk.sync_directory(&folder)?;
+            }
+            disk.sync_directory(&aside)
+        };
+        move_all().map_err(io_error("move files to", &aside))?;
+        write_identity(disk, path, owner, Stage::New)?;
+        Ok(aside.display().to_string())
+    }
+
+    /// Writes the identity again if it is missing or damaged, and returns what was wrong. Blocks.
+    ///
+    /// # Errors
+    /// Also if the path now leads to the folder of another replica, which must not be touched.
+    pub(crate) fn restore_identity(&self, has_entered: bool) -> Result<Option<String>, FolderError> {
+        let (disk, path) = (&*self.disk, &*self.path);
+        let finding = match read_identity(disk, path) {
+            Ok((found, stage)) => {
+                return super::check_is_usable(path, &found, stage, self.owner.clone()).map(|()| None);
+            }
+            Err(FolderError::Damaged { .. }) => "was damaged",
+            Err(error) if error.is_missing() => "was missing",
+            Err(error) => return Err(error),
+        };
+        // If the folder above is gone too, the disk is probably no longer mounted.
+        let above = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        disk.list(above).map_err(io_error("list", above))?;
+        disk.create_directory(path)
+            .and_then(|()| disk.sync_directory(above))
+            .map_err(io_error("create", path))?;
+        // This fails if the old lock file is still there.
+        if let Ok(lock) = lock(disk, path) {
+            *self.later_lock.lock() = Some(lock);
+        }
+        if let Some(entrance) = self.entrance.filter(|_| !has_entered) {
+            write_marker(disk, path, entrance)?;
+        }
+        write_identity(disk, path, &self.owner, Stage::InUse)?;
+        Ok(Some(format!("{} {finding}", path.join(IDENTITY).display())))
+    }
+
+    /// Records that a leader lacks a committed entry. The replica does not start from this folder again. Blocks.
+    pub(crate) fn contradicted(&self, index: u64) -> Result<(), FolderError> {
+        write_identity(&*self.disk, &self.path, &self.owner, Stage::Contradicted(index))
+    }
+
+    /// Refuses a folder in which that was recorded. Blocks.
+    pub(crate) fn check_not_contradicted(&self) -> Result<(), FolderError> {
+        match read_identity(&*self.disk, &self.path)? {
+            (_, Stage::Contradicted(index)) => {
+                Err(FolderError::Contradicted { path: self.path.clone(), index })
+            }
+            _ => Ok(()),
+        }
+    }
+}

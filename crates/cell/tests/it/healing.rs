@@ -1,0 +1,204 @@
+//! Damage that is repaired without a person, and a loss that cannot be.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bramah_cell::recovery::Survivor;
+use bramah_cell::{Cell, Change, FolderError, StartError, Tuning};
+use bramah_machine::{Command, Identity, Request, SetContents};
+use tokio::time::{Instant, sleep};
+
+use crate::repair::{repaired, write_much};
+use crate::trio::{LIMIT, Trio, add, hits, path, patient, small};
+
+async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + LIMIT;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn files(folder: &Path, prefix: &str) -> Vec<PathBuf> {
+    let names = fs::read_dir(folder)
+        .unwrap()
+        .flatten()
+        .filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
+    names.map(|entry| entry.path()).collect()
+}
+
+/// Gives each replica a snapshot that no later one replaces by chance.
+async fn write_last_snapshots(trio: &mut Trio) {
+    write_much(trio.cell(1)).await;
+    until("all have a snapshot", || trio.running().all(|id| trio.cell(id).status().purged_index > 0)).await;
+    for id in 1..=3 {
+        trio.kill(id).await;
+        trio.start_replica_with(id, |config| config.tuning.snapshot_log_bytes = 1 << 30).await.unwrap();
+    }
+}
+
+/// Writes files whose contents can be found in the log, and waits until all replicas have them on disk.
+async fn write_markers(trio: &Trio) {
+    for number in 0..10 {
+        let (path, contents) = (path(&format!("/m{number}")), format!("marker-{number}").into());
+        let command =
+            Command::SetContents(SetContents { path, contents, if_generation: None, parents: false });
+        let request = Request { identity: Identity::Key(vec![number; 16]), command };
+        trio.cell(1).propose(&request, Instant::now() + LIMIT).await.unwrap().unwrap();
+    }
+    // One after the other, so that a later record says that the markers were synced.
+    for key in ["a", "b"] {
+        trio.digests().await;
+        until("all is synced", || trio.running().all(|id| trio.cell(id).counts().log_bytes_waiting == 0))
+            .await;
+        add(trio.cell(1), key, 1).await.unwrap();
+    }
+    trio.digests().await;
+}
+
+/// Overwrites a marker and this many bytes before it, which reach into the header of its record.
+fn damage_marker(data: &Path, number: u64, before: usize) {
+    use std::os::unix::fs::FileExt;
+    let marker = format!("marker-{number}");
+    let find = |file: PathBuf| {
+        let at = fs::read(&file).unwrap().windows(marker.len()).position(|it| it == marker.as_bytes())?;
+        Some((file, at))
+    };
+    let (file, at) = files(&data.join("log"), "segment-").into_iter().find_map(find).expect("the log has it");
+    let file = fs::OpenOptions::new().write(true).open(file).unwrap();
+    file.write_all_at(&vec![0xAA; before + 1], (at - before) as u64).unwrap();
+}
+
+fn damage_snapshot(data: &Path) {
+    use std::os::unix::fs::FileExt;
+    for file in files(&data.join("snapshots"), "snapshot-").into_iter().filter(|it| it.extension().is_none())
+    {
+        fs::OpenOptions::new().write(true).open(file).unwrap().write_all_at(b"damage", 1_000).unwrap();
+    }
+}
+
+async fn assert_whole(trio: &Trio) {
+    assert_eq!(hits(trio.cell(1)).await, 2);
+    let has = |cell: &Cell, number| cell.read(|state| state.node(&path(&format!("/m{number}"))).is_some());
+    assert!((0..10).all(|number| has(trio.cell(1), number)));
+    let digests = trio.digests().await;
+    assert!(digests.len() == 3 && digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
+}
+
+/// Guarantee G-4.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_are_all_damaged_repair_each_other() {
+    let mut trio = Trio::start(small()).await;
+    write_last_snapshots(&mut trio).await;
+    write_markers(&trio).await;
+    for id in 1..=3 {
+        trio.kill(id).await;
+        damage_marker(&trio.data(id), 2 * id, 40 * (id as usize - 1));
+    }
+    damage_snapshot(&trio.data(2));
+    trio.start_together().await;
+    assert_whole(&trio).await;
+    assert!((1..=3).all(|id| !trio.data(id).join("damaged").exists()), "nobody has given up its vote");
+    trio.kill(2).await;
+    trio.start_replica(2).await.unwrap();
+    assert_eq!(trio.cell(2).repairs().count, 1);
+}
+
+/// Guarantee G-4.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_salvages_the_log_up_to_the_damage() {
+    let mut trio = Trio::start(patient(Tuning::default())).await;
+    write_markers(&trio).await;
+    let last = trio.cell(1).status().applied_index;
+    trio.kill(1).await;
+    damage_marker(&trio.data(1), 6, 0);
+    let survivor = Survivor::open(&trio.data(1)).await.unwrap();
+    assert_eq!(survivor.remains().nodes, 1 + 6);
+    let lost = format!("Log entries {} to {last} are lost", survivor.remains().last_index + 1);
+    assert!(survivor.damage().unwrap().ends_with(&lost), "{:?}", survivor.damage());
+}
+
+/// Guarantee G-17: afterwards each replica starts without any help.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_replicas_rewrite_what_is_damaged_or_deleted() {
+    let mut trio = Trio::start(Tuning { digest_interval: Duration::from_millis(200), ..small() }).await;
+    write_last_snapshots(&mut trio).await;
+    write_markers(&trio).await;
+    damage_marker(&trio.data(1), 5, 0);
+    damage_snapshot(&trio.data(2));
+    fs::rename(trio.data(3), trio.folder.path().join("deleted")).unwrap();
+    let is_repaired = |cell: &Cell| cell.repairs().count > 0 && cell.status().trouble.is_empty();
+    until("all have repaired themselves", || trio.running().all(|id| is_repaired(trio.cell(id)))).await;
+    let counts = [1, 2, 3].map(|id| trio.cell(id).repairs().count);
+    for id in 1..=3 {
+        trio.kill(id).await;
+    }
+    trio.start_together().await;
+    assert_eq!([1, 2, 3].map(|id| trio.cell(id).repairs().count), counts);
+    assert_whole(&trio).await;
+}
+
+/// Guarantee G-19.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_stops_and_keeps_its_log_if_the_others_have_lost_what_it_applied() {
+    let mut trio = Trio::start(Tuning::default()).await;
+    add(trio.cell(1), "first", 1).await.unwrap();
+    trio.kill(3).await;
+    trio.kill(2).await;
+    let copy = trio.folder.path().join("copy");
+    assert!(
+        std::process::Command::new("cp").arg("-R").args([&trio.data(2), &copy]).status().unwrap().success()
+    );
+    trio.start_replica(2).await.unwrap();
+    for number in 0..20 {
+        add(trio.cell(1), &format!("lost {number}"), 1).await.unwrap();
+    }
+    let lost_term = trio.leader().await.term;
+    trio.kill(1).await;
+    trio.kill(2).await;
+    fs::remove_dir_all(trio.data(2)).unwrap();
+    fs::rename(&copy, trio.data(2)).unwrap();
+    // Terms are used again after a rollback. With an earlier one, the returning replica would lead and lose nothing.
+    loop {
+        trio.start_replica(2).await.unwrap();
+        trio.start_replica(3).await.unwrap();
+        assert_eq!(hits(trio.cell(2)).await, 1);
+        if trio.leader().await.term > lost_term {
+            break;
+        }
+        trio.kill(2).await;
+        trio.kill(3).await;
+    }
+    trio.start_replica(1).await.unwrap();
+    assert!(trio.cell(1).read_barrier(Instant::now() + Duration::from_secs(2)).await.is_err());
+    tokio::time::timeout(LIMIT, trio.cell(1).failed()).await.unwrap();
+    assert!(trio.cell(1).status().trouble.contains("rolled back"), "{:?}", trio.cell(1).status());
+    trio.kill(1).await;
+    let refused = trio.start_replica(1).await.unwrap_err();
+    assert!(matches!(refused, StartError::Folder(FolderError::Contradicted { .. })), "{refused}");
+    assert!(Survivor::open(&trio.data(1)).await.unwrap().remains().revision >= 21);
+}
+
+/// Guarantee G-18.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spare_replaces_a_dead_voter_and_a_plain_learner_does_not() {
+    let mut trio = Trio::start(Tuning::default()).await;
+    for id in [4, 5] {
+        trio.start_replica(id).await.unwrap();
+        let add = Change::Add { id, member: trio.member(id) };
+        trio.cell(1).change_members(add, Instant::now() + LIMIT).await.unwrap();
+    }
+    add(trio.cell(1), "the version is raised", 1).await.unwrap();
+    bramah_cell::internal::make_spare(trio.cell(1), 5, Instant::now() + LIMIT).await.unwrap().unwrap();
+    for dead in [3, 2] {
+        trio.kill(dead).await;
+        trio.running().for_each(|id| trio.cell(id).set_replace_after(Duration::from_secs(1)));
+        repaired(&trio, 5).await;
+        let members =
+            || trio.cell(1).members().into_iter().map(|(id, _, votes)| (id, votes)).collect::<Vec<_>>();
+        until("the dead voter is removed", || members() == [(1, true), (2, true), (4, false), (5, true)])
+            .await;
+        add(trio.cell(1), &format!("without {dead}"), 1).await.unwrap();
+    }
+}

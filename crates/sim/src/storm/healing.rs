@@ -1,0 +1,151 @@
+//! Damage on all replicas, and a voter that is lost for good. These are trials in a healthy cell, because other faults on top
+//! of them could destroy the last copy of an entry.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bramah_cell::Change;
+use bramah_cell::internal::make_spare;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use super::{Replica, Storm, make};
+
+/// How long a replica may take to give up, to finish a scrub, or to be replaced.
+const LIMIT_MS: u64 = 60_000;
+
+/// Bytes of a file of a replica.
+type Place = (usize, PathBuf, Range<u64>);
+
+impl Storm {
+    /// Damages an entry on each member. If it is the same one everywhere, they must stop, unless they are still running.
+    pub fn damage_everywhere(&mut self, fault: &'static str) {
+        let Some(leader) = self.leader() else { return };
+        let members: Vec<usize> = self.members().map(|member| member.number as usize - 1).collect();
+        (0..self.random.random_range(0..3)).for_each(|_| self.write_much(leader));
+        self.run_for(300);
+        let (is_same, runs) = (self.random.random_ratio(1, 4), self.random.random_ratio(1, 4));
+        let Some(places) = self.choose_places(&members, is_same).filter(|_| members.len() > 1) else {
+            return;
+        };
+        let revision = self.replicas[leader].cell().map_or(0, |cell| cell.status().revision);
+        if runs {
+            self.garble(&places);
+            let is_gone = |storm: &Storm, (replica, path, _): &Place| {
+                storm.replicas[*replica].disk.synced_entries().values().all(|(other, _)| other != path)
+            };
+            self.expect("a scrub left damage in the log", |storm| places.iter().all(|it| is_gone(storm, it)));
+        }
+        members.iter().for_each(|replica| self.kill(*replica));
+        if !runs {
+            self.garble(&places);
+        }
+        if !runs && !is_same && self.random.random_bool(0.5) {
+            self.replicas[places[0].0].disk.damage_snapshot(&mut self.random);
+        }
+        let stops: Vec<u32> = self.replicas.iter().map(|replica| replica.stops_for_damage).collect();
+        members.iter().for_each(|replica| self.start_if_down(*replica));
+        if is_same && !runs {
+            let has_stopped = |storm: &Storm, at: &usize| storm.replicas[*at].stops_for_damage > stops[*at];
+            self.expect("a replica went on without a lost entry", |it| {
+                members.iter().all(|at| has_stopped(it, at))
+            });
+            members.iter().for_each(|replica| self.kill(*replica));
+            self.garble(&places[..1]);
+        } else {
+            let (pause, victim) =
+                (self.random.random_range(0..600), places[self.random.random_range(0..2)].0);
+            self.run_for(pause);
+            self.cut_power(victim);
+        }
+        members.iter().for_each(|replica| self.start_if_down(*replica));
+        self.wait_for_recovery("after damage on all replicas");
+        if self.members().filter_map(Replica::cell).any(|cell| cell.status().revision < revision) {
+            self.watch.report(format!("the repair has lost changes up to revision {revision}"));
+        }
+        self.fired(fault);
+    }
+
+    /// A part of a committed entry that no snapshot has, for each member in a random order.
+    fn choose_places(&mut self, members: &[usize], is_same: bool) -> Option<Vec<Place>> {
+        let statuses: Vec<_> =
+            members.iter().map(|at| Some(self.replicas[*at].cell()?.status())).collect::<Option<_>>()?;
+        let logs: Vec<_> = members.iter().map(|at| (*at, self.replicas[*at].disk.synced_entries())).collect();
+        let first = statuses.iter().map(|status| status.snapshot_index + 1).max()?;
+        let last = statuses.iter().map(|status| status.applied_index).min()?;
+        let mut indexes: Vec<u64> =
+            (first..=last).filter(|it| logs.iter().all(|(_, log)| log.contains_key(it))).collect();
+        indexes.shuffle(&mut self.random);
+        let mut places = Vec::new();
+        for (number, (replica, log)) in logs.into_iter().enumerate() {
+            let (path, record) = log[indexes.get(if is_same { 0 } else { number })?].clone();
+            let from = if self.random.random_bool(0.5) {
+                record.start
+            } else {
+                self.random.random_range(record.clone())
+            };
+            places.push((replica, path, from..self.random.random_range(from..record.end) + 1));
+        }
+        places.shuffle(&mut self.random);
+        Some(places)
+    }
+
+    fn garble(&self, places: &[Place]) {
+        places
+            .iter()
+            .for_each(|(replica, path, bytes)| self.replicas[*replica].disk.garble(path, bytes.clone()));
+    }
+
+    fn expect(&mut self, otherwise: &str, is_so: impl Fn(&Storm) -> bool) {
+        let limit = self.now_ms() + LIMIT_MS;
+        while !is_so(self) {
+            if self.now_ms() >= limit {
+                return self.watch.report(otherwise.to_owned());
+            }
+            self.run_for(250);
+        }
+    }
+
+    /// Adds a spare and kills a voter. The leader may restart while it waits or replaces it.
+    pub fn lose_voter(&mut self, fault: &'static str) {
+        let voters = self.leader_first();
+        let [leader, dead, _, ..] = voters[..] else { return };
+        let has_room = self.members().count() < bramah_cell::MAX_MEMBERS && self.has_newest_version();
+        let Some(cell) = self.replicas[leader].cell().filter(|_| has_room) else { return };
+        let ((id, member), asked) = (self.new_replica(), cell.clone());
+        self.engine.also(self.replicas[leader].host, async move {
+            if make(&asked, vec![Change::Add { id, member }]).await {
+                while make_spare(&asked, id, tokio::time::Instant::now() + Duration::from_secs(5))
+                    .await
+                    .is_err()
+                {}
+            }
+        });
+        self.expect("the spare was not added", |_| cell.read(bramah_machine::internal::spares).contains(&id));
+        self.wait_for_recovery("with a spare");
+        self.kill(dead);
+        self.replicas[dead].retired = true;
+        let shorten = |storm: &Storm| {
+            storm
+                .replicas
+                .iter()
+                .filter_map(Replica::cell)
+                .for_each(|it| it.set_replace_after(Duration::from_secs(3)));
+        };
+        shorten(self);
+        let pause = self.random.random_range(2_500..5_000);
+        self.run_for(pause);
+        self.kill(leader);
+        self.start_if_down(leader);
+        self.expect("the spare did not replace a dead voter", |storm| {
+            shorten(storm);
+            storm.voters().contains(&id) && storm.members().all(|member| member.number as usize != dead + 1)
+        });
+        self.wait_for_recovery("after a spare has taken over");
+        if self.voters().len() != voters.len() {
+            self.watch.report(format!("a spare has changed the number of voters to {}", self.voters().len()));
+        }
+        self.fired(fault);
+    }
+}
