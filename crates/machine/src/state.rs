@@ -1,6 +1,7 @@
 //! The state of a cell, how it is read, and the changes that several commands have in common.
 
 pub(crate) mod bookkeeping;
+mod restarts;
 mod handles;
 mod keyspace;
 mod lock_delays;

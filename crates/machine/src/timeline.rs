@@ -6,8 +6,6 @@
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
-use crate::{MAX_LEASE_MS, SessionId, State};
-
 /// How many timelines the state remembers. A client that last saw an earlier one gets a gap.
 pub(crate) const MAX_TIMELINES: usize = 256;
 
@@ -24,36 +22,10 @@ pub struct BeginTimeline {
 /// The last start of all replicas, which may have been a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Restart {
-    revision: u64,
-    newest_session: u64,
+    pub(crate) revision: u64,
+    pub(crate) newest_session: u64,
     /// By then, each of those sessions has resumed its watches or has expired.
-    until_ms: u64,
-}
-
-impl State {
-    pub(crate) fn begin_timeline(&mut self, begin: BeginTimeline) {
-        let revision = self.revision();
-        if begin.after_restart && !self.timelines.contains(begin.id) {
-            self.timelines.restart = Some(Restart {
-                revision: self.recent_restart().map_or(revision, |earlier| earlier.revision),
-                newest_session: self.sessions.opened,
-                // A new leader starts the lease again, once (guarantee S-10).
-                until_ms: self.time_ms.saturating_add(2 * u64::from(MAX_LEASE_MS)),
-            });
-        }
-        self.timelines.begin(begin.id, revision);
-    }
-
-    fn recent_restart(&self) -> Option<Restart> {
-        self.timelines.restart.filter(|restart| self.time_ms < restart.until_ms)
-    }
-
-    /// Whether a client that names no timeline may have seen this revision before a rollback.
-    #[doc(hidden)]
-    pub fn may_have_lost(&self, session: SessionId, revision: u64) -> bool {
-        self.recent_restart()
-            .is_some_and(|restart| session.0 <= restart.newest_session && revision > restart.revision)
-    }
+    pub(crate) until_ms: u64,
 }
 
 /// The timelines that led to a state.
@@ -82,7 +54,7 @@ impl Timelines {
         id != 0 && (since.next().is_none() || since.next().is_some_and(|(_, end)| *end < revision))
     }
 
-    fn begin(&mut self, id: u64, revision: u64) {
+    pub(crate) fn begin(&mut self, id: u64, revision: u64) {
         if !self.contains(id) {
             self.begun.push_back((id, revision));
         }
@@ -106,20 +78,5 @@ mod tests {
         assert_eq!(lost, [false, true, false, true, false, true, false]);
         (100..).take(MAX_TIMELINES - 1).for_each(|id| timelines.begin(id, 30));
         assert_eq!([8, 9].map(|id| timelines.have_lost(id, 1)), [true, false], "the oldest are forgotten");
-    }
-
-    #[test]
-    fn sessions_from_before_a_restart_may_have_lost_later_revisions_until_their_leases_are_over() {
-        let mut state = State::default();
-        let mut begin = |id, after_restart, revision, time_ms| {
-            (state.tree.revisions.newest, state.time_ms) = (revision, time_ms);
-            state.sessions.opened = id;
-            state.begin_timeline(BeginTimeline { id, after_restart });
-            [(2, 10), (2, 11), (3, 11)].map(|(session, seen)| state.may_have_lost(SessionId(session), seen))
-        };
-        assert_eq!(begin(1, false, 5, 0), [false; 3]);
-        assert_eq!(begin(2, true, 10, 1), [false, true, false]);
-        assert_eq!(begin(3, true, 20, 2), [false, true, true], "the first restart still counts");
-        assert_eq!(begin(4, false, 30, 120_002), [false; 3]);
     }
 }

@@ -1554,6 +1554,7 @@ type Member struct {
 	ClientAddress string                 `protobuf:"bytes,2,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	PeerAddress   string                 `protobuf:"bytes,3,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
 	Voter         bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
+	Spare         bool                   `protobuf:"varint,5,opt,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1612,6 +1613,13 @@ func (x *Member) GetPeerAddress() string {
 func (x *Member) GetVoter() bool {
 	if x != nil {
 		return x.Voter
+	}
+	return false
+}
+
+func (x *Member) GetSpare() bool {
+	if x != nil {
+		return x.Spare
 	}
 	return false
 }
@@ -7029,6 +7037,7 @@ type ChangeMembersRequest struct {
 	//	*ChangeMembersRequest_SetAddress
 	//	*ChangeMembersRequest_Voters
 	Change        isChangeMembersRequest_Change `protobuf_oneof:"change"`
+	Spare         bool                          `protobuf:"varint,9,opt,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7138,6 +7147,13 @@ func (x *ChangeMembersRequest) GetVoters() *ReplicaNumbers {
 		}
 	}
 	return nil
+}
+
+func (x *ChangeMembersRequest) GetSpare() bool {
+	if x != nil {
+		return x.Spare
+	}
+	return false
 }
 
 type isChangeMembersRequest_Change interface {
@@ -7527,12 +7543,13 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x06Leader\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x82\x01\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x98\x01\n" +
 	"\x06Member\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
 	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\x12\x14\n" +
-	"\x05voter\x18\x04 \x01(\bR\x05voter\"N\n" +
+	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x14\n" +
+	"\x05spare\x18\x05 \x01(\bR\x05spare\"N\n" +
 	"\x06Answer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\aoutcome\x18\x02 \x01(\v2\x12.bramah.v1.OutcomeR\aoutcome\"\x8b\x01\n" +
@@ -8012,7 +8029,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aTraffic\x12\x16\n" +
 	"\x06writes\x18\x01 \x03(\x04R\x06writes\x12\x14\n" +
 	"\x05reads\x18\x02 \x03(\x04R\x05reads\x12\x16\n" +
-	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\xbc\x03\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\xd2\x03\n" +
 	"\x14ChangeMembersRequest\x12\x1f\n" +
 	"\vdeadline_ms\x18\x01 \x01(\rR\n" +
 	"deadlineMs\x12.\n" +
@@ -8023,7 +8040,8 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\areplace\x18\x06 \x01(\v2\x18.bramah.v1.ReplaceMemberH\x00R\areplace\x12=\n" +
 	"\vset_address\x18\a \x01(\v2\x1a.bramah.v1.MemberAddressesH\x00R\n" +
 	"setAddress\x123\n" +
-	"\x06voters\x18\b \x01(\v2\x19.bramah.v1.ReplicaNumbersH\x00R\x06votersB\b\n" +
+	"\x06voters\x18\b \x01(\v2\x19.bramah.v1.ReplicaNumbersH\x00R\x06voters\x12\x14\n" +
+	"\x05spare\x18\t \x01(\bR\x05spareB\b\n" +
 	"\x06change\"u\n" +
 	"\x0fMemberAddresses\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12!\n" +

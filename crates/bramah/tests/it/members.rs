@@ -257,3 +257,21 @@ fn the_commands_say_what_they_did() {
         Some(3)
     );
 }
+
+/// Guarantee G-18.
+#[test]
+fn a_spare_is_listed_and_takes_over() {
+    let places = Places::new();
+    let mut founders: Vec<_> =
+        (1..=3).map(|id| Replica::spawn(places.founder(id).args(["--replace-after", "1s"]))).collect();
+    founders.iter().for_each(|founder| drop(founder.wait_for_log("now takes part")));
+    places.json(&[1, 2], &["set", "/raises-the-version", "x"]);
+    let _spare = places.joins(4, &[1, 2]);
+    places.change(&[1, 2], &["member", "add", "--spare", &places.member(4)], |it| {
+        it["members"][3]["spare"] == true
+    });
+    founders.pop().unwrap().kill();
+    let is_done = |it: &Value| it["members"][2]["replica"] == 4 && it["members"][2]["voter"] == true;
+    let list = look_until(|| places.json(&[1, 2], &["member", "ls"]), is_done);
+    assert!(is_done(&list) && list["members"][2]["spare"] == false, "{list}");
+}

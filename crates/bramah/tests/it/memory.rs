@@ -117,3 +117,24 @@ async fn connections_leave_the_replica_its_own_descriptors() {
     let open = std::fs::read_dir(format!("/proc/{}/fd", replica.pid())).unwrap().count();
     assert!(open < 500, "{open}");
 }
+
+/// Guarantee N-8.
+#[tokio::test]
+async fn rm_deletes_a_tree_that_is_too_large_for_one_step() {
+    if std::env::var_os("BRAMAH_FULL_TESTS").is_none() {
+        return println!("LEFT OUT: creating 100,000 nodes is slow, and runs with --full");
+    }
+    let cell = ProcessCell::start(1);
+    let client = bramah_client::Client::builder()
+        .addresses(cell.layout.addresses())
+        .deadline(PATIENCE)
+        .connect()
+        .await
+        .unwrap();
+    for thousand in 0..101 {
+        let set = async |number| client.set(format!("/a/b/{thousand}-{number}"), "").parents().await.unwrap();
+        join_all((0..1_000).map(set)).await;
+    }
+    cell.json(&["rm", "-r", "/a"]);
+    assert_eq!(client.list("/").await.unwrap(), []);
+}

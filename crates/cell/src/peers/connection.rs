@@ -110,6 +110,9 @@ impl From<Status> for Failure {
         if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) {
             return Failure::Stranger(status);
         }
+        if status.code() == Code::Aborted {
+            return Failure::Other(status.message().to_owned());
+        }
         // tonic's own message is only "transport error".
         let causes = std::iter::successors(std::error::Error::source(&status), |error| error.source());
         let cause = causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string);

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread;
 
-use super::snapshot_codec;
+use super::snapshot_codec::{self, Room};
 use super::state_machine::{AppliedState, StateMachine};
 use crate::storage::disk::{self, Disk};
 use crate::storage::snapshots::{ReceivingSnapshot, SnapshotFile, Verified};
@@ -36,7 +36,8 @@ impl Preload {
     ) -> Preload {
         // Only the first transfer is decoded, so that no two states are in memory at once.
         let is_first = machine.next_index() == 0 && machine.claim_preload();
-        let decoder = is_first.then(|| decoder(receiving, &*disk, newest_version)).flatten();
+        let decoder =
+            is_first.then(|| decoder(receiving, machine.install_limit(), &*disk, newest_version)).flatten();
         Preload { machine, disk, decoder }
     }
 
@@ -53,11 +54,17 @@ impl Preload {
     }
 }
 
-fn decoder(receiving: &mut ReceivingSnapshot, disk: &dyn Disk, newest_version: u32) -> Option<Decoder> {
+fn decoder(
+    receiving: &mut ReceivingSnapshot,
+    most_bytes: u64,
+    disk: &dyn Disk,
+    newest_version: u32,
+) -> Option<Decoder> {
     let following = receiving.follow();
     let decode = move || {
-        let decoded = following
-            .read_body(|body, path, meta| snapshot_codec::decode(body, path, meta, newest_version, None));
+        let decoded = following.read_body(|body, path, meta| {
+            snapshot_codec::decode(body, path, meta, newest_version, Room::Bytes(most_bytes))
+        });
         decoded.ok()
     };
     if !disk.blocks() {

@@ -41,7 +41,8 @@ pub(super) fn read(
     newest_version: u32,
     replaced: Option<&StateMachine>,
 ) -> io::Result<AppliedState> {
-    file.read_body(|body| decode(body, file.path(), file.meta(), newest_version, replaced))
+    let room = replaced.map_or(Room::Bytes(u64::MAX), Room::Beside);
+    file.read_body(|body| decode(body, file.path(), file.meta(), newest_version, room))
 }
 
 /// The same at a start. It gives up before the kernel would kill the process.
@@ -54,7 +55,8 @@ pub(super) fn read_within(
         return Err(io::ErrorKind::OutOfMemory.into());
     }
     file.read_body(|body| {
-        decode(&mut Gauged { body, gauge, unchecked: 0 }, file.path(), file.meta(), newest_version, None)
+        let body = &mut Gauged { body, gauge, unchecked: 0 };
+        decode(body, file.path(), file.meta(), newest_version, Room::Bytes(u64::MAX))
     })
 }
 
@@ -76,23 +78,33 @@ impl Read for Gauged<'_> {
     }
 }
 
-/// The same for the body of the file at `path`.
+/// How much memory a decoded state may take.
+#[derive(Clone, Copy)]
+pub(super) enum Room<'a> {
+    Bytes(u64),
+    /// What the state of this machine leaves. That state is shrunk, so no entry may be applied to it any more.
+    Beside(&'a StateMachine),
+}
+
+/// Reads the body of the file at `path`.
 pub(super) fn decode(
     mut body: &mut dyn Read,
     path: &Path,
     meta: &Meta,
     newest_version: u32,
-    replaced: Option<&StateMachine>,
+    room: Room<'_>,
 ) -> io::Result<AppliedState> {
     let damaged = |error: &dyn std::fmt::Display| {
         io::Error::new(io::ErrorKind::InvalidData, format!("snapshot {}: {error}", path.display()))
     };
-    let state = match replaced {
-        Some(machine) => machine
-            .view()
-            .state
-            .read_successor(body, machine.install_limit(), &mut |state| machine.shrink(state)),
-        None => State::read_snapshot(&mut body),
+    let state = match room {
+        Room::Beside(machine) => {
+            machine
+                .view()
+                .state
+                .read_successor(body, machine.install_limit(), &mut |state| machine.shrink(state))
+        }
+        Room::Bytes(most) => State::default().read_successor(body, most, &mut drop),
     };
     let state = state.map_err(|error| match error {
         SnapshotError::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => error,

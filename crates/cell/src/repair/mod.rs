@@ -8,6 +8,7 @@
 mod source;
 mod helpers;
 mod rebuild;
+mod excuse;
 
 use std::io;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use bramah_wire::v1::introduce_reply::Standing;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::excuse::Excuse;
 use self::helpers::Helpers;
 pub(crate) use self::rebuild::Remains;
 use self::source::Question;
@@ -58,7 +60,8 @@ pub(crate) async fn heal(config: &CellConfig, world: &World, error: StartError) 
         }
         _ => {
             let (_folder, remains, helpers) = salvage(config, world).await?;
-            while_serving(config, world, &remains, find_cure(config, world, Some(&remains), &helpers)).await?
+            let cure = find_cure(config, world, Some(&remains), &helpers);
+            while_serving(config, world, &remains, "it is repairing its data folder", cure).await?
         }
     };
     let (shared, config, now_ms) = (Arc::clone(&world.disk), config.clone(), world.clock.now_ms());
@@ -74,7 +77,9 @@ pub(crate) async fn heal(config: &CellConfig, world: &World, error: StartError) 
                 };
                 let owner = Owner { cell: config.cell, cell_id: leader.cell_id, replica: config.replica };
                 let aside = DataFolder::set_aside(&*shared, &config.data, &owner, entrance)?;
-                format!("the replica has replaced its data, and you may delete the old files in {aside}")
+                let old = aside.map(|aside| format!("you may delete the old files in {aside}"));
+                let old = old.as_deref().unwrap_or("had no room to keep the old files");
+                format!("the replica has replaced its data, and {old}")
             }
         };
         Repairs::of(&*shared, &config.data).add(&*shared, &config.data, now_ms, format!("{finding}; {done}"));
@@ -180,7 +185,7 @@ pub(crate) async fn wait_until_data_fits(
         }
         sleep(MEMORY_PAUSE).await;
     };
-    while_serving(config, world, &remains, wait).await
+    while_serving(config, world, &remains, "its data does not fit into its memory limit", wait).await
 }
 
 /// Locks the folder, and reads what is left in it.
@@ -200,18 +205,21 @@ async fn salvage<'a>(
     Ok((folder, remains, Helpers::new(config, world, found)))
 }
 
-/// Offers the remains on the peer port until the work is done.
+/// Offers the remains on the peer port until the work is done, and says `why` it takes no other calls.
 async fn while_serving<R>(
     config: &CellConfig,
     world: &World,
     remains: &Remains,
+    why: &'static str,
     work: impl Future<Output = R>,
 ) -> Result<R, StartError> {
     let failed = |error| StartError::Listen { address: config.peers_listen.clone(), error };
     let listener = world.transport.listen(&config.peers_listen).await.map_err(failed)?;
     let incoming = transport::incoming(listener, config.tuning.max_peer_connections);
     let (done, is_done) = oneshot::channel::<()>();
-    let server = tonic::transport::Server::builder().add_service(remains.source.clone().into_service());
+    let server = tonic::transport::Server::builder()
+        .add_service(remains.source.clone().into_service())
+        .add_service(Excuse(why));
     let mut serving = Box::pin(server.serve_with_incoming_shutdown(incoming, async { drop(is_done.await) }));
     let result = tokio::select! {
         biased;

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use crate::config::Tuning;
 use crate::membership::Participation;
 use crate::replica::Replica;
+use crate::storage::data_folder::Repairs;
 use crate::storage::disk;
 use crate::storage::log::ScrubPosition;
 
@@ -55,23 +56,25 @@ async fn read_contents(replica: &Arc<Replica>) {
 
 async fn watch_files(replica: &Arc<Replica>, participation: &Participation) {
     // The first finding of a repair that is under way.
-    let mut finding: Option<String> = None;
+    let (mut finding, mut lost_identity): (Option<String>, _) = (None, false);
     loop {
         sleep(LOOK_EVERY).await;
         let has_entered = participation.is_full();
         let restored = blocking(replica, move |replica| look(replica, has_entered)).await.flatten();
         let damage = replica.log.damage().or_else(|| replica.network.snapshots.damage());
+        lost_identity |= restored.is_some() && damage.is_some();
         if finding.is_none() {
-            finding = damage.clone().or(restored);
+            finding = restored.or(damage.clone());
             finding.iter().for_each(|what| tracing::error!("{what}; check this replica's disk"));
         }
         if let Some(what) = finding.take_if(|_| damage.is_none()) {
+            let was_deleted = std::mem::take(&mut lost_identity);
             blocking(replica, move |Replica { world, config, repairs, .. }| {
                 let before = repairs.lock().clone();
                 let what =
                     format!("{}; it was rewritten from memory", what.split(';').next().unwrap_or(&what));
                 let after = before.add(&*world.disk, &config.data, world.clock.now_ms(), what);
-                *repairs.lock() = after;
+                *repairs.lock() = Repairs { was_deleted, ..after };
             })
             .await;
         }

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::internal::MemoryUse;
 use bramah_cell::recovery::Survivor;
 use bramah_cell::{Cell, Change, FolderError, StartError, Tuning};
-use bramah_machine::{Command, Identity, Request, SetContents};
+use bramah_machine::{Command, Delete, Identity, Request, SetContents};
 use tokio::time::{Instant, sleep};
 
 use crate::repair::{repaired, write_much};
@@ -201,4 +203,32 @@ async fn a_spare_replaces_a_dead_voter_and_a_plain_learner_does_not() {
             .await;
         add(trio.cell(1), &format!("without {dead}"), 1).await.unwrap();
     }
+}
+
+/// Guarantee G-16.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_is_too_small_says_so_and_starts_once_the_data_fits() {
+    let mut trio = Trio::start(small()).await;
+    write_last_snapshots(&mut trio).await;
+    trio.kill(3).await;
+    trio.gauge = Some(Arc::new(|| MemoryUse { limit: 30_000, hard_limit: 30_000, resident: 0 }));
+    let other = trio.cell(1).clone();
+    let delete = async {
+        until("the others know why", || {
+            format!("{:?}", other.links()).contains("does not fit into its memory")
+        })
+        .await;
+        for number in 0..10 {
+            let command =
+                Command::Delete(Delete { path: path(&format!("/file-{number}")), if_generation: None });
+            let request = Request { identity: Identity::Key(vec![number; 16]), command };
+            other.propose(&request, Instant::now() + LIMIT).await.unwrap().unwrap();
+        }
+    };
+    tokio::time::timeout(2 * LIMIT, async { tokio::join!(trio.start_replica(3), delete) })
+        .await
+        .unwrap()
+        .0
+        .unwrap();
+    assert!(trio.cell(3).status().snapshot_bytes < 15_000);
 }

@@ -38,6 +38,8 @@ const MOST: u64 = 8;
 
 /// A cell of three.
 pub(crate) struct Trio {
+    /// For the replicas that start from now on.
+    pub(crate) gauge: Option<bramah_cell::internal::Gauge>,
     pub(crate) folder: tempfile::TempDir,
     pub(crate) members: Vec<(ReplicaId, Member)>,
     /// Those that may join.
@@ -130,7 +132,7 @@ impl Trio {
         let spares = members.split_off(3);
         let replicas = (0..MOST).map(|_| None).collect();
         let disks = std::array::from_fn(|_| Arc::new(RealDisk) as Arc<dyn Disk>);
-        Trio { folder, members, spares, tuning, replicas, cables: Default::default(), disks }
+        Trio { gauge: None, folder, members, spares, tuning, replicas, cables: Default::default(), disks }
     }
 
     /// Where a replica is.
@@ -191,7 +193,15 @@ impl Trio {
             transport: Arc::new(self.cable(id).clone()),
             clock: WallClock::system(),
         };
-        (runtime.spawn(Cell::start(config, world)), runtime)
+        (
+            runtime.spawn(bramah_cell::internal::start(
+                config,
+                world,
+                Default::default(),
+                self.gauge.clone(),
+            )),
+            runtime,
+        )
     }
 
     async fn finish_start(&mut self, id: ReplicaId, (task, runtime): Starting) -> Result<(), StartError> {

@@ -30,11 +30,13 @@ const CERTIFICATE: &str = "certificate";
 const OTHER_CELL: &str = "other_cell";
 /// A thread or task that has panicked.
 const PANIC: &str = "panic";
+/// A data folder that was deleted while the replica ran. Whatever did that may do it again while the replica is down.
+const DELETED_FOLDER: &str = "deleted_folder";
 /// An audit log that cannot be written or lacks records.
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 12] = [
+pub(crate) const TOPICS: [&str; 13] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -46,6 +48,7 @@ pub(crate) const TOPICS: [&str; 12] = [
     room::HISTORY,
     PANIC,
     REPAIR,
+    DELETED_FOLDER,
     mirror_status::TOPIC,
 ];
 
@@ -112,6 +115,8 @@ impl Warnings {
             let text =
                 format!("repair {count} of its data folder, at {time}: {}. Check the disk", repairs.last);
             all.extend(about(REPAIR, [text]));
+            let deleted = "its data folder was deleted or moved while it ran: find out by what, and then restart the replica";
+            all.extend(about(DELETED_FOLDER, repairs.was_deleted.then(|| deleted.to_owned())));
         }
         all
     }

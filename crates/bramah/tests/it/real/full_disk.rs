@@ -4,8 +4,9 @@
 use bramah_client::{Client, Code};
 
 use super::cell::{Plan, RealCell, eventually};
-use super::disks::Kind;
+use super::disks::{Disk, Kind, text};
 use super::load::{Load, counter};
+use super::tool::left_out;
 use crate::support::{assert_fails, json, stderr, stdout};
 
 /// Room for the log that is kept behind a snapshot (32 MiB), and for what is written until it is noticed that the
@@ -161,4 +162,28 @@ async fn the_data_stops_growing_before_it_fills_the_disk() {
     }
     client.delete_tree("/junk").await.unwrap();
     client.set("/after", "x").await.unwrap();
+}
+
+/// Guarantee B-6: otherwise nothing would ever be removed from the folder.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archive_leaves_room_for_the_next_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let Ok(backups) =
+        Disk::make(Kind::Memory(8), folder.path().join("backups")).inspect_err(|why| left_out(why))
+    else {
+        return;
+    };
+    let Some(mut cell) = RealCell::start(Plan { replicas: 1, ..Plan::default() }).await else { return };
+    cell.kill(1);
+    cell.spawn_with(1, &["--backup-to", &text(backups.path())]);
+    let client = cell.client().await;
+    for number in 0..35 {
+        client.set(format!("/{}", number % 10), vec![7; 200_000]).await.unwrap();
+    }
+    eventually("the archive pauses", async || {
+        stdout(&cell.run(&["status"])).contains("reserved for the next backup")
+    })
+    .await;
+    let output = cell.run(&["snapshot", "save", &text(&backups.path().join("next"))]);
+    assert!(output.status.success(), "{}", stderr(&output));
 }

@@ -8,7 +8,7 @@ use super::{
     DataFolder, Entrance, FolderError, IDENTITY, LOG, Owner, SNAPSHOTS, Stage, io_error, lock, read_identity,
     read_small, replace_file, write_identity, write_marker,
 };
-use crate::storage::disk::{self, Disk};
+use crate::storage::disk::{self, Access, Disk};
 use crate::storage::log::{LogError, Salvage};
 use crate::storage::snapshots::{SnapshotName, SnapshotStore};
 
@@ -27,6 +27,8 @@ pub struct Repairs {
     pub last_ms: u64,
     /// What was found then, and what was done.
     pub last: String,
+    /// Whether this process has had to create the folder again then.
+    pub was_deleted: bool,
 }
 
 impl Repairs {
@@ -39,6 +41,7 @@ impl Repairs {
                 count: count.parse().ok()?,
                 last_ms: time.parse().ok()?,
                 last: last.trim_end().to_owned(),
+                was_deleted: false,
             })
         };
         text.ok().and_then(parse).unwrap_or_default()
@@ -53,7 +56,7 @@ impl Repairs {
         {
             tracing::warn!(%error, "cannot store the number of repairs");
         }
-        Repairs { count, last_ms: now_ms, last: what }
+        Repairs { count, last_ms: now_ms, last: what, was_deleted: false }
     }
 }
 
@@ -73,13 +76,13 @@ impl DataFolder {
     }
 
     /// Moves the log and the snapshots into a subfolder, in place of earlier ones. The replica then starts as with an empty
-    /// folder. Blocks.
+    /// folder. Returns the subfolder, or `None` if the files were deleted to make room for a new copy. Blocks.
     pub(crate) fn set_aside(
         disk: &dyn Disk,
         path: &Path,
         owner: &Owner,
         entrance: Entrance,
-    ) -> Result<String, FolderError> {
+    ) -> Result<Option<String>, FolderError> {
         let (_lock, aside) = (lock(disk, path)?, path.join(DAMAGED));
         // First, so that the replica never votes with a part of its files.
         write_marker(disk, path, entrance)?;
@@ -93,11 +96,17 @@ impl DataFolder {
                 }
                 disk.sync_directory(&folder)?;
             }
-            disk.sync_directory(&aside)
+            let names = disk.list(&aside)?;
+            let lengths = names.iter().map(|name| disk.open(&aside.join(name), Access::Read)?.length());
+            let has_room = disk.free_bytes(path)? >= lengths.sum::<io::Result<u64>>()?;
+            if !has_room {
+                names.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
+            }
+            disk.sync_directory(&aside).map(|()| has_room)
         };
-        move_all().map_err(io_error("move files to", &aside))?;
+        let is_kept = move_all().map_err(io_error("move files to", &aside))?;
         write_identity(disk, path, owner, Stage::New)?;
-        Ok(aside.display().to_string())
+        Ok(is_kept.then(|| aside.display().to_string()))
     }
 
     /// Writes the identity again if it is missing or damaged, and returns what was wrong. Blocks.
