@@ -283,7 +283,7 @@ pub struct RmArgs {
     /// Delete only if the node has this content generation
     #[arg(long, conflicts_with = "recursive")]
     pub if_generation: Option<u64>,
-    /// Delete a directory and everything below it atomically
+    /// Delete a directory and everything below it, atomically unless it is too large for one step
     #[arg(short, long)]
     pub recursive: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bramah_machine::internal::{RevokeSession, SetSpare, Tagged, is_revoked};
+use bramah_machine::internal::{RevokeSession, SetSpare, Standby, Tagged, is_revoked};
 use bramah_machine::{Outcome, SessionId, State};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ pub async fn revoke(cell: &Cell, session: SessionId, deadline: Instant) -> Resul
 /// # Errors
 /// As [`Cell::propose`].
 pub async fn make_spare(cell: &Cell, replica: ReplicaId, deadline: Instant) -> Result<Outcome, ProposeError> {
-    propose_tagged(cell, &SetSpare { replica, is_spare: true }, deadline).await
+    propose_tagged(cell, &SetSpare { replica, role: Some(Standby::Spare) }, deadline).await
 }
 
 async fn propose_tagged(

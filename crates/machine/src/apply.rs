@@ -375,7 +375,7 @@ impl State {
             Command::OpenSession(command) => command.apply(self, &caller.principal),
             Command::EndSession(command) => command.apply(self, events),
             Command::ExpireSession(command) => command.apply(self, events),
-            Command::SetContents(command) => command.apply(&mut self.tree, events),
+            Command::SetContents(command) => command.apply(self, events),
             Command::CreateDirectory(command) => command.apply(&mut self.tree, events),
             Command::Delete(command) => command.apply(self, caller, events),
             Command::DeleteTree(command) => command.apply(self, caller, events),

@@ -8,7 +8,9 @@ pub use crate::batch::{
     encode_outcomes, encode_tagged, max_batch_bytes, revokes,
 };
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
-pub use crate::command::{RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares};
+pub use crate::command::{
+    RecordLapses, RevokeSession, SetSpare, Standby, is_revoked, lapse_of, lapses, spares, standbys,
+};
 pub use crate::conditions::{Conditions, SessionStep};
 pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
 pub use crate::failure::Failure;

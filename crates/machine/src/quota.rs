@@ -355,6 +355,23 @@ mod tests {
         assert_eq!(read.tree.quotas, cell.state.tree.quotas);
     }
 
+    /// Guarantee N-10: an election writes its value in a transaction, without a handle.
+    #[test]
+    fn a_full_cell_lets_an_ephemeral_file_be_written_by_its_path() {
+        let mut cell = Cell::newest();
+        let session = cell.open_session();
+        let (kind, contents) = (crate::NodeKind::File, bytes::Bytes::from(vec![7; 100_000]));
+        let mut file =
+            crate::Creation { kind, contents, ephemeral: true, must: false, parents: false, acl: None };
+        cell.by(session, crate::testing::open_node("/data", Some(file.clone()))).unwrap();
+        file.contents.clear();
+        cell.by(session, crate::testing::open_node("/leader", Some(file))).unwrap();
+        cell.run(set("/plain", "")).unwrap();
+        cell.state.set_capacity(Some(capacity_of_memory(cell.state.memory_bytes())));
+        cell.refused(set("/plain", "name"));
+        cell.run(set("/leader", "name")).unwrap();
+    }
+
     /// Guarantee N-10.
     #[test]
     fn a_full_cell_names_the_resource_and_has_reserves_for_locks_and_acls() {

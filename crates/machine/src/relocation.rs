@@ -34,6 +34,7 @@ enum Part<P, V> {
     Name(P),
     Contents(P),
     Version(V),
+    Value(V),
 }
 
 impl Movable {
@@ -81,6 +82,7 @@ impl State {
                     Part::Name(path) => Part::Name(path.clone()),
                     Part::Contents(path) => Part::Contents(path.clone()),
                     Part::Version(it) => Part::Version((it.key.clone(), it.revision, it.index)),
+                    Part::Value(it) => Part::Value((it.key.clone(), it.revision, it.index)),
                 };
                 values.push(Movable { address, bytes, part });
             }
@@ -107,7 +109,12 @@ impl State {
                     file.relocate();
                 }
             }
-            Part::Version((key, revision, index)) => self.keyspace.store.relocate(&key, (revision, index)),
+            Part::Version((key, revision, index)) => {
+                self.keyspace.store.relocate(&key, (revision, index), Bytes::clone)
+            }
+            Part::Value((key, revision, index)) => {
+                self.keyspace.store.relocate(&key, (revision, index), |value| Bytes::copy_from_slice(value));
+            }
         }
     }
 
@@ -127,7 +134,7 @@ impl State {
         let store = self.keyspace.store();
         for version in store.swept().chain(store.unswept()) {
             block(Arc::as_ptr(version).addr(), ARC_BYTES + size_of::<Version>(), Part::Version(&**version));
-            block(version.value.as_ptr().addr(), version.value.len(), Part::Version(&**version));
+            block(version.value.as_ptr().addr(), version.value.len(), Part::Value(&**version));
         }
     }
 }

@@ -59,7 +59,7 @@ pub struct State {
     pub(crate) history: History,
     pub(crate) timelines: Timelines,
     /// The learners that may take over from a dead voter.
-    pub(crate) spares: imbl::Vector<u64>,
+    pub(crate) spares: imbl::Vector<(u64, crate::command::Standby)>,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
     /// Derived from their files in the tree.

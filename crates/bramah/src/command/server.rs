@@ -248,6 +248,7 @@ mod tests {
             (library.http_client_rate.replace(1_000), library.leader_priority.replace(1)),
             (None, None)
         );
+        assert_eq!(library.replace_after.replace(std::time::Duration::from_secs(600)), None);
         assert!(library.memory_limit.is_some() && library.client_threads.is_some());
         // As text, so that a new field is compared, too.
         assert_eq!(format!("{:?}", settings.options), format!("{library:?}"));

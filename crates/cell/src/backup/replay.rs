@@ -229,9 +229,15 @@ impl Replay {
             .doubt
             .take_if(|it| wall_ms <= until_ms || wall_ms.abs_diff(earliest(&it.before)) < went_back_ms);
         let was_corrected = corrected.is_some();
-        if let Some(doubt) = corrected {
-            doubt.unreported.into_iter().for_each(seen);
-            self.backup.header.time_ms = wall_ms.min(until_ms);
+        // For the same reason, the entry before a corrected one is no later than this.
+        let latest_ms = wall_ms.saturating_sub(cell_ms.saturating_sub(self.backup.state.time_ms()));
+        match corrected {
+            Some(doubt) if latest_ms > until_ms => self.backup = doubt.before,
+            Some(doubt) => {
+                doubt.unreported.into_iter().for_each(seen);
+                self.backup.header.time_ms = wall_ms.min(until_ms);
+            }
+            None => {}
         }
         if wall_ms <= until_ms {
             return;
@@ -289,6 +295,8 @@ mod tests {
             ([1, 9_002, 9_003, 4, 5], 3_500, 3),
             ([1, 9_002, 9_003, 9_004, 9_005], 4_500, 1),
             ([1, 9_002, 9_003, 9_004, 9_005], 60_000, 1),
+            // The cell's time has stood still while it had no leader.
+            ([1, 9_012, 9_013, 14, 15], 4_500, 1),
             ([1, 2, 3, 0, 0], 2_500, 2),
         ] {
             let header = BackupHeader::default();

@@ -23,5 +23,5 @@ pub(crate) use participation::Participation;
 pub(crate) use reconcile::reconcile;
 pub(crate) use reconfigure::{Reconfiguration, Standing, raise_version_when_possible, refusal};
 pub(crate) use route::change_members;
-pub(crate) use spares::{REPLACE_AFTER, use_spares};
+pub(crate) use spares::{REPLACE_AFTER, begin_readmission, end_readmission, use_spares};
 pub(crate) use versions::Versions;

@@ -1,12 +1,14 @@
 //! Has the leader replace a voter that stays dead by a spare (guarantee G-18).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::internal::{SetSpare, spares};
+use bramah_machine::State;
+use bramah_machine::internal::{LAPSE_VERSION, SetSpare, Standby, standbys};
 use tokio::time::{Instant, sleep};
 
-use super::change::Change;
+use super::change::{Change, ChangeError};
 use super::reconfigure::{CHANGE_LIMIT, Reconfiguration, Standing};
 use crate::clock::retries::Reminder;
 use crate::consensus::ReplicaId;
@@ -26,16 +28,18 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
         let mut reminder = Reminder::default();
         loop {
             sleep(TICK).await;
-            let spares = ready_spares(&replica, &reconfiguration);
-            let after = *replica.replace_after.lock();
-            if spares.is_empty() || after.is_zero() {
+            let (standbys, after) =
+                (learners_on_standby(&replica, &reconfiguration), *replica.replace_after.lock());
+            if standbys.is_empty() || after.is_zero() {
                 continue;
             }
-            let Some((old, new)) = replacement(&replica.elections.vitals.view(), &spares, after) else {
+            let view = replica.elections.vitals.view();
+            let Some((old, new)) =
+                dead(&view, &standbys, voters(&replica), after).zip(best_spare(&view, &standbys))
+            else {
                 continue;
             };
-            let change = Change::Replace { old, new, member: None };
-            match reconfiguration.make(&change, Instant::now() + CHANGE_LIMIT).await {
+            match replace(&reconfiguration, old, new).await {
                 Ok(()) => {
                     tracing::warn!(old, new, "a spare has replaced a voter that was dead for {after:?}")
                 }
@@ -49,28 +53,73 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
     .await;
 }
 
-/// The spares that are learners. A spare that has got a vote or was removed is no spare any more.
-fn ready_spares(replica: &Replica, reconfiguration: &Reconfiguration) -> Vec<ReplicaId> {
-    let mut ids = replica.machine.read(spares);
-    ids.retain(|id| {
+/// Remembers that a voter gives up its vote only until it has its data again, so that a spare replaces it if it dies before.
+pub(crate) fn begin_readmission(replica: &Replica, reconfiguration: &Reconfiguration, id: ReplicaId) {
+    if reconfiguration.standing(id) == Standing::Voter {
+        let others = learners_on_standby(replica, reconfiguration);
+        let away = others.iter().filter(|(_, role)| *role != Standby::Spare).count();
+        set_role(replica, id, Some(Standby::Readmitted { voters: voters(replica) + away }));
+    }
+}
+
+/// The replica has its vote again.
+pub(crate) fn end_readmission(replica: &Replica, id: ReplicaId) {
+    set_role(replica, id, None);
+}
+
+fn set_role(replica: &Replica, id: ReplicaId, role: Option<Standby>) {
+    if replica.machine.read(State::version) >= LAPSE_VERSION
+        && let Ok(requests) = Requests::of_tagged(&SetSpare { replica: id, role })
+    {
+        replica.submit_detached(requests, Instant::now() + CHANGE_LIMIT);
+    }
+}
+
+fn voters(replica: &Replica) -> usize {
+    replica.machine.view().membership.membership().voter_ids().count()
+}
+
+/// Also ends the role of a member that was removed, and of a spare that has got a vote.
+fn learners_on_standby(replica: &Replica, reconfiguration: &Reconfiguration) -> Vec<(ReplicaId, Standby)> {
+    let mut all = replica.machine.read(standbys);
+    all.retain(|(id, role)| {
         let standing = reconfiguration.standing(*id);
-        if matches!(standing, Standing::Voter | Standing::Removed)
-            && let Ok(ended) = Requests::of_tagged(&SetSpare { replica: *id, is_spare: false })
-        {
-            replica.submit_detached(ended, Instant::now() + TICK);
+        if matches!((standing, role), (Standing::Removed, _) | (Standing::Voter, Standby::Spare)) {
+            set_role(replica, *id, None);
         }
         standing == Standing::Learner
     });
-    ids
+    all
 }
 
-/// A dead voter, and the most advanced of the spares that answer.
-fn replacement(view: &View, spares: &[ReplicaId], after: Duration) -> Option<(ReplicaId, ReplicaId)> {
+/// A dead member that votes, or whose vote the cell lacks.
+fn dead(view: &View, standbys: &[(ReplicaId, Standby)], voting: usize, after: Duration) -> Option<ReplicaId> {
     // A voter that another one reaches is not dead.
     let is_reached = |id| view.voters().any(|peer| peer.is_up() && peer.condition.fit_voters.contains(&id));
-    let dead = view.voters().find(|peer| peer.down_for >= Some(after) && !is_reached(peer.id))?;
+    let lacked = standbys
+        .iter()
+        .filter(|(_, role)| matches!(role, Standby::Readmitted { voters } if *voters > voting));
+    let mut members = view.voters().chain(lacked.filter_map(|(id, _)| view.peer(*id)));
+    members.find(|peer| peer.down_for >= Some(after) && !is_reached(peer.id)).map(|peer| peer.id)
+}
+
+/// The most advanced of the spares that answer.
+fn best_spare(view: &View, standbys: &[(ReplicaId, Standby)]) -> Option<ReplicaId> {
+    let spares =
+        standbys.iter().filter(|(_, role)| *role == Standby::Spare).filter_map(|(id, _)| view.peer(*id));
     let is_ready = |peer: &&Peer| peer.is_up() && answers(view, peer);
-    let spare =
-        spares.iter().filter_map(|id| view.peer(*id)).filter(is_ready).max_by_key(|peer| peer.matched)?;
-    Some((dead.id, spare.id))
+    spares.filter(is_ready).max_by_key(|peer| peer.matched).map(|peer| peer.id)
+}
+
+async fn replace(
+    reconfiguration: &Reconfiguration,
+    old: ReplicaId,
+    new: ReplicaId,
+) -> Result<(), ChangeError> {
+    let deadline = Instant::now() + CHANGE_LIMIT;
+    if reconfiguration.standing(old) == Standing::Learner {
+        // It has no vote to pass on.
+        reconfiguration.make(&Change::Promote { ids: BTreeSet::from([new]) }, deadline).await?;
+    }
+    reconfiguration.make(&Change::Replace { old, new, member: None }, deadline).await
 }

@@ -40,7 +40,10 @@ use self::listener::{MAX_SILENT, PeerListener};
 use crate::caches::{CacheLinks, answer_relayed};
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
-use crate::membership::{Change, Participation, Reconfiguration, Standing, refusal, waits_to_enter};
+use crate::membership::{
+    Change, Participation, Reconfiguration, Standing, begin_readmission, end_readmission, refusal,
+    waits_to_enter,
+};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{Body, Local, PeerNetwork, Reports};
 use crate::raft::{CellRaft, Preload, Preloaded};
@@ -310,8 +313,15 @@ impl PeerApi for PeerService {
         };
         waits().await?;
         let reply = match phase {
-            Phase::Leave => reconfiguration.restart_voter(replica, waits()).await?,
-            Phase::Join => reconfiguration.restore_vote(replica, waits()).await?,
+            Phase::Leave => {
+                begin_readmission(&self.replica, reconfiguration, replica);
+                reconfiguration.restart_voter(replica, waits()).await?
+            }
+            Phase::Join => {
+                let reply = reconfiguration.restore_vote(replica, waits()).await?;
+                end_readmission(&self.replica, replica);
+                reply
+            }
             Phase::Begin => reconfiguration.restart_learner(replica, waits()).await?,
             Phase::Unspecified => return Err(Status::invalid_argument("the readmission has no phase")),
         };

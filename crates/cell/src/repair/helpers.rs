@@ -9,6 +9,7 @@ use bramah_wire::v1::peer_repair_client::PeerRepairClient;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest, PeerMessage};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tonic::Status;
@@ -28,7 +29,7 @@ const PIECE_LIMIT: Duration = Duration::from_secs(20);
 pub(super) struct Helpers<'a> {
     config: &'a CellConfig,
     world: &'a World,
-    addresses: BTreeSet<String>,
+    addresses: Mutex<BTreeSet<String>>,
 }
 
 /// A member that has answered.
@@ -46,11 +47,11 @@ impl<'a> Helpers<'a> {
     /// `found` are the addresses that the data folder has.
     pub(super) fn new(config: &'a CellConfig, world: &'a World, found: Vec<String>) -> Self {
         let addresses = PeerAddresses::new(&config.members, &[&config.join[..], &found].concat());
-        Self { config, world, addresses: addresses.others(config.replica) }
+        Self { config, world, addresses: Mutex::new(addresses.others(config.replica)) }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.addresses.is_empty()
+        self.addresses.lock().is_empty()
     }
 
     /// Those that say what they have. Replicas of older releases do not.
@@ -62,8 +63,8 @@ impl<'a> Helpers<'a> {
             let holdings = connection.ask(Question::Holdings, UNLINKED_LIMIT).await.ok()?;
             Some(Helper { connection, holdings })
         };
-        let mut asked = Vec::new();
-        for address in &self.addresses {
+        let (addresses, mut asked) = (self.addresses.lock().clone(), Vec::new());
+        for address in &addresses {
             asked.push(ask(address));
         }
         join_all(asked).await.into_iter().flatten().collect()
@@ -74,11 +75,14 @@ impl<'a> Helpers<'a> {
         let CellConfig { cell, replica, .. } = self.config;
         let request =
             IntroduceRequest { cell: cell.clone(), cell_id, replica: *replica, ..Default::default() };
-        let mut asked = Vec::new();
-        for address in &self.addresses {
+        let (addresses, mut asked) = (self.addresses.lock().clone(), Vec::new());
+        for address in &addresses {
             asked.push(introduce(&self.world.transport, address, request.clone(), UNLINKED_LIMIT));
         }
-        join_all(asked).await.into_iter().flatten().find(|reply| reply.leads && reply.replica != *replica)
+        let replies: Vec<IntroduceReply> = join_all(asked).await.into_iter().flatten().collect();
+        // The settings may name only one member.
+        self.addresses.lock().extend(replies.iter().flat_map(|reply| reply.peers.iter().cloned()));
+        replies.into_iter().find(|reply| reply.leads && reply.replica != *replica)
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) use self::first_contents::EmptyFolder;
 pub use self::repairs::Repairs;
 pub use self::successor::Succession;
 use crate::storage::disk::{Access, Disk, Lock, advice};
-use crate::storage::log::{Identity, Log, LogError, LogOptions, Needed};
+use crate::storage::log::{CONTROL_NAME, Identity, Log, LogError, LogOptions, Needed};
 use crate::storage::snapshots::SnapshotStore;
 
 const IDENTITY: &str = "identity";
@@ -621,7 +621,16 @@ fn encode(owner: &Owner, stage: Stage) -> String {
 /// `None` if the folder or its identity file is missing.
 fn find_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<(Owner, Stage)>, FolderError> {
     match read_identity(disk, folder) {
-        Err(error) if error.is_missing() => Ok(None),
+        Err(error) if error.is_missing() => {
+            let has_vote = disk.open(&folder.join(LOG).join(CONTROL_NAME), Access::Read).is_ok();
+            match has_vote && !successor::is_ready(disk, folder) {
+                true => Err(FolderError::Damaged {
+                    path: folder.join(IDENTITY),
+                    what: "it is missing".to_owned(),
+                }),
+                false => Ok(None),
+            }
+        }
         read => read.map(Some),
     }
 }

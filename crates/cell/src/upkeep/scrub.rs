@@ -61,18 +61,18 @@ async fn watch_files(replica: &Arc<Replica>, participation: &Participation) {
         sleep(LOOK_EVERY).await;
         let has_entered = participation.is_full();
         let restored = blocking(replica, move |replica| look(replica, has_entered)).await.flatten();
+        let found = replica.log.take_finding().or(replica.network.snapshots.take_finding());
         let damage = replica.log.damage().or_else(|| replica.network.snapshots.damage());
-        lost_identity |= restored.is_some() && damage.is_some();
+        lost_identity |= restored.is_some() && found.is_some();
         if finding.is_none() {
-            finding = restored.or(damage.clone());
+            finding = restored.or(found);
             finding.iter().for_each(|what| tracing::error!("{what}; check this replica's disk"));
         }
         if let Some(what) = finding.take_if(|_| damage.is_none()) {
             let was_deleted = std::mem::take(&mut lost_identity);
             blocking(replica, move |Replica { world, config, repairs, .. }| {
                 let before = repairs.lock().clone();
-                let what =
-                    format!("{}; it was rewritten from memory", what.split(';').next().unwrap_or(&what));
+                let what = format!("{what}; it was rewritten from memory");
                 let after = before.add(&*world.disk, &config.data, world.clock.now_ms(), what);
                 *repairs.lock() = Repairs { was_deleted, ..after };
             })

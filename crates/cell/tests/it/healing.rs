@@ -121,6 +121,42 @@ async fn a_recovery_salvages_the_log_up_to_the_damage() {
     assert!(survivor.damage().unwrap().ends_with(&lost), "{:?}", survivor.damage());
 }
 
+/// Guarantee G-4: the records that prove a sync are lost too, so this looks like a log that was never longer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_notice_that_the_end_of_their_log_has_become_zeros() {
+    let mut trio = Trio::start(patient(Tuning::default())).await;
+    write_markers(&trio).await;
+    for id in 1..=3 {
+        trio.stop(id).await;
+    }
+    for file in [1, 2].into_iter().flat_map(|id| files(&trio.data(id).join("log"), "segment-")) {
+        let mut bytes = fs::read(&file).unwrap();
+        let at = bytes.windows(8).position(|it| it == b"marker-3").unwrap();
+        bytes[at..].fill(0);
+        fs::write(file, bytes).unwrap();
+    }
+    trio.start_together().await;
+    assert_eq!([1, 2, 3].map(|id| trio.cell(id).repairs().count), [1, 1, 0]);
+    assert_whole(&trio).await;
+}
+
+/// Guarantee G-4.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_without_its_identity_finds_the_leader_through_a_follower() {
+    let mut trio = Trio::start(patient(Tuning::default())).await;
+    write_markers(&trio).await;
+    let (leader, lost) = (trio.leader_id().await, trio.follower_id().await);
+    trio.kill(lost).await;
+    fs::remove_file(trio.data(lost).join("identity")).unwrap();
+    let follower = trio.member(6 - leader - lost).peer_address;
+    let name_only_the_follower = |config: &mut bramah_cell::CellConfig| {
+        (config.bootstrap, config.members, config.join) = (false, Vec::new(), vec![follower]);
+    };
+    trio.start_replica_with(lost, name_only_the_follower).await.unwrap();
+    repaired(&trio, lost).await;
+    assert_whole(&trio).await;
+}
+
 /// Guarantee G-17: afterwards each replica starts without any help.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_replicas_rewrite_what_is_damaged_or_deleted() {
@@ -203,6 +239,29 @@ async fn a_spare_replaces_a_dead_voter_and_a_plain_learner_does_not() {
             .await;
         add(trio.cell(1), &format!("without {dead}"), 1).await.unwrap();
     }
+}
+
+/// Guarantee G-18.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spare_replaces_a_voter_that_dies_while_it_replaces_its_data() {
+    let mut trio = Trio::start(small()).await;
+    write_last_snapshots(&mut trio).await;
+    trio.start_replica(4).await.unwrap();
+    let change = Change::Add { id: 4, member: trio.member(4) };
+    trio.cell(1).change_members(change, Instant::now() + LIMIT).await.unwrap();
+    add(trio.cell(1), "the version is raised", 1).await.unwrap();
+    bramah_cell::internal::make_spare(trio.cell(1), 4, Instant::now() + LIMIT).await.unwrap().unwrap();
+    let other = trio.cell(1).clone();
+    let members = || other.members().into_iter().map(|(id, _, votes)| (id, votes)).collect::<Vec<_>>();
+    trio.kill(3).await;
+    fs::remove_dir_all(trio.data(3)).unwrap();
+    // The snapshot does not fit, so it never gets its vote back.
+    trio.gauge = Some(Arc::new(|| MemoryUse { limit: 30_000, hard_limit: 30_000, resident: 0 }));
+    trio.start_replica_with(3, |config| (config.bootstrap, config.replace) = (false, true)).await.unwrap();
+    until("it has given up its vote", || members().contains(&(3, false))).await;
+    trio.kill(3).await;
+    trio.running().for_each(|id| trio.cell(id).set_replace_after(Duration::from_secs(1)));
+    until("the spare has its place", || members() == [(1, true), (2, true), (4, true)]).await;
 }
 
 /// Guarantee G-16.

@@ -64,10 +64,7 @@ impl Verb {
     fn apply(self, path: Path, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
         match self {
             Verb::SetContents { contents, if_generation } => {
-                let coordinates = state.lock(&path).is_some()
-                    || state.node(&path).is_some_and(|node| node.ephemeral.is_some());
-                let set = SetContents { path, contents, if_generation, parents: false };
-                set.apply_as(coordinates, &mut state.tree, events)
+                SetContents { path, contents, if_generation, parents: false }.apply(state, events)
             }
             Verb::Increment { delta, floor, ceiling } => {
                 Increment { path, delta, create: false, floor, ceiling }.apply(&mut state.tree, events)

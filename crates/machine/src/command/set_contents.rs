@@ -9,7 +9,7 @@ use crate::node::{Kind, NewNode, Node};
 use crate::planted::{self, Bug};
 use crate::quota::Usage;
 use crate::tree::Tree;
-use crate::{Answer, Change, Event, NodeKind, Outcome, Path, Refusal};
+use crate::{Answer, Change, Event, NodeKind, Outcome, Path, Refusal, State};
 
 /// Maximum size of a file in bytes. Files are small on purpose (Chubby §2.2).
 pub const MAX_CONTENTS_BYTES: usize = 256 * 1024;
@@ -29,11 +29,14 @@ pub struct SetContents {
 }
 
 impl SetContents {
-    pub(crate) fn apply(self, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
-        self.apply_as(false, tree, events)
+    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+        // An elected leader must be able to write its name.
+        let coordinates = state.lock(&self.path).is_some()
+            || state.node(&self.path).is_some_and(|node| node.ephemeral.is_some());
+        self.apply_as(coordinates, &mut state.tree, events)
     }
 
-    /// A write that `coordinates` may use the reserve for locks, as that of an elected leader must.
+    /// A write that `coordinates` may use the reserve for locks.
     pub(crate) fn apply_as(self, coordinates: bool, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
         let claim = tree.claim(&self.path, coordinates);
         if self.contents.len() > MAX_CONTENTS_BYTES {

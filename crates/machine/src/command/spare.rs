@@ -4,26 +4,44 @@ use serde::{Deserialize, Serialize};
 
 use crate::State;
 
-/// Makes a member a spare, or ends that.
+/// Why a member without a vote matters for the number of voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
+pub enum Standby {
+    /// It may take over from a dead voter.
+    Spare,
+    /// It has given up its vote until it has its data again.
+    Readmitted {
+        /// How many voters the cell is meant to have.
+        voters: usize,
+    },
+}
+
+/// Gives a member such a role, or ends that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
 pub struct SetSpare {
     /// The number of the member.
     pub replica: u64,
-    /// Whether it is a spare from now on.
-    pub is_spare: bool,
+    /// Its role from now on.
+    pub role: Option<Standby>,
 }
 
 impl SetSpare {
     pub(crate) fn apply(self, state: &mut State) {
-        state.spares.retain(|other| *other != self.replica);
-        state.spares.extend(self.is_spare.then_some(self.replica));
+        state.spares.retain(|(other, _)| *other != self.replica);
+        state.spares.extend(self.role.map(|role| (self.replica, role)));
     }
 }
 
-/// The spares, in the order in which they were added.
-pub fn spares(state: &State) -> Vec<u64> {
+/// The members that have such a role, in the order in which they got it.
+pub fn standbys(state: &State) -> Vec<(u64, Standby)> {
     state.spares.iter().copied().collect()
+}
+
+/// The spares among them.
+pub fn spares(state: &State) -> Vec<u64> {
+    state.spares.iter().filter(|(_, role)| *role == Standby::Spare).map(|(replica, _)| *replica).collect()
 }
 
 #[cfg(test)]
@@ -35,7 +53,7 @@ mod tests {
     fn spares_survive_a_snapshot_but_not_a_restore() {
         let mut state = Cell::newest().state;
         for (replica, is_spare) in [(4, true), (5, true), (5, true), (6, true), (4, false)] {
-            SetSpare { replica, is_spare }.apply(&mut state);
+            SetSpare { replica, role: is_spare.then_some(Standby::Spare) }.apply(&mut state);
         }
         let mut bytes = Vec::new();
         state.write_snapshot(&mut bytes).unwrap();

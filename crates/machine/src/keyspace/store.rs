@@ -387,11 +387,11 @@ impl Store {
     }
 
     /// Moves the version of a key with this revision and index into new memory, if the store still has it.
-    pub(crate) fn relocate(&mut self, key: &[u8], place: (i64, u64)) {
+    pub(crate) fn relocate(&mut self, key: &[u8], place: (i64, u64), new_value: impl Fn(&Bytes) -> Bytes) {
         let mut copy = None;
         let mut replace = |old: &mut Arc<Version>| {
             if (old.revision, old.index) == place {
-                let moved = || Version { value: Bytes::copy_from_slice(&old.value), ..Version::clone(old) };
+                let moved = || Version { value: new_value(&old.value), ..Version::clone(old) };
                 *old = Arc::clone(copy.get_or_insert_with(|| Arc::new(moved())));
             }
         };

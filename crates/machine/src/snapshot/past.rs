@@ -5,10 +5,13 @@ use std::io::{self, Read, Write};
 
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
+use crate::command::Standby;
 use crate::timeline::Timelines;
 use crate::tree::Tree;
 use crate::version::LAPSE_VERSION;
 use crate::{History, State};
+
+type Standbys = Vec<(u64, Standby)>;
 
 pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -> io::Result<()> {
     match state.capacity() {
@@ -27,7 +30,7 @@ pub(super) fn read(
     records: &mut RecordReader<'_, impl Read>,
     version: u32,
     tree: &mut Tree,
-) -> Result<(History, Timelines, Vec<u64>), SnapshotError> {
+) -> Result<(History, Timelines, Standbys), SnapshotError> {
     const WHAT: &str = "the history";
     records.read(WHAT, 0)?;
     let (history, capacity) = match records.decode(WHAT, 0) {

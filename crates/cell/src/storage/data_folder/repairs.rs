@@ -16,6 +16,8 @@ const REPAIRS: &str = "repairs";
 const REPAIRS_NEW: &str = "repairs.new";
 /// The folder with the files that could not be repaired the last time.
 const DAMAGED: &str = "damaged";
+/// Those files are kept if they take at most one part in this many of the disk, which the capacity does not count on.
+const DAMAGED_SHARE: u64 = 8;
 
 /// How often a replica has repaired its data folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,7 +100,9 @@ impl DataFolder {
             }
             let names = disk.list(&aside)?;
             let lengths = names.iter().map(|name| disk.open(&aside.join(name), Access::Read)?.length());
-            let has_room = disk.free_bytes(path)? >= lengths.sum::<io::Result<u64>>()?;
+            let bytes = lengths.sum::<io::Result<u64>>()?;
+            let has_room = bytes
+                <= disk.free_bytes(path)?.min(disk.size_bytes(path).unwrap_or(u64::MAX) / DAMAGED_SHARE);
             if !has_room {
                 names.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
             }

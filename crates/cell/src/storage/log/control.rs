@@ -21,7 +21,7 @@ use crate::storage::head::{self, u64_at};
 
 pub(super) type Vote = VoteOf<TypeConfig>;
 
-pub(super) const CONTROL_NAME: &str = "control";
+pub(crate) const CONTROL_NAME: &str = "control";
 const NEW_NAME: &str = "control.new";
 const MAGIC: &[u8; 8] = b"bramctl\n";
 const VERSION: u32 = 1;

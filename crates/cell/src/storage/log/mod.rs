@@ -16,6 +16,7 @@ mod reader;
 mod spares;
 mod recovery;
 mod sync_time;
+mod witness;
 mod writer;
 mod votes;
 mod storage;
@@ -37,6 +38,7 @@ use bramah_metrics::{Histogram, HistogramValues};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
+pub(crate) use self::control::CONTROL_NAME;
 pub use self::error::{LogError, REPLACE_OPTION};
 pub(crate) use self::lineage::{Run, Span, trace};
 pub(crate) use self::record::{Entry, LogId, weight};

@@ -15,7 +15,7 @@ use super::record::{Header, Kind};
 use super::segment::{self, Found, PAGE_BYTES, Scanner, Segment, segment_name, sequence_of};
 use super::spares::Spares;
 use super::tail::{Place, Tail};
-use super::{Identity, LogError};
+use super::{Identity, LogError, witness};
 use crate::storage::disk::{self, Access, Disk};
 
 pub(super) struct Recovered {
@@ -218,7 +218,7 @@ impl Recovered {
     fn read_records(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<Records, LogError> {
         let mut scanner = Scanner::new(segment);
         let mut offset = PAGE_BYTES as u64;
-        let mut durable = 0;
+        let mut durable = witness::read(&mut scanner)?.map_or(0, |witness| u64::from(witness.durable));
         let what = loop {
             match scanner.at(offset)? {
                 Found::Record { header, next } => {

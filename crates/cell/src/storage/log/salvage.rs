@@ -13,7 +13,7 @@ use super::lineage::{Run, Span};
 use super::record::{ALIGNMENT, Entry, HEADER_BYTES, Header, Kind, LogId, index_only};
 use super::segment::{self, Found, PAGE_BYTES, Scanner, Segment, segment_name, sequence_of};
 use super::tail::{OnDisk, Place};
-use super::{Identity, LogError, reader};
+use super::{Identity, LogError, reader, witness};
 use crate::storage::disk::{self, Access, Disk};
 
 /// A read returns at most this many bytes of entries, but at least one entry.
@@ -134,6 +134,7 @@ impl Salvage {
         let segment = Arc::new(Segment::new(self.identity, sequence, length, path, file));
         self.segments.insert(sequence, Arc::clone(&segment));
         let (mut scanner, mut offset) = (Scanner::new(&segment), PAGE_BYTES as u64);
+        let witness = witness::read(&mut scanner)?.filter(|_| is_newest);
         loop {
             let found = scanner.at(offset)?;
             if let Found::Record { header, next } = found {
@@ -147,7 +148,8 @@ impl Salvage {
                     _ => continue,
                 }
             }
-            if is_newest && scanner.leftovers(offset)?.newer.is_none() {
+            let witness = witness.filter(|witness| offset < u64::from(witness.durable));
+            if is_newest && witness.is_none() && scanner.leftovers(offset)?.newer.is_none() {
                 // This is the end, unless the file was cut off or the last record is complete.
                 let is_end = match found {
                     Found::Nothing => next_index.is_some() || offset + HEADER_BYTES as u64 <= length,
@@ -158,6 +160,7 @@ impl Salvage {
             }
             let Some(resumed) = next_record(&mut scanner, offset)? else {
                 self.skip(UNKNOWN_BYTES);
+                witness.iter().for_each(|witness| self.take_up(witness, Place::NOWHERE));
                 return Ok(());
             };
             self.skip(resumed - std::mem::replace(&mut offset, resumed));

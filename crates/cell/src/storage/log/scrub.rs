@@ -94,6 +94,11 @@ impl Log {
         self.shared.tail.lock().damage.as_ref().map(|damage| damage.what.clone())
     }
 
+    /// The first damage since the last call, even if it is repaired by now.
+    pub(crate) fn take_finding(&self) -> Option<String> {
+        self.shared.tail.lock().finding.take()
+    }
+
     /// The entry up to which the log has to be purged to be rid of its damage, once the writer has moved on.
     pub(crate) fn damaged_until(&self) -> Option<u64> {
         let tail = self.shared.tail.lock();

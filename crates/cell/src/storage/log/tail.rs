@@ -135,6 +135,8 @@ pub(super) struct Tail {
     /// The segment that was last written, and the offset up to which it is on disk.
     pub(super) durable: (u64, u64),
     pub(super) damage: Option<Damage>,
+    /// The first damage that nobody has reported yet. It may be repaired already.
+    pub(super) finding: Option<String>,
 }
 
 impl Tail {
@@ -290,6 +292,7 @@ impl Tail {
 
     pub(super) fn note_damage(&mut self, what: String) {
         let segment = self.segments.last_key_value().map_or(0, |(sequence, _)| *sequence);
+        self.finding.get_or_insert_with(|| what.clone());
         self.damage = Some(Damage { what, segment, is_restored: false });
     }
 

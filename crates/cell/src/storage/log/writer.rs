@@ -23,6 +23,7 @@ use super::recovery::Active;
 use super::segment::{MAX_SEGMENT_BYTES, PAGE_BYTES, Segment, encode_head, segment_name};
 use super::spares::{Spare, Spares};
 use super::tail::{Job, Place};
+use super::witness::Witness;
 use super::{LogError, Shared};
 use crate::consensus::TypeConfig;
 use crate::storage::disk::{self, Turn, Worker, is_exhausted};
@@ -97,6 +98,7 @@ pub(super) struct Writer {
     committed: u64,
     /// Whether the log contains a record that its last group is on disk.
     marked: bool,
+    witness: Witness,
     /// Since when the control file has contained a prepared vote instead of the one that was given.
     pub(super) unsettled: Option<Instant>,
     held: bool,
@@ -159,6 +161,7 @@ impl Writer {
             next_index,
             committed: 0,
             marked: false,
+            witness: Witness::default(),
             unsettled: None,
             held: false,
             _gone: gone,
@@ -318,7 +321,8 @@ impl Writer {
             self.complete_callbacks();
             return Ok(());
         }
-        let length = self.group.bytes.len();
+        let witness = self.witness.write(&self.segment, self.durable, self.shared.options.mark_delay);
+        let (witness, length) = (witness.map_err(|error| self.explain(error))?, self.group.bytes.len());
         // Writing whole pages saves the kernel from reading the old contents of a recycled file, and puts
         // zeros after the last record.
         let end = self.durable + length as u64;
@@ -340,7 +344,7 @@ impl Writer {
             self.shared.entry_syncs.end(first.index..=last.index, began);
         }
         let begin = std::mem::replace(&mut self.durable, end);
-        self.marked = false;
+        (self.marked, self.witness) = (false, witness);
         self.mean_group_bytes = (self.mean_group_bytes * 7 + length) / 8;
         self.shared.syncs.fetch_add(1, Ordering::Relaxed);
         self.shared.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
@@ -499,7 +503,8 @@ impl Writer {
             let tail = self.shared.tail.lock();
             let last = tail.last().filter(|_| tail.queue.is_empty());
             drop(tail);
-            self.push(Kind::Mark, last.unwrap_or(index_only(0)), &[]);
+            let last = *self.witness.end.insert(last.unwrap_or(index_only(0)));
+            self.push(Kind::Mark, last, &[]);
             self.flush()?;
         }
         self.marked = true;

@@ -56,12 +56,18 @@ impl SnapshotStore {
         }
     }
 
+    /// The first damage since the last call, even if it is repaired by now.
+    pub(crate) fn take_finding(&self) -> Option<String> {
+        self.inner.finding.lock().take()
+    }
+
     fn note_damage(&self, file: &SnapshotFile, finding: &str) -> String {
         let damage = format!("{finding}; it is being rewritten from the in-memory state");
         // While this lock is held, no other snapshot can be put in place.
         let newest = self.inner.newest.lock();
         if newest.as_ref().is_some_and(|newest| Arc::ptr_eq(&newest.inner.file, &file.inner.file)) {
             *self.inner.damage.lock() = Some(damage.clone());
+            self.inner.finding.lock().get_or_insert_with(|| finding.to_owned());
         }
         damage
     }

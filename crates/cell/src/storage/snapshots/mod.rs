@@ -62,6 +62,8 @@ struct Inner {
     newest: Mutex<Option<SnapshotFile>>,
     /// What is wrong with the newest snapshot.
     damage: Mutex<Option<String>>,
+    /// The first damage that nobody has reported yet.
+    finding: Mutex<Option<String>>,
     /// When the disk last had no room for another snapshot.
     no_room_at: Mutex<Option<Instant>>,
     /// Held while a snapshot is put in place.
@@ -111,6 +113,7 @@ impl SnapshotStore {
                 cell_id,
                 newest: Mutex::new(newest),
                 damage: Mutex::default(),
+                finding: Mutex::default(),
                 no_room_at: Mutex::default(),
                 placing: Mutex::new(()),
                 written: AtomicU64::new(0),
