@@ -9,7 +9,7 @@ pub use crate::batch::{
 };
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
 pub use crate::command::{
-    RecordLapses, RevokeSession, SetSpare, Standby, is_revoked, lapse_of, lapses, spares, standbys,
+    RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
 };
 pub use crate::conditions::{Conditions, SessionStep};
 pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
@@ -20,6 +20,7 @@ pub use crate::remedies::are_remedies;
 pub use crate::reply::{MirrorEnd, Renewal};
 pub use crate::secrets::batch_without_secrets;
 pub use crate::session::Lapse;
+pub use crate::state::Standby;
 pub use crate::tagged::Tagged;
 pub use crate::timeline::{BeginTimeline, Timelines};
 pub use crate::version::LAPSE_VERSION;

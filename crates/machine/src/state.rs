@@ -1,6 +1,7 @@
 //! The state of a cell, how it is read, and the changes that several commands have in common.
 
 pub(crate) mod bookkeeping;
+mod standby;
 mod restarts;
 mod handles;
 mod keyspace;
@@ -11,6 +12,7 @@ mod removal;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use self::standby::Standby;
 use crate::acl::Principal;
 use crate::cell_map::CellMap;
 use crate::declarations::Declarations;
@@ -59,7 +61,7 @@ pub struct State {
     pub(crate) history: History,
     pub(crate) timelines: Timelines,
     /// The learners that may take over from a dead voter.
-    pub(crate) spares: imbl::Vector<(u64, crate::command::Standby)>,
+    pub(crate) spares: imbl::Vector<(u64, Standby)>,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
     /// Derived from their files in the tree.

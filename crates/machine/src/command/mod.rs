@@ -31,7 +31,7 @@ pub use raise_version::RaiseVersion;
 pub use session::{EndSession, ExpireSession, OpenSession};
 pub use set_acl::{SetAcl, SetQuota};
 pub use set_contents::{MAX_CONTENTS_BYTES, SetContents};
-pub use spare::{SetSpare, Standby, spares, standbys};
+pub use spare::{SetSpare, spares, standbys};
 pub use txn::{Comparison, Guard, Txn, TxnOperation};
 
 use crate::keyspace::Call;

@@ -2,22 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::State;
+use crate::state::{Standby, State};
 
-/// Why a member without a vote matters for the number of voters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
-pub enum Standby {
-    /// It may take over from a dead voter.
-    Spare,
-    /// It has given up its vote until it has its data again.
-    Readmitted {
-        /// How many voters the cell is meant to have.
-        voters: usize,
-    },
-}
-
-/// Gives a member such a role, or ends that.
+/// Gives a member a role, or ends that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
 pub struct SetSpare {
@@ -34,7 +21,7 @@ impl SetSpare {
     }
 }
 
-/// The members that have such a role, in the order in which they got it.
+/// The members that have a role, in the order in which they got it.
 pub fn standbys(state: &State) -> Vec<(u64, Standby)> {
     state.spares.iter().copied().collect()
 }

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
-use crate::command::Standby;
+use crate::state::Standby;
 use crate::timeline::Timelines;
 use crate::tree::Tree;
 use crate::version::LAPSE_VERSION;

@@ -9,6 +9,7 @@
 mod error;
 mod record;
 mod segment;
+mod witness;
 mod lineage;
 mod control;
 mod tail;
@@ -16,7 +17,6 @@ mod reader;
 mod spares;
 mod recovery;
 mod sync_time;
-mod witness;
 mod writer;
 mod votes;
 mod storage;
