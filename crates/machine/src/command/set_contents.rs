@@ -33,11 +33,7 @@ impl SetContents {
         // An elected leader must be able to write its name.
         let coordinates = state.lock(&self.path).is_some()
             || state.node(&self.path).is_some_and(|node| node.ephemeral.is_some());
-        self.apply_as(coordinates, &mut state.tree, events)
-    }
-
-    /// A write that `coordinates` may use the reserve for locks.
-    pub(crate) fn apply_as(self, coordinates: bool, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
+        let tree = &mut state.tree;
         let claim = tree.claim(&self.path, coordinates);
         if self.contents.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::TooLarge {
