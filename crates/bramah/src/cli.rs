@@ -10,11 +10,11 @@ mod cert;
 mod etcd;
 mod installing;
 mod locks;
+mod snapshot;
 mod members;
 mod mirrors;
 mod proxy;
 mod services;
-mod snapshot;
 mod top;
 
 use std::ffi::OsString;

@@ -18,6 +18,9 @@ use crate::{
     SetContents, State, kept, mirror, planted,
 };
 
+/// The answer to a transaction with this many operations is no larger than a refusal.
+const SMALL_TXN: usize = 8;
+
 const TAGGED_TOO_EARLY: &str = "the command needs version 6 of the cell; upgrade all replicas";
 
 /// The time and term of a log entry, which apply to all commands in it.
@@ -213,11 +216,7 @@ impl State {
         if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.version)? {
             return outcome;
         }
-        if self.is_crowded()
-            && let Some(found) = self.session(session).filter(|it| it.kept_bytes >= KEPT_SHARE_BYTES)
-        {
-            return Err(Refusal::TooManyUnconfirmed { session, number, confirmed: found.confirmed });
-        }
+        self.check_room_for_answer(session, number, &op)?;
         let caller = Caller::new(Some(session), self.principal_of(session)?);
         if let Some(step) = conditions.and_then(|conditions| conditions.step) {
             self.take_step(session, number, step, &caller.principal)?;
@@ -229,6 +228,27 @@ impl State {
             self.sessions.keep_answer(session, number, self.to_keep(&outcome));
         }
         outcome
+    }
+
+    /// Refuses a numbered command whose answer a full cell has no room to keep. One small answer always fits, so that every
+    /// session can still delete and release.
+    fn check_room_for_answer(&self, session: SessionId, number: u64, op: &Op) -> Result<(), Refusal> {
+        let Some(found) = self.is_crowded().then(|| self.session(session)).flatten() else { return Ok(()) };
+        let is_overcrowded = self.is_overcrowded();
+        // The first unconfirmed number must pass, because the client cannot confirm any later answer before it has that one.
+        if number > found.confirmed + 1
+            && found.kept_bytes >= if is_overcrowded { 1 } else { KEPT_SHARE_BYTES }
+        {
+            return Err(Refusal::TooManyUnconfirmed { session, number, confirmed: found.confirmed });
+        }
+        match op {
+            Op::Plain(Command::Txn(txn))
+                if is_overcrowded && txn.then.len().max(txn.otherwise.len()) > SMALL_TXN =>
+            {
+                Err(Refusal::TooManyAnswers { kept: self.sessions.parts as u64 })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Executes a command with a key, unless it is a copy of an earlier one (guarantee S-6). A refusal for lack of room

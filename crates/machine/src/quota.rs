@@ -57,7 +57,7 @@ impl Claim {
         }
     }
 
-    fn limit(self, capacity: u64) -> u64 {
+    pub(crate) fn limit(self, capacity: u64) -> u64 {
         match self {
             Claim::Data => capacity,
             Claim::Coordination => capacity.saturating_add(capacity / 100),

@@ -58,6 +58,9 @@ pub struct RecoverArgs {
     /// The data folder of a replica that is not running
     #[arg(long, env = "BRAMAH_DATA", value_parser = parse_path())]
     pub data: PathBuf,
+    /// Name of the cell; only used if the file `identity` in the folder is lost
+    #[arg(long, value_name = "NAME", value_parser = super::snapshot::parse_cell)]
+    pub cell: Option<String>,
     /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 2m]
     #[arg(long, value_parser = input::restore_lock_delay)]
     pub lock_delay: Option<Duration>,

@@ -123,7 +123,7 @@ pub struct RestoreArgs {
     pub yes: bool,
 }
 
-fn parse_cell(text: &str) -> Result<String, String> {
+pub(super) fn parse_cell(text: &str) -> Result<String, String> {
     let name = input::bare(text);
     settings::check_cell_name(name).map(|()| name.to_owned())
 }

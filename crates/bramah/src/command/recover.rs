@@ -22,7 +22,7 @@ pub async fn run(shared: &Shared, args: RecoverArgs) -> Result<(), Failure> {
     if let Some(done) = recovery::finish(&args.data).await? {
         return tell(shared, &done, "");
     }
-    let survivor = Survivor::open(&args.data).await?;
+    let survivor = Survivor::open_of_cell(&args.data, args.cell).await?;
     let remains = survivor.remains();
     let living = living(shared, remains).await?;
     check_lost(remains, &living)?;

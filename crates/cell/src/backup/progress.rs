@@ -15,9 +15,11 @@ pub struct BackupProgress {
 }
 
 impl BackupProgress {
-    /// Adds what another member knows. Times from the future are left out, because they would hide a later failure.
+    /// Adds what another member knows. Times from the future are dropped, because they would hide a later failure.
     pub(crate) fn merge(&mut self, other: &PeerBackups, latest_ms: u64) {
-        let later = |ours: u64, theirs: u64| if theirs > latest_ms { ours } else { ours.max(theirs) };
+        let later = |ours: u64, theirs: u64| {
+            [ours, theirs].into_iter().filter(|ms| *ms <= latest_ms).max().unwrap_or(0)
+        };
         self.archived_index = self.archived_index.max(other.archived_index);
         self.archived_ms = later(self.archived_ms, other.archived_ms);
         self.newest_backup_ms = later(self.newest_backup_ms, other.newest_backup_ms);
@@ -27,5 +29,19 @@ impl BackupProgress {
 impl From<BackupProgress> for PeerBackups {
     fn from(BackupProgress { archived_index, archived_ms, newest_backup_ms }: BackupProgress) -> Self {
         Self { archived_index, archived_ms, newest_backup_ms }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_from_a_clock_that_was_ahead_do_not_last() {
+        let at = |ms| PeerBackups { archived_index: 1, archived_ms: ms, newest_backup_ms: ms };
+        let mut progress = BackupProgress::default();
+        progress.merge(&at(9_000), 9_000);
+        progress.merge(&at(100), 200);
+        assert_eq!(PeerBackups::from(progress), at(100));
     }
 }

@@ -237,6 +237,10 @@ async fn build(
         // The settings of a replica that replaces itself may name no member.
         addresses.add_seeds(found.values().map(|target| target.address.clone()).collect());
     }
+    let (reach, known, id) = (world.clone(), addresses.clone(), config.replica);
+    log.use_copies(Box::new(move |entry| {
+        Box::pin(repair::find_copy(reach.clone(), known.others(id), cell_id, entry))
+    }));
     let local = Local {
         config: config.clone(),
         world: world.clone(),

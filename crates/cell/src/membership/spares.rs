@@ -16,18 +16,17 @@ use crate::leader::while_leading;
 use crate::policy::{Peer, View, answers};
 use crate::replica::Replica;
 use crate::requests::Requests;
+use crate::requests::leases::CHECK_INTERVAL;
 
 /// How long a voter must be dead by default. It outlasts a reboot.
 pub(crate) const REPLACE_AFTER: Duration = Duration::from_secs(600);
-
-const TICK: Duration = Duration::from_secs(1);
 
 /// Runs for as long as it is polled.
 pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Reconfiguration>) {
     while_leading(replica.leadership.clone(), |_| async {
         let mut reminder = Reminder::default();
         loop {
-            sleep(TICK).await;
+            sleep(CHECK_INTERVAL).await;
             let (standbys, after) =
                 (learners_on_standby(&replica, &reconfiguration), *replica.replace_after.lock());
             if standbys.is_empty() || after.is_zero() {

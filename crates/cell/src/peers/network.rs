@@ -7,6 +7,7 @@ mod snapshots;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use bramah_machine::planted::{self, Bug};
@@ -14,7 +15,7 @@ use bramah_wire::v1::PeerMessage;
 use bramah_wire::v1::peer_client::PeerClient;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
@@ -233,10 +234,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let awaited = self.network.confirmations.awaited_by_followers();
         let messages = piggyback_commits(input, self.network.log.reached(), awaited, answered.subscribe());
         let outbound = messages.map(move |rpc| sender.message(target, &rpc));
+        let progress = answered.subscribe();
+        let mut stuck = self.network.log.cannot_send_after(move || progress.borrow().index).boxed().fuse();
         Box::pin(async move {
             let opening = async { self.network.client(target, Lane::Data).await?.append(outbound).await };
             let inbound = self.network.answer_of(target, opening).await.map_err(unreachable)?.into_inner();
-            let answers = inbound.map(move |message| {
+            let mut answers = inbound.map(move |message| {
                 let PeerMessage { body, commit_may_wait, .. } = message.map_err(unreachable)?;
                 let answer = AppendResult::<TypeConfig>::from_body(&body).map_err(network)?;
                 if let Ok(Some(has)) = &answer {
@@ -244,6 +247,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 }
                 note_answer(target, &mut self.acknowledged, &answer);
                 Ok(answer)
+            });
+            let answers = stream::poll_fn(move |context| match stuck.poll_unpin(context) {
+                Poll::Ready(()) => {
+                    Poll::Ready(Some(Err(unreachable(Status::data_loss("the log is damaged")))))
+                }
+                Poll::Pending => answers.poll_next_unpin(context),
             });
             Ok(answers.boxed())
         })

@@ -82,6 +82,9 @@ pub enum RecoveryError {
         /// The digest of what was written.
         expected: u64,
     },
+    /// The file that names the cell is lost.
+    #[error("{0}. To recover from this folder anyway, give the name of its cell with --cell")]
+    Unidentified(String),
 }
 
 /// What the replica's data contains.
@@ -123,11 +126,32 @@ impl Survivor {
     /// # Errors
     /// If the replica is running, or if the folder is empty or has a damaged snapshot.
     pub async fn open(path: &Path) -> Result<Survivor, RecoveryError> {
+        Self::open_of_cell(path, None).await
+    }
+
+    /// The same, but with the name of the cell it also reads a folder whose identity file is lost.
+    ///
+    /// # Errors
+    /// As [`Survivor::open`].
+    pub async fn open_of_cell(path: &Path, cell: Option<String>) -> Result<Survivor, RecoveryError> {
         let (disk, path) = (Arc::new(RealDisk), path.to_owned());
         let open = move || {
-            let owner = DataFolder::owner_of(&RealDisk, &path)?;
-            let owner = owner.ok_or_else(|| RecoveryError::Nothing(path.display().to_string()))?;
-            let mut folder = DataFolder::open_by(disk.clone(), &path, owner.clone(), None)?;
+            let mut folder = match (DataFolder::owner_of(&RealDisk, &path), cell) {
+                (Err(FolderError::Damaged { .. }), Some(cell)) => {
+                    DataFolder::open_unidentified(disk.clone(), &path, &cell)?
+                }
+                (Err(FolderError::Damaged { path, what }), None) => {
+                    return Err(RecoveryError::Unidentified(format!(
+                        "{} is damaged: {what}",
+                        path.display()
+                    )));
+                }
+                (owner, _) => {
+                    let owner = owner?.ok_or_else(|| RecoveryError::Nothing(path.display().to_string()))?;
+                    DataFolder::open_by(disk.clone(), &path, owner, None)?
+                }
+            };
+            let owner = folder.owner().clone();
             let log = match folder.open_log(LogOptions::default()) {
                 Err(damage @ LogError::Damaged { .. }) => Err((damage, Remains::of(&folder, disk.clone())?)),
                 log => Ok(log?),

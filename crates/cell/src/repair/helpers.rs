@@ -1,4 +1,4 @@
-//! The other members, as a replica that cannot start asks them for help.
+//! The other members, as a damaged replica asks them for help.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,7 +8,9 @@ use std::time::Duration;
 use bramah_wire::v1::peer_repair_client::PeerRepairClient;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest, PeerMessage};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -20,6 +22,7 @@ use crate::config::{CellConfig, World};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{PeerAddresses, UNLINKED_LIMIT, introduce, unlinked};
 use crate::storage::disk::{self, Disk};
+use crate::storage::log::{Entry, LogId, Span};
 use crate::storage::snapshots::SnapshotStore;
 
 /// How long a piece of a log or a snapshot may take.
@@ -57,9 +60,7 @@ impl<'a> Helpers<'a> {
     /// Those that say what they have. Replicas of older releases do not.
     pub(super) async fn survey(&self, cell_id: u64) -> Vec<Helper> {
         let ask = async |address: &String| {
-            let channel = unlinked(&self.world.transport, address, UNLINKED_LIMIT).ok()?;
-            let client = PeerRepairClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            let connection = Connection { cell_id, client };
+            let connection = Connection::to(self.world, address, cell_id)?;
             let holdings = connection.ask(Question::Holdings, UNLINKED_LIMIT).await.ok()?;
             Some(Helper { connection, holdings })
         };
@@ -86,7 +87,34 @@ impl<'a> Helpers<'a> {
     }
 }
 
+/// An entry for a running replica, from the first of these addresses that has it.
+pub(crate) async fn find_copy(
+    world: World,
+    addresses: BTreeSet<String>,
+    cell_id: u64,
+    id: LogId,
+) -> Option<Entry> {
+    let ask = |connection: Connection| async move {
+        let entries: Vec<Entry> =
+            connection.ask(Question::Entries(Span::of(id)), UNLINKED_LIMIT).await.ok()?;
+        entries.into_iter().find(|entry| entry.log_id == id)
+    };
+    let mut answers = FuturesUnordered::new();
+    for address in &addresses {
+        answers.extend(Connection::to(&world, address, cell_id).map(ask));
+    }
+    answers.filter_map(std::future::ready).next().await
+}
+
 impl Connection {
+    fn to(world: &World, address: &str, cell_id: u64) -> Option<Connection> {
+        let channel = unlinked(&world.transport, address, UNLINKED_LIMIT).ok()?;
+        Some(Connection {
+            cell_id,
+            client: PeerRepairClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES),
+        })
+    }
+
     async fn ask<A: DeserializeOwned>(&self, question: Question, limit: Duration) -> Result<A, Status> {
         let body = encode(&question).map_err(internal)?;
         let message = PeerMessage { cell_id: self.cell_id, body, ..PeerMessage::default() };

@@ -7,7 +7,6 @@ use bramah_machine::State;
 use bramah_wire::v1::PeerMessage;
 use bramah_wire::v1::peer_repair_server::{PeerRepair, PeerRepairServer};
 use bytes::Bytes;
-use openraft::storage::RaftLogReader;
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -97,14 +96,14 @@ impl Source {
     }
 
     pub(super) async fn entries(&self, span: Span) -> io::Result<Vec<Entry>> {
-        let mut log = match self.holder.clone() {
+        let log = match self.holder.clone() {
             Holder::Damaged(salvage) => return disk::run(&self.disk, move || salvage.entries(span)).await,
             Holder::Running(replica) => replica.log.clone(),
         };
-        let mut entries = match log.limited_get_log_entries(span.first, span.last.saturating_add(1)).await {
+        let mut entries = match log.own_entries(span.first, span.last.saturating_add(1)).await {
             Ok(entries) => entries,
             // A later one may be damaged here.
-            Err(_) => log.try_get_log_entries(span.first..=span.first).await?,
+            Err(_) => log.own_entries(span.first, span.first.saturating_add(1)).await?,
         };
         entries.truncate(leading(&entries, span));
         Ok(entries)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub(crate) use self::first_contents::EmptyFolder;
 pub use self::repairs::Repairs;
 pub use self::successor::Succession;
-use crate::storage::disk::{Access, Disk, Lock, advice};
+use crate::storage::disk::{Access, Disk, Lock, advice, is_unreadable};
 use crate::storage::log::{CONTROL_NAME, Identity, Log, LogError, LogOptions, Needed};
 use crate::storage::snapshots::SnapshotStore;
 
@@ -637,8 +637,13 @@ fn find_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<(Owner, Stage)
 
 fn read_identity(disk: &dyn Disk, folder: &Path) -> Result<(Owner, Stage), FolderError> {
     let path = folder.join(IDENTITY);
-    let bytes = read_small(disk, &path).map_err(io_error("read", &path))?;
     let damaged = |what: &str| FolderError::Damaged { path: path.clone(), what: what.to_owned() };
+    let bytes = match read_small(disk, &path) {
+        Err(error) if is_unreadable(&error) => {
+            return Err(damaged(&format!("the disk cannot read it: {error}")));
+        }
+        bytes => bytes.map_err(io_error("read", &path))?,
+    };
     let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
     let (body, checksum) = text.rsplit_once("checksum: ").ok_or_else(|| damaged("it has no checksum"))?;
     if checksum != format!("{:08x}\n", crc32c::crc32c(body.as_bytes())) {

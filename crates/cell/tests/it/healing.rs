@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::disk::Disk;
 use bramah_cell::internal::MemoryUse;
 use bramah_cell::recovery::Survivor;
 use bramah_cell::{Cell, Change, FolderError, StartError, Tuning};
@@ -12,6 +13,7 @@ use bramah_machine::{Command, Delete, Identity, Request, SetContents};
 use tokio::time::{Instant, sleep};
 
 use crate::repair::{repaired, write_much};
+use crate::storage::gated_disk::GatedDisk;
 use crate::trio::{LIMIT, Trio, add, hits, path, patient, small};
 
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
@@ -42,32 +44,37 @@ async fn write_last_snapshots(trio: &mut Trio) {
 
 /// Writes files whose contents can be found in the log, and waits until all replicas have them on disk.
 async fn write_markers(trio: &Trio) {
+    let cell = trio.cell(trio.running().next().unwrap());
     for number in 0..10 {
         let (path, contents) = (path(&format!("/m{number}")), format!("marker-{number}").into());
         let command =
             Command::SetContents(SetContents { path, contents, if_generation: None, parents: false });
         let request = Request { identity: Identity::Key(vec![number; 16]), command };
-        trio.cell(1).propose(&request, Instant::now() + LIMIT).await.unwrap().unwrap();
+        cell.propose(&request, Instant::now() + LIMIT).await.unwrap().unwrap();
     }
     // One after the other, so that a later record says that the markers were synced.
     for key in ["a", "b"] {
         trio.digests().await;
         until("all is synced", || trio.running().all(|id| trio.cell(id).counts().log_bytes_waiting == 0))
             .await;
-        add(trio.cell(1), key, 1).await.unwrap();
+        add(cell, key, 1).await.unwrap();
     }
     trio.digests().await;
 }
 
-/// Overwrites a marker and this many bytes before it, which reach into the header of its record.
-fn damage_marker(data: &Path, number: u64, before: usize) {
-    use std::os::unix::fs::FileExt;
+fn find_marker(data: &Path, number: u64) -> (PathBuf, usize) {
     let marker = format!("marker-{number}");
     let find = |file: PathBuf| {
         let at = fs::read(&file).unwrap().windows(marker.len()).position(|it| it == marker.as_bytes())?;
         Some((file, at))
     };
-    let (file, at) = files(&data.join("log"), "segment-").into_iter().find_map(find).expect("the log has it");
+    files(&data.join("log"), "segment-").into_iter().find_map(find).expect("the log has it")
+}
+
+/// Overwrites a marker and this many bytes before it, which reach into the header of its record.
+fn damage_marker(data: &Path, number: u64, before: usize) {
+    use std::os::unix::fs::FileExt;
+    let (file, at) = find_marker(data, number);
     let file = fs::OpenOptions::new().write(true).open(file).unwrap();
     file.write_all_at(&vec![0xAA; before + 1], (at - before) as u64).unwrap();
 }
@@ -119,6 +126,26 @@ async fn a_recovery_salvages_the_log_up_to_the_damage() {
     assert_eq!(survivor.remains().nodes, 1 + 6);
     let lost = format!("Log entries {} to {last} are lost", survivor.remains().last_index + 1);
     assert!(survivor.damage().unwrap().ends_with(&lost), "{:?}", survivor.damage());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_needs_only_the_name_of_the_cell_if_the_identity_is_lost() {
+    let mut trio = Trio::start(patient(Tuning::default())).await;
+    write_markers(&trio).await;
+    for id in 1..=3 {
+        trio.kill(id).await;
+    }
+    fs::remove_file(trio.data(1).join("identity")).unwrap();
+    fs::write(trio.data(2).join("identity"), "garbage").unwrap();
+    for id in [1, 2] {
+        let refused = Survivor::open(&trio.data(id)).await.err().unwrap();
+        assert!(refused.to_string().contains("--cell"), "{refused}");
+        let survivor = Survivor::open_of_cell(&trio.data(id), Some("test".to_owned())).await.unwrap();
+        assert_eq!(survivor.begin_new_cell().await.unwrap().owner.replica, id);
+        trio.start_replica(id).await.unwrap();
+        assert_eq!(hits(trio.cell(id)).await, 2);
+        trio.kill(id).await;
+    }
 }
 
 /// Guarantee G-4: the records that prove a sync are lost too, so this looks like a log that was never longer.
@@ -175,6 +202,56 @@ async fn running_replicas_rewrite_what_is_damaged_or_deleted() {
     trio.start_together().await;
     assert_eq!([1, 2, 3].map(|id| trio.cell(id).repairs().count), counts);
     assert_whole(&trio).await;
+}
+
+/// Guarantee G-4.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bad_sectors_are_repaired_like_other_damage() {
+    let disks = [(); 3].map(|()| GatedDisk::default());
+    let shared = disks.clone().map(|disk| Arc::new(disk) as Arc<dyn Disk>);
+    let mut trio = Trio::start_on(Tuning { slow_disk: Duration::ZERO, ..small() }, shared).await;
+    write_last_snapshots(&mut trio).await;
+    write_markers(&trio).await;
+    // The end of the log is then in another page.
+    write_much(trio.cell(1)).await;
+    trio.digests().await;
+    for id in 1..=3 {
+        trio.stop(id).await;
+    }
+    let (segment, at) = find_marker(&trio.data(1), 5);
+    let snapshot = files(&trio.data(2).join("snapshots"), "snapshot-").remove(0);
+    for (disk, place) in disks.iter().zip([(segment, at as u64), (snapshot, 1_000)]) {
+        disk.gate.change(|state| state.bad_sector = Some(place));
+    }
+    trio.start_together().await;
+    for id in [1, 2] {
+        assert!(
+            trio.cell(id).repairs().last.contains("the disk cannot read"),
+            "{:?}",
+            trio.cell(id).repairs()
+        );
+        assert!(!trio.data(id).join("damaged").exists(), "it keeps its vote");
+    }
+    assert_whole(&trio).await;
+}
+
+/// Guarantee G-17. With one good copy the member gets that, and otherwise a snapshot.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_meets_a_damaged_entry_goes_on() {
+    for damaged_copies in [1, 2] {
+        let log = bramah_cell::LogOptions { cache_bytes: 0, ..Default::default() };
+        let mut trio = Trio::start(patient(Tuning { log, ..Tuning::default() })).await;
+        let (leader, away) = (trio.leader_id().await, trio.follower_id().await);
+        let other = 6 - leader - away;
+        trio.kill(away).await;
+        write_markers(&trio).await;
+        [leader, other][..damaged_copies].iter().for_each(|id| damage_marker(&trio.data(*id), 5, 0));
+        trio.start_replica(away).await.unwrap();
+        until("it has repaired itself", || trio.cell(leader).repairs().count == 1).await;
+        assert_whole(&trio).await;
+        assert_eq!(trio.leader_id().await, leader);
+        assert_eq!(trio.cell(away).status().snapshot_index > 0, damaged_copies == 2);
+    }
 }
 
 /// Guarantee G-19.

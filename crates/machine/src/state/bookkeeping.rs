@@ -3,6 +3,7 @@
 //! Each of them has a fixed limit too, but those limits together exceed the memory of a small replica.
 
 use super::State;
+use crate::quota::Claim;
 use crate::version::LAPSE_VERSION;
 
 /// This much is part of the memory that a replica reserves beside its data.
@@ -24,9 +25,20 @@ impl State {
 
     /// Whether each owner gets only its guaranteed share of sessions, handles and kept answers.
     pub(crate) fn is_crowded(&self) -> bool {
+        self.exceeds(Claim::Data)
+    }
+
+    /// Whether even those shares have used up their reserve. Many sessions together could otherwise take any amount.
+    pub(crate) fn is_overcrowded(&self) -> bool {
+        self.exceeds(Claim::Coordination)
+    }
+
+    fn exceeds(&self, claim: Claim) -> bool {
         let quotas = &self.tree.quotas;
         quotas.bookkeeping > 0
-            && quotas.capacity.is_some_and(|most| quotas.memory_bytes() + quotas.bookkeeping > most)
+            && quotas
+                .capacity
+                .is_some_and(|most| quotas.memory_bytes() + quotas.bookkeeping > claim.limit(most))
     }
 }
 
@@ -34,7 +46,7 @@ impl State {
 mod tests {
     use super::*;
     use crate::testing::{Cell, delete, increment, key, numbered, open_node, set};
-    use crate::{Identity, Refusal, Request};
+    use crate::{Command, Delete, Identity, Refusal, Request, Txn, TxnOperation};
 
     #[test]
     fn bookkeeping_and_data_share_the_capacity() {
@@ -42,8 +54,8 @@ mod tests {
         let session = cell.open_session();
         cell.run(set("/f", "")).unwrap();
         let Cell { mut state, moment, .. } = cell;
-        state.set_capacity(Some(1 << 20));
-        state.sessions.names += FREE_BYTES + (1 << 20);
+        state.set_capacity(Some(16 << 20));
+        state.sessions.names += FREE_BYTES + (16 << 20);
         let mut apply =
             |identity, command| state.apply(Request { identity, command }, moment, &mut Vec::new());
         assert!(matches!(apply(Identity::Anonymous, set("/g", "")), Err(Refusal::QuotaExceeded { .. })));
@@ -59,5 +71,30 @@ mod tests {
         state
             .apply(Request { identity: key("later"), command: set("/g", "") }, moment, &mut Vec::new())
             .unwrap();
+    }
+
+    #[test]
+    fn the_shares_of_sessions_end_with_the_reserve() {
+        let mut cell = Cell::newest();
+        let session = cell.open_session();
+        cell.run(set("/f", "")).unwrap();
+        let Cell { mut state, moment, .. } = cell;
+        state.set_capacity(Some(1 << 20));
+        state.sessions.names += FREE_BYTES + (2 << 20);
+        let mut apply = |number, confirmed, command| {
+            state.apply(
+                Request { identity: numbered(session, number, confirmed), command },
+                moment,
+                &mut Vec::new(),
+            )
+        };
+        assert!(matches!(apply(1, 0, open_node("/f", None)), Err(Refusal::TooManyHandles { .. })));
+        let one = TxnOperation::Delete(Delete { path: crate::testing::path("/f"), if_generation: None });
+        let large = Command::Txn(Txn { guards: Vec::new(), then: vec![one; 100], otherwise: Vec::new() });
+        assert!(matches!(apply(1, 0, large), Err(Refusal::TooManyAnswers { .. })));
+        apply(2, 0, delete("/f")).unwrap();
+        assert!(matches!(apply(3, 0, delete("/f")), Err(Refusal::TooManyUnconfirmed { .. })));
+        assert!(matches!(apply(1, 0, delete("/f")), Err(Refusal::NotFound { .. })));
+        assert!(matches!(apply(3, 2, delete("/f")), Err(Refusal::NotFound { .. })));
     }
 }

@@ -81,6 +81,9 @@ impl State {
     /// Refuses another name if those in the handles of this session take too much memory already.
     pub(crate) fn check_room_for_names(&self, session: SessionId) -> Result<(), Refusal> {
         let found = self.session(session).ok_or(Refusal::SessionExpired { session })?;
+        if self.is_overcrowded() {
+            return Err(Refusal::TooManyHandles { handles: self.handle_count() as u64, whose: None });
+        }
         if self.version < 2 || NAME_LIMIT.admits(found.names, self.sessions.names) {
             return Ok(());
         }

@@ -26,6 +26,8 @@ const LONGEST_DENIAL_MS: u64 = 5_000;
 /// Where a replica keeps its log, and the size of its segments.
 const LOG_FOLDER: &str = "/data/log";
 const SEGMENT_BYTES: u64 = 32 << 10;
+/// The error of a bad sector.
+const EIO: i32 = 5;
 /// The worker that writes and syncs the log.
 const WRITER: &str = "log-writer";
 /// How long a disk takes for the operations of a worker in one turn, in microseconds.
@@ -85,6 +87,10 @@ struct State {
     /// The durable data whose write or sync failed, and since when the process has had time to notice it.
     failed: Option<(String, u64)>,
     damaged: bool,
+    /// Whether a read has failed, which a scrub takes for damage.
+    misread: bool,
+    /// A page that cannot be read, for as long as its file has this name.
+    bad_page: Option<(PathBuf, Range<u64>)>,
     /// The number of the present shortage of space, and how many writes had been refused before it.
     full: Option<(u64, u64)>,
     shortages: u64,
@@ -157,11 +163,21 @@ impl State {
         if self.fails_next.take_if(|step| *step == name).is_some() {
             return Failure { after: 0, what: Fails::Changing, landed: 0 }.verdict();
         }
+        if let Some((_, page)) = self.bad_page.as_ref().filter(|(path, _)| path == operation.path) {
+            match operation.kind {
+                Kind::Read { offset, length } if offset < page.end && page.start < offset + length => {
+                    return Verdict::Fail(io::Error::from_raw_os_error(EIO));
+                }
+                Kind::Rename { .. } | Kind::Remove | Kind::Create => self.bad_page = None,
+                _ => {}
+            }
+        }
         let Some(failure) = self.failure(operation) else { return Verdict::Proceed };
         match failure.what {
             Fails::Changing if must_last(operation) => self.failed = Some((name.to_owned(), 0)),
             Fails::ReadingTruly => self.damaged = true,
-            _ => {}
+            Fails::Reading => self.misread = true,
+            Fails::Changing => {}
         }
         failure.verdict()
     }
@@ -399,6 +415,26 @@ impl HostDisk {
     pub(super) fn garble(&self, path: &Path, bytes: Range<u64>) {
         self.inner.state.lock().damaged = true;
         bytes.for_each(|at| _ = self.disk.flip(path, at, (at % 8) as u8));
+    }
+
+    /// Makes the page with this byte unreadable.
+    pub(super) fn lose_page(&self, path: &Path, offset: u64) {
+        let (mut state, start) = (self.inner.state.lock(), offset - offset % 4_096);
+        (state.damaged, state.bad_page) = (true, Some((path.to_owned(), start..start + 4_096)));
+    }
+
+    /// Turns the rest of a file into zeros.
+    pub(super) fn lose_end(&self, path: &Path, offset: u64) {
+        self.inner.state.lock().damaged = true;
+        let mut bytes = self.disk.contents(path);
+        bytes.iter_mut().skip(offset as usize).for_each(|byte| *byte = 0);
+        self.disk.set_contents(path, &bytes);
+    }
+
+    /// Whether a fault has given the replica a reason for a repair.
+    pub(super) fn explains_repair(&self) -> bool {
+        let state = self.inner.state.lock();
+        state.damaged || state.misread
     }
 
     /// Adds an operation that fails.

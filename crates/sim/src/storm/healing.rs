@@ -29,6 +29,7 @@ impl Storm {
         let Some(places) = self.choose_places(&members, is_same).filter(|_| members.len() > 1) else {
             return;
         };
+        let voters = self.voters().len();
         let revision = self.replicas[leader].cell().map_or(0, |cell| cell.status().revision);
         if runs {
             self.garble(&places);
@@ -40,6 +41,14 @@ impl Storm {
         members.iter().for_each(|replica| self.kill(*replica));
         if !runs {
             self.garble(&places);
+        }
+        // One replica loses more. It may then need a leader, which the others must be able to elect.
+        let (worst, path, bytes) = &places[0];
+        match self.random.random_range(0..4) {
+            _ if runs || is_same || voters < 3 => {}
+            0 => self.replicas[*worst].disk.lose_page(path, bytes.start),
+            1 => self.replicas[*worst].disk.lose_end(path, bytes.start),
+            _ => {}
         }
         if !runs && !is_same && self.random.random_bool(0.5) {
             self.replicas[places[0].0].disk.damage_snapshot(&mut self.random);
@@ -65,6 +74,20 @@ impl Storm {
             self.watch.report(format!("the repair has lost changes up to revision {revision}"));
         }
         self.fired(fault);
+    }
+
+    /// A repair would hide a replica that damages its own files, or trusts what was never synced.
+    pub(super) fn check_repairs(&mut self) {
+        for replica in &self.replicas {
+            let Some(repairs) = replica.cell().map(|cell| cell.repairs()).filter(|it| it.count > 0) else {
+                continue;
+            };
+            self.fired.entry("repair from the others").or_insert(1);
+            if !replica.disk.explains_repair() {
+                self.watch
+                    .report(format!("{replica:?} needed a repair without any damage: {}", repairs.last));
+            }
+        }
     }
 
     /// A part of a committed entry that no snapshot has, for each member in a random order.

@@ -528,9 +528,7 @@ impl Storm {
                 }
             }
         }
-        if self.replicas.iter().filter_map(Replica::cell).any(|cell| cell.repairs().count > 0) {
-            self.fired.entry("repair from the others").or_insert(1);
-        }
+        self.check_repairs();
         self.restore_old_moments();
     }
 

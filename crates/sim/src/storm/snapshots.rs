@@ -31,6 +31,7 @@ impl Storm {
         self.cut_power(follower);
         self.start_if_down(follower);
         self.wait_for_recovery("after a power failure following such a snapshot");
+        self.check_repairs();
         self.fired_if(fault, failed);
     }
 

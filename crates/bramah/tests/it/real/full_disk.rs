@@ -187,3 +187,20 @@ async fn the_archive_leaves_room_for_the_next_backup() {
     let output = cell.run(&["snapshot", "save", &text(&backups.path().join("next"))]);
     assert!(output.status.success(), "{}", stderr(&output));
 }
+
+/// Guarantees G-4, G-8: its own files are all the room that it has for a repair.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_replica_on_a_full_disk_replaces_its_data() {
+    let Some(mut cell) = RealCell::start(Plan { patient: true, ..PLAN }).await else { return };
+    let follower = cell.others(cell.leader().await)[0];
+    cell.client().await.set("/real/kept", "text").parents().await.unwrap();
+    cell.kill(follower);
+    let control = cell.disks[follower - 1].path().join("data/log/control");
+    std::fs::write(&control, vec![0xAA; std::fs::read(&control).unwrap().len()]).unwrap();
+    cell.disks[follower - 1].fill();
+    cell.spawn(follower);
+    eventually("it has the data again", async || {
+        cell.status(follower, false).await.is_some_and(|status| status.revision > 0)
+    })
+    .await;
+}

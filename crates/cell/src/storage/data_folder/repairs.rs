@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{
-    DataFolder, Entrance, FolderError, IDENTITY, LOG, Owner, SNAPSHOTS, Stage, io_error, lock, read_identity,
-    read_small, replace_file, write_identity, write_marker,
+    DataFolder, Entrance, FolderError, IDENTITY, LOG, Owner, REPLACING, SNAPSHOTS, Stage, io_error, lock,
+    read_identity, read_small, replace_file, write_identity, write_marker,
 };
 use crate::storage::disk::{self, Access, Disk};
-use crate::storage::log::{LogError, Salvage};
+use crate::storage::log::{CONTROL_NAME, LogError, Salvage, identity_in};
 use crate::storage::snapshots::{SnapshotName, SnapshotStore};
 
 const REPAIRS: &str = "repairs";
@@ -63,6 +63,26 @@ impl Repairs {
 }
 
 impl DataFolder {
+    /// Locks a folder whose identity file is lost, for a recovery. Its log knows all but the name of the cell. Blocks.
+    pub(crate) fn open_unidentified(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        cell: &str,
+    ) -> Result<Self, FolderError> {
+        let lock = lock(&*disk, path)?;
+        let what = "it is lost, and so is the control file of the log".to_owned();
+        let found = identity_in(&*disk, &path.join(LOG))
+            .ok_or(FolderError::Damaged { path: path.join(IDENTITY), what })?;
+        let owner = Owner { cell: cell.to_owned(), cell_id: found.cell_id, replica: found.replica };
+        let (entrance, later_lock) = (super::read_marker(&*disk, path)?, parking_lot::Mutex::default());
+        Ok(Self { disk, path: path.to_owned(), owner, lock, new: false, entrance, later_lock })
+    }
+
+    /// The replica that the folder belongs to.
+    pub(crate) fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
     /// What is intact of the log and the snapshot, and the name of the newest snapshot. Blocks.
     pub(crate) fn salvage(&self) -> io::Result<(Salvage, SnapshotStore, Option<SnapshotName>)> {
         let disk = || Arc::clone(&self.disk);
@@ -87,7 +107,13 @@ impl DataFolder {
     ) -> Result<Option<String>, FolderError> {
         let (_lock, aside) = (lock(disk, path)?, path.join(DAMAGED));
         // First, so that the replica never votes with a part of its files.
-        write_marker(disk, path, entrance)?;
+        match write_marker(disk, path, entrance) {
+            Err(FolderError::Io { source, .. }) if disk::is_no_space(&source) => {
+                make_room(disk, path).map_err(io_error("make room in", path))?;
+                write_marker(disk, path, entrance)?;
+            }
+            written => written?,
+        }
         let move_all = || {
             disk::make_folder(disk, &aside)?;
             disk.list(&aside)?.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
@@ -101,8 +127,9 @@ impl DataFolder {
             let names = disk.list(&aside)?;
             let lengths = names.iter().map(|name| disk.open(&aside.join(name), Access::Read)?.length());
             let bytes = lengths.sum::<io::Result<u64>>()?;
-            let has_room = bytes
-                <= disk.free_bytes(path)?.min(disk.size_bytes(path).unwrap_or(u64::MAX) / DAMAGED_SHARE);
+            let has_room = bytes > 0
+                && bytes
+                    <= disk.free_bytes(path)?.min(disk.size_bytes(path).unwrap_or(u64::MAX) / DAMAGED_SHARE);
             if !has_room {
                 names.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
             }
@@ -158,4 +185,22 @@ impl DataFolder {
             _ => Ok(()),
         }
     }
+}
+
+/// Deletes the log and the snapshots on a full disk. An empty marker needs no block, and is the most cautious one.
+fn make_room(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    disk.open(&path.join(REPLACING), Access::Create)?.sync_data()?;
+    disk.sync_directory(path)?;
+    for folder in [LOG, SNAPSHOTS, DAMAGED].map(|name| path.join(name)) {
+        // A log without its control file is damaged, so an interrupted repair begins again.
+        let mut names = disk::names_in(disk, &folder)?;
+        names.sort_by_key(|name| name != CONTROL_NAME);
+        for name in names {
+            let file = folder.join(name);
+            // The disk may free the blocks of a removed file only later.
+            disk.open(&file, Access::Write)?.set_length(0)?;
+            disk.remove(&file)?;
+        }
+    }
+    Ok(())
 }

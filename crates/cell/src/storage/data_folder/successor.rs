@@ -48,8 +48,13 @@ impl DataFolder {
 
     /// Completes a replacement that a crash interrupted. Returns `None` if there was none. Blocks.
     pub(crate) fn finish_succession(disk: &dyn Disk, path: &Path) -> Result<Option<Succession>, FolderError> {
-        if !is_ready(disk, path) || DataFolder::owner_of(disk, path)?.is_some() {
+        if !is_ready(disk, path) {
             return Ok(None);
+        }
+        match DataFolder::owner_of(disk, path) {
+            Ok(Some(_)) => return Ok(None),
+            Ok(None) | Err(FolderError::Damaged { .. }) => {}
+            Err(error) => return Err(error),
         }
         let _lock = lock(disk, path)?;
         take_place(disk, path).map(Some)

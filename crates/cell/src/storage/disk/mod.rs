@@ -248,6 +248,13 @@ pub(crate) fn is_exhausted(error: &io::Error) -> bool {
     is_no_space(error) || numbers.any(|number| [Errno::MFILE, Errno::NFILE].contains(&number))
 }
 
+/// Whether a read failed because the disk or the file system has lost the data, as with a bad sector. ext4, XFS and Btrfs
+/// report their own checksums with these numbers too.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    Errno::from_io_error(error).is_some_and(|number| [Errno::IO, Errno::BADMSG].contains(&number))
+}
+
 /// The names in a folder. A folder that is missing has none.
 pub(crate) fn names_in(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<String>> {
     match disk.list(folder) {

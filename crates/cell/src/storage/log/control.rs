@@ -171,6 +171,17 @@ pub(super) fn is_readable(disk: &dyn Disk, folder: &Path, identity: Identity) ->
     Ok(read_page(&*file, &path, identity, 0)?.or(read_page(&*file, &path, identity, 1)?).is_some())
 }
 
+/// The replica that the log in this folder belongs to, if its control file still says so.
+pub(crate) fn identity_in(disk: &dyn Disk, folder: &Path) -> Option<Identity> {
+    // No replica has the number 0.
+    match is_readable(disk, folder, Identity { cell_id: 0, replica: 0 }) {
+        Err(LogError::Foreign { found_cell, found_replica, .. }) => {
+            Some(Identity { cell_id: found_cell, replica: found_replica })
+        }
+        _ => None,
+    }
+}
+
 fn encode(identity: Identity, generation: u64, data: &ControlData) -> Vec<u8> {
     let vote = data
         .vote
@@ -213,7 +224,8 @@ fn read_copy(
         return Ok(None);
     }
     let mut page = [0; COPY_BYTES];
-    file.read_exact_at(&mut page, offset).map_err(LogError::io("read", path))?;
+    // The other page cannot stand in for it, because that one may have an earlier vote.
+    file.read_exact_at(&mut page, offset).map_err(LogError::read(path, offset))?;
     let (true, Some(version)) = (page.starts_with(MAGIC), head::checked_version(&page)) else {
         return Ok(None);
     };

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::storage::disk::advice;
+use crate::storage::disk::{advice, is_unreadable};
 
 /// The option of `bramah server` that lets a replica with an emptied folder copy its data from the others.
 pub const REPLACE_OPTION: &str = "--replace";
@@ -77,6 +77,14 @@ impl LogError {
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LogError {
         let path = path.to_owned();
         move |source| LogError::Io { doing, path, source }
+    }
+
+    /// For a read of contents, whose loss is damage.
+    pub(super) fn read(path: &Path, offset: u64) -> impl FnOnce(io::Error) -> LogError {
+        move |error| match is_unreadable(&error) {
+            true => LogError::damaged(path, offset, format!("the disk cannot read what follows: {error}")),
+            false => LogError::io("read", path)(error),
+        }
     }
 
     /// What is wrong, without advice.

@@ -19,9 +19,11 @@ mod recovery;
 mod sync_time;
 mod writer;
 mod votes;
+mod copies;
 mod storage;
 mod after_snapshot;
 mod scrub;
+mod bad_sectors;
 mod salvage;
 mod rewrite;
 #[cfg(test)]
@@ -38,7 +40,8 @@ use bramah_metrics::{Histogram, HistogramValues};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
-pub(crate) use self::control::CONTROL_NAME;
+pub(crate) use self::control::{CONTROL_NAME, identity_in};
+use self::copies::Copies;
 pub use self::error::{LogError, REPLACE_OPTION};
 pub(crate) use self::lineage::{Run, Span, trace};
 pub(crate) use self::record::{Entry, LogId, weight};
@@ -169,6 +172,9 @@ struct Shared {
     room: Notify,
     /// Why nothing can be written any more.
     broken: watch::Sender<Option<String>>,
+    copies: OnceLock<Copies>,
+    /// The first entry of the last read that damage has kept from a member.
+    lost: watch::Sender<u64>,
     /// How many bytes the newest segment has left, part of which is reserved for elections on a full disk.
     room_bytes: AtomicU64,
     reserve_bytes: AtomicU64,
@@ -294,6 +300,8 @@ impl Log {
             reached: watch::Sender::default(),
             room: Notify::new(),
             broken: watch::Sender::default(),
+            copies: OnceLock::new(),
+            lost: watch::Sender::default(),
             room_bytes: AtomicU64::new(0),
             reserve_bytes: AtomicU64::new(0),
             most_bytes: AtomicU64::new(u64::MAX),
@@ -471,7 +479,9 @@ fn first_segment(
     options: &LogOptions,
     recovered: &mut Recovered,
 ) -> Result<Active, LogError> {
-    let size = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
+    // A replica that replaces its data on a full disk has only the room that its old files took.
+    let room = disk.free_bytes(folder).map_or(u64::MAX, |free| round_segment(free / 2));
+    let size = options.segment_bytes.min(FIRST_SEGMENT_BYTES).min(room);
     let (new, path) = (folder.join("segment.partial"), folder.join(segment_name(1)));
     let make = || -> io::Result<Arc<dyn DiskFile>> {
         let mut making = ZeroFill::begin(disk, new.clone(), size)?;

@@ -45,10 +45,8 @@ fn read_span(span: &[OnDisk], entries: &mut Vec<Entry>) -> io::Result<()> {
     let total: usize = span.iter().map(|entry| record_bytes(entry.place.length as usize)).sum();
     let mut buffer = vec![0; total];
     let segment = &first.segment;
-    segment
-        .file
-        .read_exact_at(&mut buffer, u64::from(first.place.offset))
-        .map_err(LogError::io("read", &segment.path))?;
+    let offset = u64::from(first.place.offset);
+    segment.file.read_exact_at(&mut buffer, offset).map_err(LogError::read(&segment.path, offset))?;
     let buffer = Bytes::from(buffer);
     let mut at = 0;
     for wanted in span {

@@ -270,7 +270,7 @@ impl Recovered {
 fn write_again(segment: &Segment, durable: u64, end: u64) -> Result<(), LogError> {
     let from = durable / PAGE_BYTES as u64 * PAGE_BYTES as u64;
     let mut bytes = vec![0; end.saturating_sub(from) as usize];
-    segment.file.read_exact_at(&mut bytes, from).map_err(LogError::io("read", &segment.path))?;
+    segment.file.read_exact_at(&mut bytes, from).map_err(LogError::read(&segment.path, from))?;
     segment.file.write_all_at(&bytes, from).map_err(LogError::io("write", &segment.path))
 }
 

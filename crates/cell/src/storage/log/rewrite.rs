@@ -33,6 +33,8 @@ impl Salvage {
         // A start would take the very next number for a segment that the writer was about to use.
         let last_segment = old.last_segment + 2;
         self.remove_segments(|sequence| sequence >= last_segment)?;
+        // A full disk needs their room.
+        Spares::discard_all(&*self.disk, &self.folder)?;
         let control = ControlData { purged, first_segment: last_segment + 1, last_segment, ..old };
         Ok(Rewrite { old: self, control, last: purged, entries: Vec::new(), bytes: 0 })
     }

@@ -8,13 +8,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::bad_sectors::PatchedFile;
 use super::control::{CONTROL_NAME, Control, ControlData};
 use super::lineage::{Run, Span};
 use super::record::{ALIGNMENT, Entry, HEADER_BYTES, Header, Kind, LogId, index_only};
 use super::segment::{self, Found, PAGE_BYTES, Scanner, Segment, segment_name, sequence_of};
 use super::tail::{OnDisk, Place};
 use super::{Identity, LogError, reader, witness};
-use crate::storage::disk::{self, Access, Disk};
+use crate::storage::disk::{self, Access, Disk, DiskFile};
 
 /// A read returns at most this many bytes of entries, but at least one entry.
 const READ_BYTES: u64 = 1 << 20;
@@ -122,6 +123,8 @@ impl Salvage {
     fn read_segment(&mut self, sequence: u64, is_newest: bool) -> Result<(), LogError> {
         let path = self.folder.join(segment_name(sequence));
         let file = self.disk.open(&path, Access::Read).map_err(LogError::io("open", &path))?;
+        let patched = Arc::new(PatchedFile::new(file));
+        let file: Arc<dyn DiskFile> = patched.clone();
         let length = file.length().map_err(LogError::io("read", &path))?;
         let next_index = match segment::open(&path, Arc::clone(&file), self.identity, sequence) {
             Err(LogError::Damaged { .. }) => None,
@@ -150,10 +153,14 @@ impl Salvage {
             }
             let witness = witness.filter(|witness| offset < u64::from(witness.durable));
             if is_newest && witness.is_none() && scanner.leftovers(offset)?.newer.is_none() {
-                // This is the end, unless the file was cut off or the last record is complete.
+                // This is the end, unless the file was cut off, or the last record is complete or cannot be read.
                 let is_end = match found {
                     Found::Nothing => next_index.is_some() || offset + HEADER_BYTES as u64 <= length,
-                    _ => next_index.is_some() && !scanner.is_one_bit_off(offset)?,
+                    _ => {
+                        next_index.is_some()
+                            && !patched.has_loss_from(offset)
+                            && !scanner.is_one_bit_off(offset)?
+                    }
                 };
                 self.gap = if is_end { self.gap } else { Some(UNKNOWN_BYTES) };
                 return Ok(());

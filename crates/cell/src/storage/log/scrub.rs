@@ -84,7 +84,9 @@ impl Log {
         let missing = [CONTROL_NAME.to_owned()].into_iter().chain(segments).find(|it| !names.contains(it));
         if let Some(name) = missing {
             shared.note_damage(format!("{} is missing", shared.folder.join(name).display()));
-        } else if let Ok(false) = control::is_readable(&*shared.disk, &shared.folder, shared.identity) {
+        } else if let Ok(false) | Err(LogError::Damaged { .. }) =
+            control::is_readable(&*shared.disk, &shared.folder, shared.identity)
+        {
             shared.note_damage(format!("{} is damaged", shared.folder.join(CONTROL_NAME).display()));
         }
     }

@@ -86,7 +86,7 @@ pub(super) fn open(
         return Err(LogError::damaged(path, length, what));
     }
     let mut page = [0; HEAD_BYTES];
-    file.read_exact_at(&mut page, 0).map_err(LogError::io("read", path))?;
+    file.read_exact_at(&mut page, 0).map_err(LogError::read(path, 0))?;
     if &page[..8] != MAGIC {
         return Err(LogError::damaged(path, 0, "this is not a log segment"));
     }
@@ -241,7 +241,7 @@ impl<'a> Scanner<'a> {
             self.window.resize(wanted, 0);
             self.window_start = offset;
             let read = self.segment.file.read_exact_at(&mut self.window, offset);
-            read.map_err(LogError::io("read", &self.segment.path))?;
+            read.map_err(LogError::read(&self.segment.path, offset))?;
         }
         let start = (offset - self.window_start) as usize;
         Ok(&self.window[start..start + length])

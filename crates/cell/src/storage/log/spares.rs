@@ -115,6 +115,13 @@ impl Spares {
         }
     }
 
+    /// Removes the spares of a log that is not open.
+    pub(super) fn discard_all(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
+        let spares = disk.list(folder)?.into_iter().filter(|name| name.starts_with(PREFIX));
+        spares.for_each(|name| Self::discard(disk, &folder.join(name)));
+        Ok(())
+    }
+
     /// Forgets the spares whose files are not among these.
     pub(super) fn retain(&mut self, names: &[String]) {
         self.ready.retain(|spare| names.iter().any(|name| spare.path.ends_with(name)));

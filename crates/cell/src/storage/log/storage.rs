@@ -12,11 +12,11 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
 
 use super::control::Vote;
+use super::copies::damage_in;
 use super::record::{Entry, LogId, weight};
 use super::tail::{Job, Tail};
-use super::{Log, Shared, reader};
+use super::{Log, Shared};
 use crate::consensus::TypeConfig;
-use crate::storage::disk;
 
 impl Shared {
     /// Changes the log in memory and queues what the writer has to do for it. Nothing is queued if `change`
@@ -53,9 +53,9 @@ impl Shared {
         if plan.on_disk.is_empty() {
             return Ok(plan.cached);
         }
-        let (on_disk, cached) = (plan.on_disk, plan.cached);
-        let mut entries = disk::run(&self.disk, move || reader::read(&on_disk)).await?;
-        entries.extend(cached);
+        // The box keeps the futures of all readers small.
+        let mut entries = Box::pin(self.read_or_copy(plan.on_disk)).await?;
+        entries.extend(plan.cached);
         Ok(entries)
     }
 }
@@ -94,7 +94,15 @@ impl RaftLogReader<TypeConfig> for Log {
 
     /// The result is empty if `start` has been purged, because later entries would be mistaken for those asked for.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let mut entries = self.shared.read(start..end, self.shared.options.read_bytes).await?;
+        let is_committed = || self.shared.tail.lock().committed.is_some_and(|last| start <= last.index);
+        let mut entries = match self.shared.read(start..end, self.shared.options.read_bytes).await {
+            // An error would end openraft, although the state has what the member lacks.
+            Err(error) if self.omits_batches && damage_in(&error).is_some() && is_committed() => {
+                self.shared.lost.send_replace(start);
+                Vec::new()
+            }
+            entries => entries?,
+        };
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }

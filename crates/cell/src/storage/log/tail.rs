@@ -57,6 +57,7 @@ pub(super) enum Job {
 }
 
 /// An entry that has to be read from disk.
+#[derive(Clone)]
 pub(super) struct OnDisk {
     pub(super) log_id: LogId,
     pub(super) place: Place,

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::storage::disk::advice;
+use crate::storage::disk::{advice, is_unreadable};
 use crate::storage::log::REPLACE_OPTION;
 
 /// Why a snapshot can't be written or read. Each error names the file, what is wrong with it, and what to do.
@@ -72,6 +72,16 @@ impl SnapshotError {
     pub(super) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
         let path = path.to_owned();
         move |source| SnapshotError::Io { doing, path, source }
+    }
+
+    /// For a read of contents, whose loss is damage.
+    pub(super) fn read(path: &Path, offset: u64) -> impl FnOnce(io::Error) -> SnapshotError {
+        move |error| match is_unreadable(&error) {
+            true => {
+                SnapshotError::damaged(path, offset, format!("the disk cannot read what follows: {error}"))
+            }
+            false => SnapshotError::io("read", path)(error),
+        }
     }
 
     /// What is wrong, without advice.

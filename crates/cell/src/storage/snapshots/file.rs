@@ -80,7 +80,10 @@ impl SnapshotFile {
     pub fn read_at(&self, offset: u64, limit: usize) -> io::Result<Vec<u8>> {
         let length = self.inner.length.saturating_sub(offset).min(limit as u64);
         let mut bytes = vec![0; length as usize];
-        self.inner.file.read_exact_at(&mut bytes, offset).map_err(SnapshotError::io("read", self.path()))?;
+        self.inner
+            .file
+            .read_exact_at(&mut bytes, offset)
+            .map_err(SnapshotError::read(self.path(), offset))?;
         Ok(bytes)
     }
 

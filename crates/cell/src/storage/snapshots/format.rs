@@ -227,7 +227,7 @@ impl SnapshotReader {
             return Err(SnapshotError::damaged(&self.path, self.length, "the file ends too early"));
         }
         let mut bytes = [0; END_BYTES];
-        self.file.read_exact_at(&mut bytes, offset).map_err(SnapshotError::io("read", &self.path))?;
+        self.file.read_exact_at(&mut bytes, offset).map_err(SnapshotError::read(&self.path, offset))?;
         if &bytes[32..] != END_MAGIC {
             return Err(SnapshotError::damaged(&self.path, offset, "the end of the file is missing"));
         }
@@ -243,7 +243,7 @@ impl SnapshotReader {
         if offset + buffer.len() as u64 > self.length {
             return Err(self.damaged("the file ends too early"));
         }
-        self.file.read_exact_at(buffer, offset).map_err(SnapshotError::io("read", &self.path))
+        self.file.read_exact_at(buffer, offset).map_err(SnapshotError::read(&self.path, offset))
     }
 
     fn damaged(&self, what: impl Into<String>) -> SnapshotError {

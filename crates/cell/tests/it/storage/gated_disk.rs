@@ -1,7 +1,7 @@
 //! The real disk behind a gate: while it is shut, syncs wait.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use bramah_cell::disk::{Access, Disk, DiskFile, Lock, RealDisk, Wake, Worker};
@@ -41,6 +41,8 @@ pub(crate) struct GateState {
     pub(crate) snapshots_begun: u64,
     /// The ranges that were released from the page cache.
     pub(crate) evicted: Vec<(u64, u64)>,
+    /// Reads that include this byte of this file fail.
+    pub(crate) bad_sector: Option<(PathBuf, u64)>,
 }
 
 impl Gate {
@@ -91,6 +93,7 @@ impl Gate {
 }
 
 struct GatedFile {
+    path: PathBuf,
     file: Arc<dyn DiskFile>,
     gate: Arc<Gate>,
 }
@@ -103,6 +106,12 @@ impl DiskFile for GatedFile {
         self.gate.change(|state| state.reads_waiting += 1);
         self.gate.wait_until(|state| !state.reads_shut);
         self.gate.change(|state| state.reads_waiting -= 1);
+        let bad = self.gate.state.lock().unwrap_or_else(PoisonError::into_inner).bad_sector.clone();
+        if bad.is_some_and(|(path, at)| {
+            path == self.path && (offset..offset + buffer.len() as u64).contains(&at)
+        }) {
+            return Err(io::Error::from_raw_os_error(5));
+        }
         self.file.read_exact_at(buffer, offset)
     }
     fn length(&self) -> io::Result<u64> {
@@ -134,7 +143,7 @@ impl Disk for GatedDisk {
             self.gate.begin_snapshot()?;
         }
         let file = RealDisk.open(path, access)?;
-        Ok(Arc::new(GatedFile { file, gate: Arc::clone(&self.gate) }))
+        Ok(Arc::new(GatedFile { path: path.to_owned(), file, gate: Arc::clone(&self.gate) }))
     }
     fn create_directory(&self, path: &Path) -> io::Result<()> {
         RealDisk.create_directory(path)
@@ -144,6 +153,7 @@ impl Disk for GatedDisk {
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let is_snapshot = from.extension().is_some_and(|extension| extension == "partial");
+        self.gate.change(|state| drop(state.bad_sector.take_if(|(path, _)| path == to)));
         let state = self.gate.state.lock().unwrap_or_else(PoisonError::into_inner);
         // Kept until it is done: who shuts the gate finds nothing half through it.
         let _passing = self.gate.changed.wait_while(state, |state| state.snapshots_shut && is_snapshot);
