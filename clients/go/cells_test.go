@@ -179,6 +179,23 @@ func TestCellsFailAlone(t *testing.T) {
 	p.east.Restart(t, 0)
 }
 
+func TestCellsKeepWatchingTheirOwnPartOfAClosedMount(t *testing.T) {
+	ctx, p, client := startPair(t)
+	commandIn(t, p.east, "mount", "add", "/d/b", p.west.Name())
+	next := pull(t, Must(client.Watch(ctx, "/d", bramah.Subtree())).Events())
+	there := p.west.Client(t)
+	found := Must(there.Get(ctx, "/ls/_map"))
+	closed := strings.Replace(string(found.Contents), "mount active", "mount closed", 1)
+	Must(there.Set(ctx, "/ls/_map", []byte(closed), bramah.IfGeneration(found.Generation)))
+	for number := range 5 { // The other part ends at some point meanwhile.
+		path := fmt.Sprint("/d/a/", number)
+		Must(client.Set(ctx, path, nil, bramah.WithParents()))
+		for next().Path != path {
+		}
+		Err(client.Stat(briefly(t), "/d/b/x"))
+	}
+}
+
 func TestCellsAreToldFromTheirNamesakes(t *testing.T) {
 	ctx, p, _ := startPair(t)
 	p.spread(t)

@@ -3,6 +3,7 @@ package cells
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
@@ -26,6 +27,7 @@ type Watch struct {
 
 	mu    sync.Mutex
 	parts []*session.Watch
+	moves bool // Until new parts have started, those that still work go on.
 	gap   bool // A gap precedes the events of the parts.
 	err   error
 }
@@ -87,7 +89,8 @@ func (w *Watch) adopt(parts []*session.Watch, gap bool) {
 		closeAll(parts)
 		return
 	}
-	w.parts, w.gap = parts, gap
+	closeAll(w.parts)
+	w.parts, w.gap, w.moves = parts, gap, false
 	for _, part := range parts {
 		part.SignalOn(w.ready)
 	}
@@ -122,18 +125,25 @@ func (w *Watch) Ready() <-chan struct{} { return w.ready }
 func (w *Watch) Take() (events []*pb.Event, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, part := range w.parts {
+	before := len(w.parts)
+	w.parts = slices.DeleteFunc(w.parts, func(part *session.Watch) bool {
 		if w.gap {
 			events, w.gap = []*pb.Event{session.NewGap(part.Start, session.GapMountChanged)}, false
 		}
 		taken, ended := part.Take()
-		events, err = append(events, taken...), cmp.Or(err, ended)
-	}
-	if Refused(err) {
-		closeAll(w.parts)
-		w.parts = nil
+		events = append(events, taken...)
+		if Refused(ended) {
+			part.Close()
+			return true
+		}
+		err = cmp.Or(err, ended)
+		return false
+	})
+	if len(w.parts) < before && !w.moves {
+		w.moves = true
 		go w.move()
-	} else if err != nil || w.err != nil {
+	}
+	if err != nil || w.err != nil {
 		w.end(err)
 	}
 	if len(events) == 0 {

@@ -19,6 +19,8 @@ class Merger:
         self._watch = watch
         self._prefix = split_cell(canonical(watch.path, cells.local.cell))[0]
         self._parts: dict[Watch, Session] = {}
+        # While the watch moves, those of its former parts that still work keep delivering.
+        self._former: dict[Watch, Session] = {}
         self._moving: asyncio.Task[None] | None = None
         watch.inbox.on_empty = self._resume
 
@@ -26,8 +28,9 @@ class Merger:
         watch, route = self._watch, Route(self._cells, timeout)
         is_first = watch.started_after is None
         await route.run(lambda: self._start_parts(route, resume=is_first))
+        _end(self._former)
         if watch.inbox.error:  # It was closed in the meantime.
-            self._end_parts()
+            _end(self._parts)
             return
         revision = next(iter(self._parts)).started_after or 0
         if is_first:
@@ -53,7 +56,7 @@ class Merger:
                 part = self._watch.part(path, resume=resume and len(targets) == 1)
                 await self._start_part(route, cell, part)
         except BaseException:
-            self._end_parts()
+            _end(self._parts)
             raise
 
     async def _start_part(self, route: Route, cell: KnownCell, part: Watch) -> None:
@@ -64,7 +67,7 @@ class Merger:
         await route.within(cell, start)
 
     def _resume(self) -> None:
-        for part, session in self._parts.items():
+        for part, session in (self._parts | self._former).items():
             session.resume_watch(part)
 
     def deliver(self, item: Event | Gap) -> None:
@@ -73,11 +76,12 @@ class Merger:
         self._watch.deliver(item)
 
     def end(self, error: Error) -> None:
-        self._end_parts()
-        if is_refusal(error):
-            self._moving = self._cells.local.spawn(self._move())
-        else:
+        if not is_refusal(error):
+            self.stop()
             self._watch.end(error)
+        elif not self._former:
+            self._former, self._parts = self._parts, {}
+            self._moving = self._cells.local.spawn(self._move())
 
     async def _move(self) -> None:
         """Like any running watch, this outlasts an outage."""
@@ -87,6 +91,7 @@ class Merger:
             except TransientError as error:
                 log.warning("the watch on %s cannot reach its new cells yet: %s", self._watch.path, error)
             except Error as error:
+                _end(self._former)
                 return self._watch.end(error)
             await asyncio.sleep(MAX_PAUSE)
 
@@ -94,10 +99,12 @@ class Merger:
         self._watch.inbox.on_empty = None
         if self._moving:
             self._moving.cancel()
-        self._end_parts()
+        _end(self._parts)
+        _end(self._former)
 
-    def _end_parts(self) -> None:
-        while self._parts:
-            part, session = self._parts.popitem()
-            part.sink = None
-            session.unwatch(part)
+
+def _end(parts: dict[Watch, Session]) -> None:
+    while parts:
+        part, session = parts.popitem()
+        part.sink = None
+        session.unwatch(part)
