@@ -5,14 +5,15 @@ mod client_tls;
 mod shared;
 mod jobs;
 mod log;
+mod mirrors;
 mod cells;
 mod cert;
 mod etcd;
+mod copy;
 mod installing;
 mod locks;
 mod snapshot;
 mod members;
-mod mirrors;
 mod proxy;
 mod services;
 mod top;
@@ -24,6 +25,7 @@ use std::time::Duration;
 pub use cells::*;
 pub use cert::*;
 pub use client_tls::*;
+pub use copy::*;
 pub use etcd::*;
 pub use installing::*;
 pub use jobs::*;
@@ -108,6 +110,8 @@ pub enum Command {
     Stat(PathArgs),
     /// Delete a file, a counter or an empty directory
     Rm(RmArgs),
+    /// Copy nodes or keys, also from another cell; repeat it to finish an interrupted copy
+    Cp(CpArgs),
     /// Show a directory and everything below it
     Tree(TreeArgs),
     /// Run a command while holding a lock, or show locks
@@ -283,7 +287,7 @@ pub struct RmArgs {
     /// Delete only if the node has this content generation
     #[arg(long, conflicts_with = "recursive")]
     pub if_generation: Option<u64>,
-    /// Delete a directory and everything below it, atomically unless it is too large for one step
+    /// Delete a directory and everything below it, atomically unless it is too large for one step. A mount is only emptied
     #[arg(short, long)]
     pub recursive: bool,
 }

@@ -57,6 +57,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Mkdir(args) => block_on(command::tree::mkdir(&shared, args)),
         Command::Ls(args) => block_on(command::tree::ls(&shared, args)),
         Command::Stat(args) => block_on(command::tree::stat(&shared, args)),
+        Command::Cp(args) => block_on(command::copy::run(&shared, args)),
         Command::Rm(args) => block_on(command::tree::rm(&shared, args)),
         Command::Tree(args) => block_on(command::show_tree::run(&shared, args)),
         Command::Lock(args) => block_on(command::lock::run(&shared, args)),

@@ -97,6 +97,13 @@ impl Memory {
         capacity_of_memory((limit - RESERVE_BYTES.min(limit / 2)) / 100 * DATA_PERCENT)
     }
 
+    /// How much the state and its temporary copies may take at once on a replica with this capacity.
+    #[doc(hidden)]
+    pub fn peak_within(capacity: u64) -> u64 {
+        let usable = capacity / DATA_PERCENT * 100;
+        usable / 100 * INSTALL_PERCENT + usable.min(RESERVE_BYTES) / 2
+    }
+
     pub(crate) fn install_limit(self) -> u64 {
         (self.capacity / DATA_PERCENT * INSTALL_PERCENT).max(LEAST_INSTALL_BYTES)
     }

@@ -108,7 +108,7 @@ pub use api::health::HealthCheck;
 pub use api::lock::{Lock, LockRequest, Wanted};
 pub use api::locking::{LockMode, LockStatus};
 pub use api::members::{MemberAddresses, MemberChange};
-pub use api::mirrors::{MirrorState, MirrorStatus, Mirrored, Promotion};
+pub use api::mirrors::{MirrorComparison, MirrorSide, MirrorState, MirrorStatus, Mirrored, Promotion};
 pub use api::other_sessions::{OpenHandle, SessionDetails};
 pub use api::request::Request;
 pub use api::sequencer::{InvalidSequencer, Sequencer, SequencerCheck, StaleSequencer};

@@ -317,7 +317,7 @@ impl State {
     /// Refuses what the cell version does not have yet, as the replicas of that version do.
     fn check_version(&self, op: &Op) -> Result<(), Refusal> {
         match op {
-            Op::Mirror(_) if self.version < HISTORY_VERSION => Err(mirror::malformed()),
+            Op::Mirror(command) if self.version < command.since_version() => Err(mirror::malformed()),
             Op::SetCapacity(_) if self.version < HISTORY_VERSION => {
                 Err(Refusal::Invalid(Invalid::LeadersAlone))
             }

@@ -85,6 +85,27 @@ impl State {
         self.store_map(text.into());
     }
 
+    /// Takes over the mounts that this cell has got later than this state, as closed ones. Its clients would otherwise get nodes
+    /// and locks that another cell owns.
+    pub fn close_later_mounts(&mut self, later: &CellMap) {
+        for mount in later.live_mounts() {
+            let is_known = self.cell_map.live_mounts().any(|own| own.contains(&mount.path));
+            if is_known || self.mirrors.at(&mount.path, true).is_some() {
+                continue;
+            }
+            let mut map = CellMap { name: later.name.clone(), ..CellMap::clone(&self.cell_map) };
+            map.cells
+                .extend(later.cells.iter().filter(|cell| self.cell_map.cell(&cell.name).is_none()).cloned());
+            map.mounts.retain(|own| !own.overlaps(&mount.path));
+            map.mounts.push(Mount { state: MountState::Closed, ..mount.clone() });
+            let text = format!("self {} 0\n{}", map.name, map.entries());
+            if let Ok(map) = CellMap::parse(text.as_bytes()) {
+                self.cell_map = Arc::new(map);
+                self.store_map(text.into());
+            }
+        }
+    }
+
     fn check_transitions(&self, new: &CellMap) -> Result<(), Refusal> {
         let old = &self.cell_map;
         if new.name != old.name && old.live_mounts().next().is_some() {

@@ -77,8 +77,35 @@ pub struct Mirror {
     pub upstream: Upstream,
     /// Why the mirror does not advance; empty if it does.
     pub trouble: String,
-    /// Whether it takes no more steps, because the source has lost its history.
+    /// Whether it takes no more steps, because the source has lost its history, or because it is paused.
     pub is_stopped: bool,
+    /// Whether it has stopped only until an operator resumes it. This and the next field follow the record, if either is set.
+    #[serde(skip)]
+    pub is_paused: bool,
+    /// A timeline of the source whose past has `revision`, or 0.
+    #[serde(skip)]
+    pub timeline: u64,
+}
+
+impl Mirror {
+    /// A mirror that has no copy yet.
+    pub fn new(id: u64, target: Scope, cell: String, source: Scope, history: u64) -> Mirror {
+        let (upstream, trouble) = Default::default();
+        Mirror {
+            id,
+            target,
+            cell,
+            source,
+            history,
+            revision: None,
+            current_ms: 0,
+            upstream,
+            trouble,
+            is_stopped: false,
+            is_paused: false,
+            timeline: 0,
+        }
+    }
 }
 
 /// All mirrors, by id.

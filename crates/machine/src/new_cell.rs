@@ -1,26 +1,15 @@
 //! Turns a copy of a state into the state of a new cell, although the old cell may have gone further.
 
-use std::sync::Arc;
-
 use crate::keys::Keys;
+use crate::state::counts::{CHANGES_PER_MS, COUNT_GAP};
 use crate::timeline::Timelines;
 use crate::{
-    Command, ExpireSession, HISTORY_VERSION, History, Identity, Moment, Refusal, Request, SessionId, State,
+    Command, ExpireSession, HISTORY_VERSION, History, Identity, Moment, Path, Refusal, Request, SessionId,
+    State,
 };
-
-/// How far the counts move ahead if the time of day is unknown: further than they can have grown in the entries that
-/// are lost.
-const COUNT_GAP: u64 = 10_000_000_000;
-
-/// More changes than a cell can sustain in a millisecond. Counts that follow the clock at this rate stay below 2^53
-/// until the year 2255, so programs that store numbers as floating point represent them exactly.
-const CHANGES_PER_MS: u64 = 1_000;
 
 /// Ten years. A state that seems older comes from a machine with a wrong clock.
 const MAX_LOST_MS: u64 = 10 * 365 * 24 * 3_600_000;
-
-/// The year 2200. A later time comes from a wrong clock.
-const LATEST_MS: u64 = 7_258_118_400_000;
 
 impl State {
     /// Makes this the state of a new cell, with a [`History`] of its own. Newer entries of the old cell may be lost,
@@ -28,7 +17,7 @@ impl State {
     ///
     /// - all sessions end, as if their clients had died: none of them can know which of its handles and locks
     ///   are lost;
-    /// - its mounts are closed, because they may have been removed;
+    /// - its mounts are closed, because they may have been removed, and its mirrors are paused, because they would undo a restore;
     /// - the leases of the keyspace get new ids, so that their holders cannot renew them. Their keys stay for one
     ///   more time to live;
     /// - revisions, generations and all other counts continue at the time of day in microseconds, which no earlier
@@ -40,10 +29,7 @@ impl State {
     /// If the state violates its invariants.
     #[doc(hidden)]
     pub fn begin_history(&mut self, random: u64, now_ms: u64) -> Result<(), Refusal> {
-        let (highest, by_clock) = (self.highest_count(), now_ms.saturating_mul(CHANGES_PER_MS));
-        let is_plausible = (self.time_ms..LATEST_MS).contains(&now_ms) && by_clock > highest;
-        let by_state = highest.max(self.time_ms.min(LATEST_MS) * CHANGES_PER_MS) + COUNT_GAP;
-        self.continue_at(if is_plausible { by_clock } else { by_state }, random)
+        self.continue_at(self.count_after(self.highest_count(), now_ms), random)
     }
 
     /// The same as [`State::begin_history`], without a clock.
@@ -65,15 +51,6 @@ impl State {
         self.continue_at(self.highest_count() + gap, self.digest().max(1))
     }
 
-    fn highest_count(&self) -> u64 {
-        let nodes = self.tree.nodes.values();
-        let generations =
-            nodes.map(|node| node.content_generation.max(node.lock_generation).max(node.acl_generation));
-        let revisions = [self.revision(), self.keyspace.store.revision.unsigned_abs()];
-        let others = [self.tree.instances, self.sessions.opened, self.handles.opened, self.locks.tickets];
-        generations.chain(self.tree.deleted_lock_generation).chain(revisions).chain(others).max().unwrap_or(0)
-    }
-
     fn continue_at(&mut self, count: u64, random: u64) -> Result<(), Refusal> {
         let moment = Moment { time_ms: self.time_ms, term: self.highest_term };
         let sessions: Vec<SessionId> = self.sessions().map(|(session, _)| session).collect();
@@ -85,6 +62,7 @@ impl State {
         self.timelines = Timelines::default();
         self.spares.clear();
         self.close_mounts();
+        self.pause_mirrors();
         // The ends of the sessions have counted, too.
         let count = count.max(self.highest_count() + 2);
         // Older rules allow an import only at the first revision.
@@ -92,18 +70,11 @@ impl State {
         let continued = self.keyspace.begin_new_cell(moves.then_some(count as i64), random, self.time_ms);
         continued.map_err(|error| Refusal::invalid(error.to_string()))?;
         self.count_keyspace();
-        self.tree.revisions.newest = count;
         self.tree.instances = count;
         self.sessions.opened = count;
         self.handles.opened = count;
         self.locks.tickets = count;
-        let moved = self.tree.nodes.iter().map(|(path, node)| {
-            let mut node = (**node).clone();
-            node.restart_generations(count);
-            (path.clone(), Arc::new(node))
-        });
-        self.tree.nodes = moved.collect();
-        self.follow_root_generation();
+        self.continue_tree_at(&Path::root(), count);
         // Under older rules, the first leader names the history when it raises the version.
         if self.version >= HISTORY_VERSION {
             self.history = History { id: random, began_empty: false };

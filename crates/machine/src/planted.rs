@@ -137,6 +137,8 @@ pub enum Bug {
     MirrorStepTorn,
     /// While a cell tries to reach the source of one mirror, its other mirrors wait.
     DeadCellBlocks,
+    /// A switch promotes the mirror before it has the last writes of its source.
+    SwitchEndsEarly,
     /// A replica opens sessions for the clients of another cell.
     CellNameIgnored,
     /// A replica tells its clients no history.
@@ -146,7 +148,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 68] = [
+pub const ALL: [(Bug, &str); 69] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -212,6 +214,7 @@ pub const ALL: [(Bug, &str); 68] = [
     (Bug::ForeignPathAccepted, "foreign-path-accepted"),
     (Bug::MirrorStepTorn, "mirror-step-torn"),
     (Bug::DeadCellBlocks, "dead-cell-blocks"),
+    (Bug::SwitchEndsEarly, "switch-ends-early"),
     (Bug::CellNameIgnored, "cell-name-ignored"),
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),

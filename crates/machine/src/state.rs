@@ -1,6 +1,7 @@
 //! The state of a cell, how it is read, and the changes that several commands have in common.
 
 pub(crate) mod bookkeeping;
+pub(crate) mod counts;
 mod standby;
 mod restarts;
 mod handles;
@@ -166,7 +167,7 @@ impl State {
         &self.timelines
     }
 
-    /// Makes new nodes begin with the generation of the root, if the rules say so. Only a restore changes that
+    /// Makes new nodes begin with the generation of the root, if the rules say so. Only a new history changes that
     /// generation, and it moves it past all generations of earlier histories. Newer rules also keep the lock generations of
     /// deleted nodes.
     pub(crate) fn follow_root_generation(&mut self) {

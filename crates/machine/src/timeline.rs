@@ -31,8 +31,8 @@ pub(crate) struct Restart {
 /// The timelines that led to a state.
 #[derive(Clone, Debug, Default)]
 pub struct Timelines {
-    /// The id of each timeline, and the revision after which it began. The oldest comes first.
-    pub(crate) begun: Vector<(u64, u64)>,
+    /// The id of each timeline, and the revisions of the tree and the keyspace after which it began. The oldest comes first.
+    pub(crate) begun: Vector<(u64, [u64; 2])>,
     pub(crate) restart: Option<Restart>,
 }
 
@@ -50,13 +50,22 @@ impl Timelines {
     /// Whether the cell has lost a revision that it had reached in this timeline, although it may have passed that number
     /// again. The timeline 0 proves nothing.
     pub fn have_lost(&self, id: u64, revision: u64) -> bool {
-        let mut since = self.begun.iter().skip_while(|(known, _)| *known != id);
-        id != 0 && (since.next().is_none() || since.next().is_some_and(|(_, end)| *end < revision))
+        self.end_before(id, |[tree, _]| tree < revision)
     }
 
-    pub(crate) fn begin(&mut self, id: u64, revision: u64) {
+    /// The same for a revision of the keyspace.
+    pub(crate) fn have_lost_keys(&self, id: u64, revision: u64) -> bool {
+        self.end_before(id, |[_, keyspace]| keyspace < revision)
+    }
+
+    fn end_before(&self, id: u64, is_early: impl Fn([u64; 2]) -> bool) -> bool {
+        let mut since = self.begun.iter().skip_while(|(known, _)| *known != id);
+        id != 0 && (since.next().is_none() || since.next().is_some_and(|(_, end)| is_early(*end)))
+    }
+
+    pub(crate) fn begin(&mut self, id: u64, revisions: [u64; 2]) {
         if !self.contains(id) {
-            self.begun.push_back((id, revision));
+            self.begun.push_back((id, revisions));
         }
         if self.begun.len() > MAX_TIMELINES {
             self.begun.pop_front();
@@ -71,12 +80,14 @@ mod tests {
     #[test]
     fn a_revision_is_lost_if_its_timeline_ended_before_it_or_is_unknown() {
         let mut timelines = Timelines::default();
-        [(7, 0), (8, 10), (7, 15), (9, 20)].into_iter().for_each(|(id, after)| timelines.begin(id, after));
+        [(7, 0), (8, 10), (7, 15), (9, 20)]
+            .into_iter()
+            .for_each(|(id, after)| timelines.begin(id, [after, 0]));
         assert_eq!(timelines.current(), 9);
         let lost = [(7, 10), (7, 11), (8, 20), (8, 21), (9, 99), (5, 1), (0, 99)];
         let lost = lost.map(|(id, revision)| timelines.have_lost(id, revision));
         assert_eq!(lost, [false, true, false, true, false, true, false]);
-        (100..).take(MAX_TIMELINES - 1).for_each(|id| timelines.begin(id, 30));
+        (100..).take(MAX_TIMELINES - 1).for_each(|id| timelines.begin(id, [30, 0]));
         assert_eq!([8, 9].map(|id| timelines.have_lost(id, 1)), [true, false], "the oldest are forgotten");
     }
 }

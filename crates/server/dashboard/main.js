@@ -15,6 +15,7 @@ import { Overview } from "./overview/view.js";
 import { SILENCE, STATES } from "./overview/verdict.js";
 import { Files } from "./files/view.js";
 import { Keyspace } from "./keyspace/view.js";
+import { Cells } from "./lists/cells.js";
 import { Locks } from "./lists/locks.js";
 import { Services } from "./lists/services.js";
 import { Sessions } from "./lists/sessions.js";
@@ -27,6 +28,7 @@ const VIEWS = [
   { name: "sessions", title: "Sessions", View: Sessions },
   { name: "services", title: "Services", View: Services },
   { name: "keys", title: "Keys", View: Keyspace },
+  { name: "cells", title: "Cells", View: Cells },
 ];
 /** Has no tab of its own. */
 const REPLICA = { name: "replicas", title: "Replica", View: OneReplica };

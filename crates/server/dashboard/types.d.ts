@@ -156,7 +156,7 @@ export interface Mirror {
   target: { path?: string; prefix?: string };
   cell: string;
   source: Mirror["target"];
-  state: "copying" | "following" | "interrupted" | "stopped";
+  state: "copying" | "following" | "interrupted" | "paused" | "stopped";
   revision: number | null;
   age_ms: number;
   trouble: string;
@@ -165,7 +165,10 @@ export interface Mirror {
 /** What a GET of each route below /v1/ returns. */
 export interface Answers {
   history: { samples: Sample[] };
-  cells: { mounts: { path: string; home: string; cells: string[]; state: string }[] };
+  cells: {
+    cells: { name: string; addresses: string[] }[];
+    mounts: { path: string; home: string; cells: string[]; state: string }[];
+  };
   mirrors: { mirrors: Mirror[] };
   identity: Identity;
   nodes: Stat & { may_write: boolean };

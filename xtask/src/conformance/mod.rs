@@ -6,6 +6,7 @@ mod etcdctl;
 mod secured;
 mod coredns;
 mod moving;
+mod regions;
 mod python_clients;
 mod rust_client;
 mod patroni;
@@ -53,6 +54,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "secured", run: secured::run, cost: Cost::Small },
     Suite { name: "coredns", run: coredns::run, cost: Cost::Small },
     Suite { name: "moving", run: moving::run, cost: Cost::Small },
+    Suite { name: "regions", run: regions::run, cost: Cost::Small },
     ETCD3GW,
     Suite { name: "tooz", run: python_clients::tooz, cost: Cost::Small },
     Suite { name: "python-etcd3", run: python_clients::etcd3, cost: Cost::Small },

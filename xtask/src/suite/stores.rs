@@ -54,7 +54,7 @@ impl Store {
         self.arguments_in(CELL, members, index)
     }
 
-    fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
+    pub(crate) fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
         let (Member { clients, peers, .. }, number) = (&members[index], index + 1);
         let all =
             |name: fn((usize, &Member)) -> String| Vec::from_iter((1..).zip(members).map(name)).join(",");

@@ -19,6 +19,8 @@ pub enum CellCommand {
     /// Show the cells that this cell knows
     #[command(visible_alias = "ls")]
     List,
+    /// After a restore: reopen the mounts of this cell, and resume its mirrors; safe to repeat
+    Resume(super::mirrors::Consent),
     /// Remove a cell from the list
     #[command(visible_alias = "rm")]
     Remove {

@@ -1,5 +1,7 @@
 //! `bramah mirror`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 
 use crate::input;
@@ -44,12 +46,59 @@ pub enum MirrorCommand {
         /// Only show what may be missing
         #[arg(long)]
         dry_run: bool,
+        /// How long a subtree grants no locks, because clients of the source may still hold them [default: 2m]
+        #[arg(long, value_parser = input::restore_lock_delay)]
+        lock_delay: Option<Duration>,
+    },
+    /// Make a mirror writable and its source a mirror of it, without losing a write; safe to repeat
+    Switch(MirrorName),
+    /// Keep a mirror as it is until it is resumed
+    Pause(MirrorName),
+    /// Let a paused mirror catch up, and discard data that only the mirror has
+    Resume(DiscardArgs),
+    /// List what differs between this cell and another one
+    #[command(
+        after_help = "Examples:\n  bramah mirror diff /config\n  bramah mirror diff /config /ls/east/config\n  \
+                            bramah mirror diff --keys --from east app/"
+    )]
+    Diff {
+        /// The data in this cell.
+        #[command(flatten)]
+        mirror: MirrorName,
+        /// What to compare with: /ls/CELL/PATH, or with --from, a path or prefix [default: the source of the mirror, or with
+        /// --from, TARGET]
+        source: Option<String>,
+        /// The other cell, if TARGET is not a mirror
+        #[arg(long, value_name = "CELL")]
+        from: Option<String>,
     },
     /// Let a stopped mirror follow its restored source, and discard data that only the mirror has
-    Resync(MirrorName),
+    Resync(DiscardArgs),
     /// Delete a mirror with its data
     #[command(visible_alias = "rm")]
-    Remove(MirrorName),
+    Remove(DiscardArgs),
+}
+
+/// A command that may destroy the only copy of some data.
+#[derive(Debug, Args)]
+pub struct DiscardArgs {
+    /// The mirror.
+    #[command(flatten)]
+    pub mirror: MirrorName,
+    /// Whether to do it.
+    #[command(flatten)]
+    pub consent: Consent,
+}
+
+/// Without these, the command asks on a terminal if data may be lost.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Consent {
+    /// Only show what would be lost
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(long)]
+    pub yes: bool,
 }
 
 /// A mirror in this cell.

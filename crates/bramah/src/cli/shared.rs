@@ -56,19 +56,19 @@ impl Shared {
 
     /// Each flag, and the variable, may contain several addresses. If it contains none, this counts as not
     /// given.
-    pub(super) fn separate_addresses(&mut self) {
+    pub(crate) fn separate_addresses(&mut self) {
         let all = self.addresses.join(",");
         let mut each = input::items(&all);
         if each.is_empty() {
             each = input::items(DEFAULT_ADDRESSES);
         }
-        self.tls.https = each.iter().any(|address| address.starts_with(HTTPS));
+        self.tls.https |= each.iter().any(|address| address.starts_with(HTTPS));
         self.addresses = each.iter().map(|each| each.trim_start_matches(HTTPS).to_owned()).collect();
     }
 }
 
 /// Parses several addresses at once, because different characters may separate them. The result has commas.
-pub(super) fn parse_addresses(text: &str) -> Result<String, String> {
+pub(crate) fn parse_addresses(text: &str) -> Result<String, String> {
     let items = input::items(text);
     let plain: Result<Vec<String>, String> = items.iter().map(|item| plain_address(item)).collect();
     Ok(plain?.join(","))

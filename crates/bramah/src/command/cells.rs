@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
-use bramah_client::{CellMap, Client, Mount, MountState};
+use bramah_client::diagnosis::{Problem, Severity};
+use bramah_client::{CellMap, Client, Error, MirrorState, Mount, MountState};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::connect::{client, status_builder};
 use super::table;
-use crate::cli::{CellCommand, MountCommand, Shared};
+use crate::cli::{CellCommand, Consent, MountCommand, Shared};
 use crate::input;
 use crate::output::{Failure, Printer};
 
 /// The status must stay quick when the cell is in trouble.
 const STATUS_LIMIT: Duration = Duration::from_secs(1);
+/// The other cells of a mount may be far away.
+const MOUNT_LIMIT: Duration = Duration::from_secs(3);
 
 /// Runs `bramah cell`.
 pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> {
@@ -24,6 +28,7 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
             Ok((added(name, &before, &client.cell_map().await?), json!({ "added": name })))
         }
         CellCommand::List => Ok(list_cells(&client.cell_map().await?)),
+        CellCommand::Resume(consent) => resume(client, consent).await,
         CellCommand::Remove { name } => {
             let name = input::bare(&name);
             client.remove_cell(name).await?;
@@ -31,6 +36,32 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
         }
     })
     .await
+}
+
+async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Failure> {
+    let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
+    let mut lines: Vec<String> =
+        opened.iter().map(|mount| format!("reopened the mount {}", mount.path)).collect();
+    let mut closed = client.cell_map().await?.mounts;
+    closed.retain(|mount| mount.state == MountState::Closed);
+    lines.extend(closed.iter().map(|Mount { path, .. }| match consent.dry_run {
+        true => format!("the mount {path} is closed"),
+        false => {
+            format!("the mount {path} stays closed, because another cell no longer has it; see docs/cells.md")
+        }
+    }));
+    let mut mirrors = Vec::new();
+    for mirror in client.mirrors().await?.iter().filter(|mirror| mirror.state == MirrorState::Paused) {
+        let (line, status) = super::mirror::resume(client, &mirror.target, consent).await?;
+        lines.push(line);
+        mirrors.push(status);
+    }
+    let text = if lines.is_empty() {
+        "no mount is closed, and no mirror is paused".to_owned()
+    } else {
+        lines.join("\n")
+    };
+    Ok((text, json!({ "opened": opened, "closed": closed, "mirrors": mirrors })))
 }
 
 /// Runs `bramah mount`.
@@ -105,11 +136,33 @@ fn list_mounts(mounts: &[Mount]) -> (String, Value) {
     (table.trim_fmt(), json!({ "mounts": mounts }))
 }
 
-/// The mounts for `bramah status`; `None` if the leader does not tell them.
-pub(super) async fn live_mounts(shared: &Shared, leader: Option<&str>) -> Option<Vec<Mount>> {
+/// The mounts for `bramah status`, and why some cannot be used; `None` if the leader does not tell them.
+pub(super) async fn live_mounts(shared: &Shared, leader: Option<&str>) -> Option<(Vec<Mount>, Vec<Problem>)> {
     let builder = status_builder(shared).addresses(leader?).deadline(shared.timeout.min(STATUS_LIMIT));
-    let mounts = builder.without_session().await.ok()?.cell_map().await.ok()?.mounts;
-    Some(mounts.into_iter().filter(|mount| mount.state != MountState::Removed).collect())
+    let client = builder.without_session().await.ok()?;
+    let mut mounts = client.cell_map().await.ok()?.mounts;
+    mounts.retain(|mount| mount.state != MountState::Removed);
+    let client = client.with_deadline(shared.timeout.min(MOUNT_LIMIT)).ok()?;
+    let problems = join_all(mounts.iter().map(|mount| problem_of(&client, mount))).await;
+    Some((mounts, problems.into_iter().flatten().collect()))
+}
+
+/// A listing needs all cells of a mount.
+async fn problem_of(client: &Client, Mount { path, state, .. }: &Mount) -> Option<Problem> {
+    let (what, advice) = match state {
+        MountState::Closed => (
+            format!("the mount {path} is closed"),
+            "after a restore, run `bramah cell resume`; otherwise repeat the interrupted `bramah mount` command",
+        ),
+        _ => {
+            let error = client.directory_page(path).limit(1).await.err().filter(Error::is_retryable)?;
+            (
+                format!("the mount {path} cannot be used: {error}"),
+                "check the status of its cells; run `bramah cell resume` in one that was restored",
+            )
+        }
+    };
+    Some(Problem::new(Severity::Degraded, what, advice))
 }
 
 pub(super) fn status_line(Mount { path, state, cells, .. }: &Mount) -> String {

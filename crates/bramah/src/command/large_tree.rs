@@ -1,28 +1,26 @@
 //! Deletes a tree of any size: in one step if the cell can, and otherwise in many.
 
-use bramah_client::{Client, Code, DirectoryEntry, Error, Kind};
+use bramah_client::{Client, Code, DirectoryEntry, Error, Kind, Mount, MountState};
 use futures_util::{StreamExt, stream};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 
 /// How many deletions are under way at once. The client sends them together.
 const AT_ONCE: usize = 512;
 
 /// The bar shows only on a terminal.
 pub(super) async fn delete(client: &Client, path: &str, shows_progress: bool) -> Result<(), Error> {
-    let target = if shows_progress { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-    let style = ProgressStyle::with_template("deleting {wide_bar} {human_pos}/{human_len}");
-    let bar = ProgressBar::with_draw_target(Some(0), target)
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let bar = super::progress::bar("deleting", shows_progress);
     let deleted = delete_in_steps(client, path, &bar).await;
     bar.finish_and_clear();
     deleted
 }
 
 async fn delete_in_steps(client: &Client, path: &str, bar: &ProgressBar) -> Result<(), Error> {
-    let refusal = match client.delete_tree(path).await {
-        Err(refusal) if is_about_size(&refusal) => refusal,
-        deleted => return deleted.map(drop),
-    };
+    let Err(refusal) = client.delete_tree(path).await else { return Ok(()) };
+    let is_mount = refusal.code() == Code::InvalidArgument && is_mount(client, path).await;
+    if !is_mount && !is_about_size(&refusal) {
+        return Err(refusal);
+    }
     bar.inc_length(client.stat(path).await.map_err(|_| refusal)?.children);
     let mut after = String::new();
     loop {
@@ -46,9 +44,14 @@ async fn delete_in_steps(client: &Client, path: &str, bar: &ProgressBar) -> Resu
             bar.inc(1);
         }
         if !page.more {
-            return unless_gone(client.delete_tree(path).await.map(drop));
+            return if is_mount { Ok(()) } else { unless_gone(client.delete_tree(path).await.map(drop)) };
         }
     }
+}
+
+async fn is_mount(client: &Client, path: &str) -> bool {
+    let is_it = |mount: &Mount| mount.state == MountState::Active && mount.path == path;
+    client.cell_map().await.is_ok_and(|map| map.mounts.iter().any(is_it))
 }
 
 /// Replicas of all releases say this, and have no code for it.

@@ -1,14 +1,17 @@
 //! `bramah mirror`: manages read-only copies of data in other cells.
 
+use std::io::{IsTerminal, stderr, stdin};
 use std::time::Duration;
 
-use bramah_client::{Client, Code, MirrorState, MirrorStatus, Mirrored, Promotion};
+use bramah_client::{
+    Client, Code, MirrorComparison, MirrorSide, MirrorState, MirrorStatus, Mirrored, Promotion,
+};
 use serde_json::{Value, json};
 
 use super::connect::{client, status_builder};
 use super::lock::since;
 use super::table;
-use crate::cli::{MirrorCommand, MirrorName, Shared};
+use crate::cli::{Consent, DiscardArgs, MirrorCommand, MirrorName, Shared};
 use crate::input;
 use crate::numbers::with_noun;
 use crate::output::{Failure, Printer};
@@ -51,8 +54,34 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
             let target = target.map_or_else(|| Ok(source.clone()), |target| scope(target, keys))?;
             first_copy(client, client.add_mirror(&cell, &source, &target).await?).await?
         }
-        MirrorCommand::Resync(mirror) => {
-            first_copy(client, client.resync_mirror(&named(mirror)?).await?).await?
+        MirrorCommand::Resync(DiscardArgs { mirror, consent }) => {
+            let target = named(mirror)?;
+            if let Some(preview) = confirm_loss(client, &target, Loss::Difference, consent).await? {
+                return Ok(preview);
+            }
+            first_copy(client, client.resync_mirror(&target).await?).await?
+        }
+        MirrorCommand::Resume(DiscardArgs { mirror, consent }) => {
+            return resume(client, &named(mirror)?, consent).await;
+        }
+        MirrorCommand::Pause(mirror) => {
+            let status = client.pause_mirror(&named(mirror)?).await?;
+            return Ok((format!("{}: {}", status.target, status.trouble), json!(status)));
+        }
+        MirrorCommand::Switch(mirror) => {
+            let target = named(mirror)?;
+            let reversed = client.switch_mirror(&target).await?;
+            return Ok((
+                format!("{target} is writable in this cell, and its former source mirrors it"),
+                json!(reversed),
+            ));
+        }
+        MirrorCommand::Diff { mirror, source, from } => {
+            let source = source.or(from.as_ref().map(|_| mirror.target.clone()));
+            let source = source.map(|source| source_of(source, from, mirror.keys)).transpose()?;
+            let source = source.as_ref().map(|(cell, scope)| (cell.as_str(), scope));
+            let comparison = client.compare_mirror(&named(mirror)?, source).await?;
+            return Ok((compared(&comparison), json!(comparison)));
         }
         MirrorCommand::Wait { mirror, revision } => {
             client.wait_for_mirror(&named(mirror)?, revision.unwrap_or(0)).await?
@@ -61,15 +90,25 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
             let mirrors = client.mirrors().await?;
             return Ok((list(&mirrors), json!({ "mirrors": mirrors })));
         }
-        MirrorCommand::Promote { mirror, dry_run } => {
-            let promotion = match dry_run {
-                true => client.preview_promotion(&named(mirror)?).await?,
-                false => client.promote_mirror(&named(mirror)?).await?,
-            };
-            return Ok((promoted(&promotion, dry_run), json!(promotion)));
-        }
-        MirrorCommand::Remove(mirror) => {
+        MirrorCommand::Promote { mirror, dry_run, lock_delay } => {
             let target = named(mirror)?;
+            let promotion = match lock_delay {
+                _ if dry_run => client.preview_promotion(&target).await?,
+                Some(delay) => client.promote_mirror_with_lock_delay(&target, delay).await?,
+                None => client.promote_mirror(&target).await?,
+            };
+            let delay = lock_delay.map_or("two minutes".to_owned(), |delay| format!("{delay:?}"));
+            let mut text = promoted(&promotion, dry_run);
+            if matches!(target, Mirrored::Tree(_)) && !dry_run && lock_delay != Some(Duration::ZERO) {
+                text += &format!("\nit grants no locks for {delay}");
+            }
+            return Ok((text, json!(promotion)));
+        }
+        MirrorCommand::Remove(DiscardArgs { mirror, consent }) => {
+            let target = named(mirror)?;
+            if let Some(preview) = confirm_loss(client, &target, Loss::All, consent).await? {
+                return Ok(preview);
+            }
             let deleted = client.remove_mirror(&target).await?;
             let text =
                 format!("removed the mirror at {target} with {}", with_noun(deleted, nouns(&target).0));
@@ -77,6 +116,83 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
         }
     };
     Ok((describe(&status), json!(status)))
+}
+
+/// What a command discards of a mirror.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    All,
+    Difference,
+}
+
+/// Says how much only the mirror has, and asks on a terminal. For a dry run, it returns the answer of the command.
+async fn confirm_loss(
+    client: &Client,
+    target: &Mirrored,
+    loss: Loss,
+    consent: Consent,
+) -> Result<Option<(String, Value)>, Failure> {
+    let preview = client.preview_promotion(target).await?;
+    let Promotion { mirror: MirrorStatus { cell, .. }, differences, size, only_here, .. } = &preview;
+    let all = with_noun(*size, nouns(target).0);
+    let text = match (differences, loss) {
+        (None, _) => {
+            format!("{target} has {all}, which may be the only copy, because {cell} could not be compared")
+        }
+        (Some(0), Loss::All) => format!("{target} has {all}, and {cell} has the same"),
+        (Some(0), Loss::Difference) => format!("{target} does not differ from {cell}"),
+        (Some(differences), _) => {
+            format!(
+                "{target} has {all}, of which {cell} lacks {only_here}; `bramah mirror diff` lists all {differences} differences"
+            )
+        }
+    };
+    if consent.dry_run {
+        return Ok(Some((text, json!(preview))));
+    }
+    if *differences != Some(0) {
+        eprintln!("warning: {text}");
+        if !consent.yes && stdin().is_terminal() && stderr().is_terminal() {
+            eprint!("Discard what only this cell has? [y/N] ");
+            let mut answer = String::new();
+            if stdin().read_line(&mut answer).is_err()
+                || !["y", "yes"].contains(&&*answer.trim().to_lowercase())
+            {
+                return Err(Failure::refused(format!("{target} was not changed")));
+            }
+        }
+    }
+    Ok(None)
+}
+
+pub(super) async fn resume(
+    client: &Client,
+    target: &Mirrored,
+    consent: Consent,
+) -> Result<(String, Value), Failure> {
+    if let Some(preview) = confirm_loss(client, target, Loss::Difference, consent).await? {
+        return Ok(preview);
+    }
+    let status = client.resume_mirror(target).await?;
+    Ok((format!("{target} follows {} again", source(&status)), json!(status)))
+}
+
+fn compared(MirrorComparison { only_here, only_at_source, changed, first, .. }: &MirrorComparison) -> String {
+    let line = |(name, side): &(String, MirrorSide)| {
+        let side = match side {
+            MirrorSide::Here => "only here",
+            MirrorSide::Source => "only there",
+            _ => "differs",
+        };
+        format!("{side:<10}  {}\n", name.escape_debug())
+    };
+    let more = if only_here + only_at_source + changed > first.len() as u64 { "and more\n" } else { "" };
+    match first.iter().map(line).collect::<String>() {
+        lines if lines.is_empty() => "nothing differs".to_owned(),
+        lines => format!(
+            "{lines}{more}{only_here} only here, {only_at_source} only there, {changed} with other contents"
+        ),
+    }
 }
 
 fn scope(text: String, keys: bool) -> Result<Mirrored, Failure> {
@@ -132,6 +248,7 @@ fn list(mirrors: &[MirrorStatus]) -> String {
             MirrorState::Copying => "copying",
             MirrorState::Following => "following",
             MirrorState::Stopped => "stopped",
+            MirrorState::Paused => "paused",
             _ => "interrupted",
         };
         let revision = mirror.revision.map_or("-".to_owned(), |revision| revision.to_string());

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bramah_server::{BackupSchedule, BackupTarget, S3Bucket};
 
@@ -15,12 +16,17 @@ pub fn schedule(
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<BackupSchedule, Failure> {
     let BackupSettings { to, every, keep } = settings;
-    Ok(BackupSchedule::new(target(to, variable)?, every, usize::try_from(keep).unwrap_or(usize::MAX)))
+    Ok(BackupSchedule::new(
+        target(to, Duration::ZERO, variable)?,
+        every,
+        usize::try_from(keep).unwrap_or(usize::MAX),
+    ))
 }
 
 /// The keys of an object store come from the same variables as for other programs.
 pub(super) fn target(
     place: BackupPlace,
+    patience: Duration,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<BackupTarget, Failure> {
     let shown = place.to_string();
@@ -48,6 +54,7 @@ pub(super) fn target(
         None => S3Bucket::new(&bucket, &required("AWS_ACCESS_KEY_ID")?, &required("AWS_SECRET_ACCESS_KEY")?),
     };
     (settings.prefix, settings.endpoint, settings.region) = (prefix, endpoint, region);
+    settings.patience = patience;
     settings.session_token = given("AWS_SESSION_TOKEN");
     settings.authorities = given("AWS_CA_BUNDLE").map(PathBuf::from);
     BackupTarget::s3(&settings).map_err(|error| Failure::usage(format!("{shown}: {error}")))

@@ -24,16 +24,19 @@ pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
     if replies.iter().all(|(_, reply)| reply.is_err()) {
         return Err(nobody(&shared.addresses, &replies));
     }
-    let survey = Survey::of(replies);
-    let Some(best) = survey.best() else { return Ok(()) };
+    let mut survey = Survey::of(replies);
     let leader = survey
         .replicas
         .iter()
         .find(|it| it.reply.is_ok() && it.number.is_some() && it.number == survey.leader);
-    let mounts = super::cells::live_mounts(shared, leader.map(|it| &*it.address)).await;
+    let leader = leader.map(|it| it.address.clone());
+    let (mounts, unusable) = super::cells::live_mounts(shared, leader.as_deref()).await.unzip();
+    survey.problems.extend(unusable.into_iter().flatten());
+    survey.problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    let Some(best) = survey.best() else { return Ok(()) };
     let view = View { best, survey: &survey, mounts };
     let (mut text, mut json) = (view.text(args.digest), view.as_json());
-    super::mirror::add_to_status(shared, leader.map(|it| &*it.address), &mut text, &mut json).await;
+    super::mirror::add_to_status(shared, leader.as_deref(), &mut text, &mut json).await;
     Printer { json: shared.is_json() }.answer(text, json)?;
     if args.check { view.check() } else { Ok(()) }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_client::{Client, Code};
 use bramah_server::{REVOKED_TOKENS, TokenId, TokenInfo, TokenKey, revoke};
+use futures_util::future::join_all;
 use rand::RngExt;
 use serde_json::json;
 
@@ -52,11 +53,20 @@ pub async fn run(shared: &Shared, command: TokenCommand) -> Result<(), Failure> 
         TokenCommand::Revoke { token } => {
             let revoked = Revoked::parse(&token)?;
             let client = client(shared).await?;
-            let done = revoked.add(&client).await;
+            let done = revoked.add_everywhere(&client).await;
             client.close().await;
-            done?;
-            let text = format!("revoked the token {}: no replica accepts it any more", revoked.id);
-            printer.answer(text, json!({ "id": revoked.id.to_string(), "principal": revoked.principal }))
+            let (cells, remaining) = done?;
+            let mut text = match remaining.is_empty() {
+                true => format!("revoked the token {}: no replica accepts it any more", revoked.id),
+                false => format!("revoked the token {} in this cell", revoked.id),
+            };
+            text.extend(cells.iter().map(|cell| format!("\nalso revoked it in the cell {cell}")));
+            text.extend(remaining.iter().map(|(cell, why)| {
+                format!("\nthe cell {cell} may still accept it, so repeat the command there: {why}")
+            }));
+            let remaining: Vec<&String> = remaining.iter().map(|(cell, _)| cell).collect();
+            let answer = json!({ "id": revoked.id.to_string(), "principal": revoked.principal, "cells": cells, "remaining": remaining });
+            printer.answer(text, answer)
         }
     }
 }
@@ -85,18 +95,38 @@ impl Revoked {
         Ok(Self { id: info.id, expires: info.expires, principal: Some(info.principal) })
     }
 
-    /// Adds it to the list of the cell.
-    async fn add(&self, client: &Client) -> Result<(), Failure> {
+    /// Revokes it in this cell, and in the cells that it knows. Returns those, and the ones that failed with the reasons.
+    async fn add_everywhere(&self, client: &Client) -> Result<(Vec<String>, Vec<(String, String)>), Failure> {
+        // The client may be about to revoke its own token. A replica that is too old has no list.
+        let others = client.cell_map().await.map(|map| map.cells).unwrap_or_default();
+        let paths: Vec<String> =
+            others.iter().map(|cell| format!("/ls/{}{REVOKED_TOKENS}", cell.name)).collect();
+        let (own, outcomes) = tokio::join!(
+            self.add(client, REVOKED_TOKENS),
+            join_all(paths.iter().map(|path| self.add(client, path)))
+        );
+        let (mut cells, mut remaining) = (Vec::new(), Vec::new());
+        for (cell, outcome) in others.into_iter().zip(outcomes) {
+            match outcome {
+                Ok(()) => cells.push(cell.name),
+                Err(failure) => remaining.push((cell.name, failure.message)),
+            }
+        }
+        own.map(|()| (cells, remaining))
+    }
+
+    /// Adds it to the list at this path.
+    async fn add(&self, client: &Client, path: &str) -> Result<(), Failure> {
         let mut tries = 1;
         loop {
-            let (file, generation) = match client.get(REVOKED_TOKENS).await {
+            let (file, generation) = match client.get(path).await {
                 Ok(file) => (file.contents, file.stat.content_generation),
                 Err(error) if error.code() == Code::NotFound => (bytes::Bytes::new(), 0),
                 Err(error) => return Err(error.into()),
             };
             let comment = self.principal.as_deref().unwrap_or_default();
             let list = revoke(&file, self.id, self.expires, comment, expires(Duration::ZERO)?);
-            match client.set(REVOKED_TOKENS, list).if_generation(generation).parents().await {
+            match client.set(path, list).if_generation(generation).parents().await {
                 // Somebody else revokes another one at the same time.
                 Err(error) if error.code() == Code::GenerationMismatch && tries < REVOKE_TRIES => tries += 1,
                 written => return Ok(written.map(drop)?),

@@ -51,7 +51,7 @@ impl BackupSettings {
         if every < SHORTEST_INTERVAL {
             return Err(SettingError::new(format!("`backup.every` is {every:?}; it must be at least 1m")));
         }
-        let to = BackupPlace::of_setting(&to.value, values)
+        let to = BackupPlace::of_setting(&to.value, "backup", values)
             .map_err(|why| SettingError::new(format!("`backup.to`: {why}")))?;
         if matches!(&to, BackupPlace::Folder(folder) if folder.starts_with(data)) {
             return Err(SettingError::new(
@@ -73,6 +73,8 @@ pub struct RestoreSettings {
     pub history: Option<u64>,
     /// How long the new cell grants no locks, if it is chosen.
     pub lock_delay: Option<Duration>,
+    /// The keys for `from`, if they are not those for the backups.
+    pub credentials_file: Option<PathBuf>,
 }
 
 impl RestoreSettings {
@@ -99,9 +101,10 @@ impl RestoreSettings {
                 "`restore.from` and `join` are both set: a restore needs `members`, and no `join`",
             ));
         }
-        let from = BackupPlace::of_setting(&from.value, values)
+        let from = BackupPlace::of_setting(&from.value, "restore", values)
             .map_err(|why| SettingError::new(format!("`restore.from`: {why}")))?;
-        Ok(Some(Self { from, until: until.unwrap_or_default(), history, lock_delay }))
+        let credentials_file = values.get("restore.credentials_file").map(|given| given.value.into());
+        Ok(Some(Self { from, until: until.unwrap_or_default(), history, lock_delay, credentials_file }))
     }
 }
 
@@ -136,13 +139,15 @@ impl BackupPlace {
         })
     }
 
-    fn of_setting(text: &str, values: &Values) -> Result<Self, String> {
-        let value = |key| values.get(key).map(|given| given.value);
-        Self::parse(
-            Path::new(text),
-            value("backup.endpoint").as_deref(),
-            &value("backup.region").unwrap_or_default(),
-        )
+    /// A `section` without an endpoint or a region of its own has those of the backups.
+    fn of_setting(text: &str, section: &str, values: &Values) -> Result<Self, String> {
+        let value = |key| {
+            [section, "backup"]
+                .iter()
+                .find_map(|it| values.get(&format!("{it}.{key}")))
+                .map(|given| given.value)
+        };
+        Self::parse(Path::new(text), value("endpoint").as_deref(), &value("region").unwrap_or_default())
     }
 }
 

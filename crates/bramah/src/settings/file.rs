@@ -181,6 +181,7 @@ fn text_of(kind: Kind, value: &DeValue<'_>) -> Option<String> {
             let items: Option<Vec<String>> = items.iter().map(|item| scalar(item.get_ref())).collect();
             Some(items?.join(","))
         }
+        DeValue::Datetime(time) if kind == Kind::Text => Some(time.to_string()),
         value => scalar(value),
     }
 }

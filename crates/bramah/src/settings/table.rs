@@ -461,6 +461,24 @@ pub const SETTINGS: &[Setting] = &[
         help: "A backup, or a folder or s3://BUCKET/PREFIX with backups. Set it on every replica. Once all members are running with empty data folders, they restore a new cell from it. A replica that already has data ignores this setting",
     },
     Setting {
+        key: "restore.endpoint",
+        kind: Kind::Text,
+        default: Default::Derived("`backup.endpoint`"),
+        help: "URL of the object store that `restore.from` is in",
+    },
+    Setting {
+        key: "restore.region",
+        kind: Kind::Text,
+        default: Default::Derived("`backup.region`"),
+        help: "Region of the bucket that `restore.from` is in",
+    },
+    Setting {
+        key: "restore.credentials_file",
+        kind: Kind::Path,
+        default: Default::Derived("the keys for `backup.to`"),
+        help: "An AWS credentials file whose default profile may read `restore.from`",
+    },
+    Setting {
         key: "restore.until",
         kind: Kind::Text,
         default: Default::Derived("the latest possible"),

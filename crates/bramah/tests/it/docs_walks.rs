@@ -13,7 +13,7 @@ use crate::support::wait;
 const WALKS: &str = include_str!("docs_walks.sh");
 
 /// Pages whose `sh` blocks need more than the binary and one machine, or only run cargo.
-const WITHOUT_WALK: [&str; 9] = [
+const WITHOUT_WALK: [&str; 10] = [
     "conformance",
     "dashboard",
     "discovery",
@@ -23,6 +23,7 @@ const WITHOUT_WALK: [&str; 9] = [
     "http-examples",
     "installing",
     "kubernetes",
+    "regions",
 ];
 
 /// The exit code of a walk that has printed why it was left out.
@@ -85,6 +86,7 @@ macro_rules! walks {
 
 walks!(
     backups,
+    cells,
     dns,
     etcd,
     getting_started,

@@ -214,6 +214,17 @@ walk_dns() {
     eval "$(block sh-1 | grep ^dig)" | grep -E 'SRV.* 7501 '
 }
 
+walk_cells() {
+    bramah dev --cells east,west
+    wait_until bramah ls /ls/west --timeout 2s
+    bramah set --parents /reports/a one
+    wait_until curl -sf 127.0.0.1:7601/v3/kv/put -d "{\"key\": \"$(printf /registry/secrets/a | base64)\", \"value\": \"dHdv\"}"
+    wait_until bramah etcd ls
+    run sh-1
+    bramah get /ls/west/reports/a | grep one
+    bramah etcd get /registry/secrets/a | grep two
+}
+
 walk_mirrors() {
     run sh-1
     wait_until bramah ls /ls/east --addresses 127.0.0.1:7601 --timeout 2s
@@ -221,7 +232,11 @@ walk_mirrors() {
     grep '^blue' answer
     bramah mirror wait /config
     bramah status | grep -E '^/config +/ls/east/config'
-    run sh-3 | grep 'is now writable'
+    run sh-3
+    bramah set /config/colour red
+    bramah mirror switch /config --addresses 127.0.0.1:7501
+    bramah get /ls/east/config/colour | grep red
+    run sh-4 | grep 'is now writable'
     bramah set /config/colour green
 }
 

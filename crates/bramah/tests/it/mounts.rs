@@ -1,6 +1,8 @@
 //! `bramah cell` and `bramah mount`, and other commands across a mount.
 
-use crate::support::{Layout, ProcessCell, Replica, assert_fails, stdout, until_success};
+use crate::support::{
+    Layout, ProcessCell, Replica, assert_fails, json, look_until, run, stdout, until_success,
+};
 
 #[test]
 fn commands_follow_a_mount() {
@@ -10,8 +12,7 @@ fn commands_follow_a_mount() {
     assert_eq!(home.json(&["cell", "list"])["cells"][0]["name"], "west");
     home.json(&["mount", "add", "/d", "test,west"]);
     assert_eq!(home.json(&["mount", "list"])["mounts"][0]["cells"][1], "west");
-    let status =
-        crate::support::look_until(|| stdout(&home.run(&["status"])), |text| text.contains("mount /d"));
+    let status = look_until(|| stdout(&home.run(&["status"])), |text| text.contains("mount /d"));
     assert!(status.contains("mount /d: active on test, west"), "{status}");
 
     let held = stdout(&home.run(&["lock", "/d/b", "--", "printenv", "BRAMAH_SEQUENCER"]));
@@ -22,9 +23,91 @@ fn commands_follow_a_mount() {
     drop(replica);
     let _successor = Replica::spawn(&mut west.server(1, &home.folder.path().join("successor")));
     let add = || stdout(&home.run(&["cell", "add", "west", &west.addresses()]));
-    let said = crate::support::look_until(add, |text| !text.is_empty());
+    let said = look_until(add, |text| !text.is_empty());
     assert!(said.contains("repeat in test: bramah mount add /d test west"), "{said}");
     home.json(&["mount", "add", "/d", "test", "west"]);
     assert_eq!([0, 1].map(|_| home.json(&["mount", "remove", "/d"])["removed"] == true), [true, false]);
     home.json(&["cell", "remove", "west"]);
+}
+
+fn start_west(home: &ProcessCell) -> (Layout, Replica) {
+    let west = Layout { cell: "west", ..Layout::new(1) };
+    let replica = Replica::spawn(&mut west.server(1, &home.folder.path().join("west")));
+    until_success(|| home.run(&["cell", "add", "west", &west.addresses()]));
+    (west, replica)
+}
+
+#[test]
+fn data_is_copied_into_a_mount_and_deleted_from_it() {
+    let home = ProcessCell::start(1);
+    let (west, replica) = start_west(&home);
+    home.json(&["mount", "add", "/d", "test,west"]);
+    for name in ["a", "b", "c/deep"] {
+        home.json(&["set", "-p", &format!("/old/{name}"), name]);
+    }
+    home.json(&["counter", "incr", "/old/n", "7"]);
+    assert_fails(&home.run(&["cp", "/old", "/d"]), 2, &["-r"]);
+    assert_fails(&home.run(&["cp", "-r", "/old", "/ls/test/old/c"]), 2, &["within"]);
+    assert_eq!(home.json(&["cp", "-r", "/old", "/d"])["copied"], 5);
+    home.json(&["rm", "/d/b"]);
+    assert_eq!(home.json(&["cp", "-r", "/old", "/d"])["copied"], 1);
+    assert_eq!(stdout(&home.run(&["get", "/d/c/deep"])), "c/deep");
+    assert_eq!(home.json(&["counter", "get", "/d/n"])["value"], 7);
+    json(&run(&["--json", "--addresses", &west.addresses(), "cp", "--from", "test", "/old/a", "/copy"]));
+    assert_eq!(stdout(&home.run(&["get", "/ls/west/copy"])), "a");
+
+    home.json(&["rm", "-r", "/d"]);
+    assert_eq!(home.json(&["stat", "/d"])["children"], 0);
+    let revoke = |id: &str| home.json(&["token", "revoke", &id.repeat(32), "--timeout", "3s"]);
+    assert_eq!(revoke("1")["cells"][0], "west");
+    assert!(stdout(&home.run(&["get", "/ls/west/acl/revoked-tokens"])).contains(&"1".repeat(32)));
+    until_success(|| home.run(&["status", "--check"]));
+    drop(replica);
+    assert_eq!(revoke("2")["remaining"][0], "west");
+    let status = home.run(&["status", "--check"]);
+    assert!(
+        !status.status.success() && stdout(&status).contains("the mount /d cannot be used"),
+        "{}",
+        stdout(&status)
+    );
+}
+
+/// Guarantees M-1 and I-3.
+#[test]
+fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed() {
+    let home = ProcessCell::start(1);
+    let (backups, west) = (home.folder.path().join("backups"), Layout { cell: "west", ..Layout::new(1) });
+    std::fs::create_dir(&backups).unwrap();
+    let replica =
+        Replica::spawn(west.server(1, &home.folder.path().join("west")).arg("--backup-to").arg(&backups));
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    until_success(|| home.run(&["cell", "add", "west", &west.addresses()]));
+    until_success(|| run(&["snapshot", "list", backups.to_str().unwrap()]));
+    home.json(&["set", "-p", "/config/a", "kept"]);
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["mirror", "add", "/ls/test/config"]));
+    let moment = format!("revision:{}", json(&in_west(&["set", "/marker", "x"]))["revision"]);
+    home.json(&["rm", "/config/a"]);
+    assert!(look_until(|| !in_west(&["get", "/config/a"]).status.success(), |is_gone| *is_gone));
+    json(&in_west(&["mount", "add", "/jobs", "test"]));
+    json(&in_west(&["set", "/jobs/leader", "x"]));
+    replica.signal(rustix::process::Signal::TERM);
+    replica.wait();
+
+    let mut restored = west.server(1, &home.folder.path().join("restored"));
+    let _replica =
+        Replica::spawn(restored.arg("--restore-from").arg(&backups).args(["--restore-until", &moment]));
+    let mounts = json(&until_success(|| in_west(&["mount", "list"])));
+    assert_eq!(mounts["mounts"][0]["state"], "closed");
+    assert_eq!(json(&in_west(&["mirror", "list"]))["mirrors"][0]["state"], "paused");
+    assert_eq!(json(&in_west(&["mirror", "diff", "/config"]))["only_here"], 1);
+    assert_eq!(json(&in_west(&["mirror", "remove", "/config", "--dry-run"]))["size"], 2);
+    assert!(!in_west(&["status", "--check"]).status.success());
+    json(&in_west(&["get", "/config/a"]));
+
+    assert_eq!(json(&until_success(|| in_west(&["cell", "resume"])))["closed"], serde_json::json!([]));
+    json(&in_west(&["get", "/jobs/leader"]));
+    assert!(look_until(|| !in_west(&["get", "/config/a"]).status.success(), |is_gone| *is_gone));
+    assert_eq!(json(&in_west(&["mirror", "diff", "/config"]))["only_here"], 0);
 }

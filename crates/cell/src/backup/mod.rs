@@ -19,6 +19,7 @@ mod tests;
 use std::io::{self, Read, Write};
 
 use bramah_machine::State;
+use bramah_machine::internal::CellMap;
 
 pub use self::error::BackupError;
 pub use self::file::BackupFile;
@@ -67,6 +68,12 @@ impl Backup {
     /// The state that the file will contain.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// For a restore: closes the directories that the cell has mounted later.
+    #[doc(hidden)]
+    pub fn close_later_mounts(&mut self, later: &CellMap) {
+        self.state.close_later_mounts(later);
     }
 
     /// Writes the whole file, without session secrets. Blocks.

@@ -5,12 +5,11 @@ use std::io::{self, Read, Write};
 use bramah_machine::{Batch, State, batch_without_secrets};
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
-use openraft::storage::RaftLogReader;
 
 use super::error::BackupError;
 use super::head::Head;
 use super::read::ChunkReader;
-use crate::storage::log::Log;
+use crate::storage::log;
 use crate::storage::snapshots::format::ChunkWriter;
 
 const MAGIC: &[u8; 8] = b"bramarc\n";
@@ -39,13 +38,19 @@ pub(super) struct Entry {
 }
 
 impl Segment {
-    /// Reads the entries from `first` on, at most up to `applied`, after which the state is `state`.
-    pub(crate) async fn from_log(mut log: Log, first: u64, applied: u64, state: &State) -> io::Result<Self> {
+    /// Reads the entries from `first` on, at most up to `applied`, after which the state is `state`. `read` returns the first
+    /// entries from an index on.
+    pub(crate) async fn read<F: Future<Output = io::Result<Vec<log::Entry>>>>(
+        read: impl Fn(u64) -> F,
+        first: u64,
+        applied: u64,
+        state: &State,
+    ) -> io::Result<Self> {
         let mut segment = Self { history: state.history().id, first, entries: Vec::new(), revisions: None };
         let mut bytes = 0;
         while bytes < FULL_BYTES && segment.next() <= applied {
             let next = segment.next();
-            let read = log.limited_get_log_entries(next, applied + 1).await?;
+            let read = read(next).await?;
             if read.is_empty() || !read.iter().zip(next..).all(|(entry, index)| entry.log_id.index == index) {
                 let text = format!("the log no longer has entry {next}");
                 return Err(io::Error::new(io::ErrorKind::NotFound, text));
@@ -82,6 +87,22 @@ impl Segment {
 
     fn next(&self) -> u64 {
         self.first + self.entries.len() as u64
+    }
+
+    /// Whether it has half the size at which a segment ends.
+    pub fn is_large(&self) -> bool {
+        self.entries.iter().map(|entry| FRAME_BYTES + entry.batch.len()).sum::<usize>() >= FULL_BYTES / 2
+    }
+
+    /// Adds the later entries of a segment that continues this one. Returns whether it does.
+    pub fn append(&mut self, later: Segment) -> bool {
+        let continues = later.history == self.history && (later.first..=later.last()).contains(&self.next());
+        if continues {
+            let known = (self.next() - later.first) as usize;
+            self.entries.extend(later.entries.into_iter().skip(known));
+            self.revisions = later.revisions;
+        }
+        continues
     }
 
     /// Whether both have the same entries wherever they overlap.

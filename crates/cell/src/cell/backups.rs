@@ -2,10 +2,13 @@
 
 use std::io;
 
+use openraft::storage::RaftLogReader;
+
 use super::Cell;
 use crate::backup::{Backup, BackupHeader, BackupProgress, Segment};
 use crate::consensus::ReplicaId;
 use crate::raft::AppliedState;
+use crate::repair::find_applied;
 
 impl Cell {
     /// Returns this replica's current state as a backup with this wall-clock timestamp. It costs a few
@@ -29,14 +32,21 @@ impl Cell {
     /// The applied log entries after `index`, or the first megabytes of them. `None` if there are none.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`] if the log [no longer has them](Cell::has_log_after).
+    /// [`io::ErrorKind::NotFound`] if neither [this replica](Cell::has_log_after) nor another member has them.
     pub async fn segment_after(&self, index: u64) -> io::Result<Option<Segment>> {
         let replica = &self.inner.replica;
         let AppliedState { state, last, .. } = replica.machine.view();
         let Some(applied) = last.map(|last| last.index).filter(|applied| *applied > index) else {
             return Ok(None);
         };
-        Segment::from_log(replica.log.clone(), index + 1, applied, &state).await.map(Some)
+        // A repair or a snapshot from the leader has shortened this replica's log, but the others still wait for the archive.
+        let read = |next| async move {
+            match replica.log.is_purged(next) {
+                true => Ok(find_applied(replica, next, applied).await),
+                false => replica.log.clone().limited_get_log_entries(next, applied + 1).await,
+            }
+        };
+        Segment::read(read, index + 1, applied, &state).await.map(Some)
     }
 
     /// Whether none of the log entries after `index` has been deleted.

@@ -95,12 +95,15 @@ impl Cell {
 
     /// For the status: the worst that is wrong with this replica. `free` is the free space of its disk, if that is known.
     pub(super) fn trouble(&self, free: Option<u64>) -> Option<String> {
+        // A full disk may be why it does not take part yet.
+        let reasons = [self.absence(), self.own_trouble(free)].into_iter().flatten();
+        self.ended().or(reasons.reduce(|absence, cause| format!("{absence}; {cause}")))
+    }
+
+    fn own_trouble(&self, free: Option<u64>) -> Option<String> {
         const FREE_SOME: &str = "free some space, and the replica continues automatically";
         let network = &self.inner.replica.network;
         let ailment = self.inner.replica.elections.vitals.ailment();
-        if let Some(why) = self.ended().or_else(|| self.absence()) {
-            return Some(why);
-        }
         if let Some(what) = self.inner.replica.folder_trouble.lock().clone() {
             return Some(what);
         }
@@ -133,7 +136,7 @@ impl Cell {
         if let Some(free) = free.filter(|free| *free < LEAST_FREE_BYTES) {
             return Some(format!("the disk is full: it has {free} bytes free; free some space"));
         }
-        let stall = self.inner.replica.outage.borrow().filter(Outage::is_stall);
+        let stall = self.inner.replica.outage.borrow().filter(|it| it.is_stall() && self.absence().is_none());
         network.snapshots.damage().or(ailment.map(|it| it.to_string())).or(stall.map(|it| it.to_string()))
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bramah_machine::keyspace::Effects;
-use bramah_machine::{Event, LogEntry, Outcome, State};
+use bramah_machine::{Event, LogEntry, Outcome, Path, State};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
@@ -314,13 +314,24 @@ impl StateMachine {
         let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
         let mut events = Vec::new();
         let outcomes = changed.apply_entry(entry, log_id.leader_id.term, &mut events, &mut effects);
+        let generation = |state: &State| state.node(&Path::root()).map(|root| root.content_generation);
+        let is_new_history = generation(&changed) != self.read(generation);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {
+            // Watchers may come with revisions of the promoted mirror's source, so all get a gap.
+            if is_new_history {
+                events.clear();
+                self.hub.reset(changed.revision());
+            }
             if changed.time_ms() > state.time_ms() {
                 self.time_advanced.at(began);
             }
             self.publish_effects(effects, &changed);
             std::mem::replace(state, changed)
         });
+        if is_new_history {
+            self.note_acl_change();
+            self.release_events(log_id.index);
+        }
         // Freeing it takes long, too.
         drop(replaced);
         self.is_applying_long.send_replace(false);

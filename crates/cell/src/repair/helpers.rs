@@ -17,10 +17,11 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::source::{Holdings, Offer, Question};
+use super::source::{Holdings, Offer, Question, leading};
 use crate::config::{CellConfig, World};
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{PeerAddresses, UNLINKED_LIMIT, introduce, unlinked};
+use crate::replica::Replica;
 use crate::storage::disk::{self, Disk};
 use crate::storage::log::{Entry, LogId, Span};
 use crate::storage::snapshots::SnapshotStore;
@@ -104,6 +105,27 @@ pub(crate) async fn find_copy(
         answers.extend(Connection::to(&world, address, cell_id).map(ask));
     }
     answers.filter_map(std::future::ready).next().await
+}
+
+/// The first entries of a range, from a member that has applied them. None are returned if there is no such member.
+pub(crate) async fn find_applied(replica: &Replica, first: u64, last: u64) -> Vec<Entry> {
+    let Replica { config, world, network, .. } = replica;
+    let helpers = Helpers::new(config, world, network.addresses.agreed());
+    for helper in helpers.survey(network.cell_id).await {
+        let Holdings { runs, state: Some((next_index, _)), .. } = &helper.holdings else { continue };
+        let Some(span) =
+            runs.iter().flatten().find(|span| span.id_at(first).is_some() && first < *next_index)
+        else {
+            continue;
+        };
+        let span = Span { first, last: span.last.min(last).min(next_index - 1), ..*span };
+        let mut entries: Vec<Entry> = helper.ask(Question::Entries(span)).await.unwrap_or_default();
+        entries.truncate(leading(&entries, span));
+        if !entries.is_empty() {
+            return entries;
+        }
+    }
+    Vec::new()
 }
 
 impl Connection {

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::excuse::Excuse;
 use self::helpers::Helpers;
-pub(crate) use self::helpers::find_copy;
+pub(crate) use self::helpers::{find_applied, find_copy};
 pub(crate) use self::rebuild::Remains;
 use self::source::Question;
 pub(crate) use self::source::Source;

@@ -141,7 +141,7 @@ pub enum FolderError {
     /// The identity file can't be read.
     #[error(
         "{} is damaged: {what}. Restore the file from a backup, or repair this replica from the others: move the \
-         folder away and start it again with {}",
+         folder away and start it again with {}. That needs a majority of the others; without one, use `bramah member recover`",
         path.display(), crate::storage::log::REPLACE_OPTION
     )]
     Damaged {

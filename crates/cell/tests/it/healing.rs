@@ -254,6 +254,23 @@ async fn a_leader_that_meets_a_damaged_entry_goes_on() {
     }
 }
 
+/// Guarantees G-17, B-8.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archive_gets_entries_that_a_repair_has_deleted_from_another_member() {
+    let mut trio =
+        Trio::start(patient(Tuning { digest_interval: Duration::from_millis(200), ..Tuning::default() }))
+            .await;
+    write_markers(&trio).await;
+    let (leader, intact) = (trio.leader_id().await, trio.follower_id().await);
+    damage_marker(&trio.data(leader), 5, 0);
+    until("it has repaired itself", || trio.cell(leader).repairs().count == 1).await;
+    assert!(!trio.cell(leader).has_log_after(0));
+    trio.kill(6 - leader - intact).await;
+    let segment = async |id| trio.cell(id).segment_after(0).await.unwrap().unwrap();
+    let (copied, original) = (segment(leader).await, segment(intact).await);
+    assert!(copied.agrees_with(&original) && copied.is_up_to_date());
+}
+
 /// Guarantee G-19.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_stops_and_keeps_its_log_if_the_others_have_lost_what_it_applied() {

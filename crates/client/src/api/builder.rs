@@ -267,7 +267,7 @@ impl ClientBuilder {
         }
         self.check()?;
         self.token.sign(()).await.map_err(|message| Error::InvalidArgument { message })?;
-        let transport = self.security.secure(self.transport).await?;
+        let transport = self.security.secure(Arc::clone(&self.transport)).await?;
         Ok(Settings {
             addresses: self.addresses,
             cell: self.cell,
@@ -280,6 +280,7 @@ impl ClientBuilder {
             token: self.token,
             is_further: false,
             is_secure: self.security.is_on,
+            security: (self.security, self.transport),
             pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
             leader_lookups: Arc::default(),
             transport,

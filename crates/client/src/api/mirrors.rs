@@ -88,6 +88,8 @@ pub enum MirrorState {
     Interrupted,
     /// Its source was restored. It stays as it is until it is promoted, resynced or removed.
     Stopped,
+    /// It stays as it is until it is resumed.
+    Paused,
 }
 
 /// A mirror, and how current it is.
@@ -108,20 +110,23 @@ pub struct MirrorStatus {
     pub age_ms: u64,
     /// Why it is not being updated, or empty.
     pub trouble: String,
+    #[serde(skip)]
+    pub(super) id: u64,
 }
 
 impl MirrorStatus {
-    fn from_wire(status: wire::MirrorStatus) -> Self {
+    pub(super) fn from_wire(status: wire::MirrorStatus) -> Self {
         let state = match status.state() {
             State::Copying => MirrorState::Copying,
             State::Following => MirrorState::Following,
             State::Interrupted => MirrorState::Interrupted,
+            State::Stopped if status.paused => MirrorState::Paused,
             State::Stopped => MirrorState::Stopped,
         };
-        let wire::MirrorStatus { target, source, revision, age_ms, trouble, .. } = status;
+        let wire::MirrorStatus { target, source, revision, age_ms, trouble, id, .. } = status;
         let wire::Source { cell, scope } = source.unwrap_or_default();
         let (target, source) = (Mirrored::from_wire(target), Mirrored::from_wire(scope));
-        Self { target, cell, source, state, revision, age_ms, trouble }
+        Self { target, cell, source, state, revision, age_ms, trouble, id }
     }
 }
 
@@ -131,12 +136,64 @@ impl MirrorStatus {
 pub struct Promotion {
     /// The last status of the mirror. Writes after its revision are missing.
     pub mirror: MirrorStatus,
-    /// The number of deleted ephemeral nodes or leased keys, whose owners are clients of the source.
+    /// The number of deleted ephemeral nodes, whose owners are clients of the source. Before cell version 6, leased keys count too.
     pub deleted: u64,
     /// How many nodes or keys differed from the source. `None` if it could not be compared.
     pub differences: Option<u64>,
     /// The names of the first 100 of them.
     pub differing: Vec<String>,
+    /// How many nodes or keys the mirror had. Replicas of earlier releases do not say.
+    pub size: u64,
+    /// How many of them the source lacked.
+    pub only_here: u64,
+}
+
+impl Promotion {
+    fn from_wire(reply: ChangeReply) -> Self {
+        let ChangeReply { mirror, deleted, differences, differing, size, only_here, .. } = reply;
+        let differing = differing.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
+        Self {
+            mirror: MirrorStatus::from_wire(mirror.unwrap_or_default()),
+            deleted,
+            differences,
+            differing,
+            size,
+            only_here,
+        }
+    }
+}
+
+/// How data in this cell differs from data in another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MirrorComparison {
+    /// How many nodes or keys only this cell has.
+    pub only_here: u64,
+    /// How many only the other cell has.
+    pub only_at_source: u64,
+    /// How many both have, with different contents.
+    pub changed: u64,
+    /// The first 100 of all these, by their names in this cell.
+    pub first: Vec<(String, MirrorSide)>,
+}
+
+/// Where a node or key that differs exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MirrorSide {
+    /// In both cells.
+    Both,
+    /// Only in this cell.
+    Here,
+    /// Only in the other cell.
+    Source,
+}
+
+pub(super) fn change(verb: Verb, target: &Mirrored, source: Option<(&str, &Mirrored)>) -> ChangeRequest {
+    let source =
+        source.map(|(cell, scope)| wire::Source { cell: cell.to_owned(), scope: Some(scope.to_wire()) });
+    ChangeRequest { verb: verb.into(), target: Some(target.to_wire()), source, ..ChangeRequest::default() }
 }
 
 /// Mirrors in the client's own cell. Changing them needs the right to change the members.
@@ -153,8 +210,7 @@ impl Client {
         source: &Mirrored,
         target: &Mirrored,
     ) -> Result<MirrorStatus, Error> {
-        let source = wire::Source { cell: cell.to_owned(), scope: Some(source.to_wire()) };
-        Ok(self.change_mirror(Verb::Add, target, Some(source)).await?.mirror)
+        Ok(self.change_mirror(Verb::Add, target, Some((cell, source))).await?.mirror)
     }
 
     /// The mirrors that the caller may read.
@@ -181,12 +237,69 @@ impl Client {
         reached.await.map(MirrorStatus::from_wire)
     }
 
-    /// Ends a mirror, and makes its data writable.
+    /// Ends a mirror, and makes its data writable. Revisions and generations jump ahead, watchers get a gap, and a subtree
+    /// grants no locks for two minutes.
     ///
     /// # Errors
     /// [`Error::NotFound`] if there is none. [`Error::InvalidArgument`] if it has no copy yet.
     pub async fn promote_mirror(&self, target: &Mirrored) -> Result<Promotion, Error> {
         self.change_mirror(Verb::Promote, target, None).await
+    }
+
+    /// The same, but a subtree grants no locks for this long.
+    ///
+    /// # Errors
+    /// As [`Client::promote_mirror`].
+    pub async fn promote_mirror_with_lock_delay(
+        &self,
+        target: &Mirrored,
+        lock_delay: Duration,
+    ) -> Result<Promotion, Error> {
+        let lock_delay_ms = Some(lock_delay.as_millis().try_into().unwrap_or(u64::MAX));
+        let request = ChangeRequest { lock_delay_ms, ..change(Verb::Promote, target, None) };
+        self.send_change(request).await.map(Promotion::from_wire)
+    }
+
+    /// Keeps a mirror as it is until it is resumed.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is none. [`Error::InvalidArgument`] before cell version 6.
+    pub async fn pause_mirror(&self, target: &Mirrored) -> Result<MirrorStatus, Error> {
+        Ok(self.change_mirror(Verb::Pause, target, None).await?.mirror)
+    }
+
+    /// Lets a paused mirror catch up. Data that only the mirror has is lost.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is none. [`Error::InvalidArgument`] if it has stopped for another reason.
+    pub async fn resume_mirror(&self, target: &Mirrored) -> Result<MirrorStatus, Error> {
+        Ok(self.change_mirror(Verb::Resume, target, None).await?.mirror)
+    }
+
+    /// Compares a mirror with its source, or any data with the `source` in another cell, whatever history that has.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such mirror or cell. [`Error::Unavailable`] if the other cell does not answer.
+    pub async fn compare_mirror(
+        &self,
+        target: &Mirrored,
+        source: Option<(&str, &Mirrored)>,
+    ) -> Result<MirrorComparison, Error> {
+        let reply = self.send_change(change(Verb::Compare, target, source)).await?;
+        let sides = reply.sides().map(|side| match side {
+            wire::Side::Both => MirrorSide::Both,
+            wire::Side::Here => MirrorSide::Here,
+            wire::Side::AtSource => MirrorSide::Source,
+        });
+        let first = reply
+            .differing
+            .iter()
+            .map(|name| String::from_utf8_lossy(name).into_owned())
+            .zip(sides)
+            .collect();
+        let ChangeReply { differences, only_here, only_at_source, .. } = reply;
+        let changed = differences.unwrap_or(0).saturating_sub(only_here).saturating_sub(only_at_source);
+        Ok(MirrorComparison { only_here, only_at_source, changed, first })
     }
 
     /// Tells what [`Client::promote_mirror`] would return, and changes nothing.
@@ -217,26 +330,19 @@ impl Client {
         &self,
         verb: Verb,
         target: &Mirrored,
-        source: Option<wire::Source>,
+        source: Option<(&str, &Mirrored)>,
     ) -> Result<Promotion, Error> {
-        let request =
-            ChangeRequest { deadline_ms: 0, verb: verb.into(), target: Some(target.to_wire()), source };
-        let repeat = match verb {
-            Verb::PreviewPromotion => Repeat::Read,
-            Verb::Add => Repeat::Always,
-            _ => Repeat::IfNotDone,
+        self.send_change(change(verb, target, source)).await.map(Promotion::from_wire)
+    }
+
+    pub(super) async fn send_change(&self, request: ChangeRequest) -> Result<ChangeReply, Error> {
+        let repeat = match request.verb() {
+            Verb::PreviewPromotion | Verb::Compare | Verb::Identify => Repeat::Read,
+            Verb::Add | Verb::HandOver | Verb::Pause | Verb::Resume => Repeat::Always,
+            Verb::Unspecified | Verb::Remove | Verb::Promote | Verb::Resync => Repeat::IfNotDone,
         };
         let request = |deadline_ms| ChangeRequest { deadline_ms, ..request.clone() };
-        let ChangeReply { mirror, deleted, differences, differing } = self
-            .ask_mirrors(repeat, request, |mut to, request| async move { to.change(request).await })
-            .await?;
-        let differing = differing.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
-        Ok(Promotion {
-            mirror: MirrorStatus::from_wire(mirror.unwrap_or_default()),
-            deleted,
-            differences,
-            differing,
-        })
+        self.ask_mirrors(repeat, request, |mut to, request| async move { to.change(request).await }).await
     }
 
     /// Asks over the connection of the session, and then one replica after another, until the deadline.
@@ -309,7 +415,7 @@ fn failure_of(status: &Status, repeat: Repeat) -> v1::Failure {
     match v1::Failure::decode(status.details()) {
         Ok(failure) if !status.details().is_empty() => failure,
         _ if status.code() == tonic::Code::Unimplemented => {
-            let why = "this address does not know mirrors; connect to a replica with a current binary";
+            let why = "this address does not know mirrors; connect to a replica with a current binary, and not to a proxy";
             failure(Code::InvalidArgument, why.to_owned())
         }
         _ => v1::Failure {

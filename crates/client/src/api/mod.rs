@@ -20,13 +20,14 @@ pub(crate) mod files;
 pub(crate) mod traffic;
 pub(crate) mod status;
 
+pub(crate) mod mirrors;
 mod mounts;
+mod switch;
 
 pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod health;
 pub(crate) mod members;
-pub(crate) mod mirrors;
 pub(crate) mod other_sessions;
 
 pub(crate) mod sequencer;

@@ -7,9 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_wire::mirrors::change_request::Verb;
+use bramah_wire::mirrors::{ChangeRequest, Source};
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use tokio::time::Instant;
 
 use super::builder::IntoAddresses;
 use super::client::cells::{LOCAL, unavailable, unknown_cell};
@@ -20,6 +23,9 @@ use crate::error::Error;
 use crate::node::AclNames;
 use crate::session::security::split_scheme;
 use crate::session::settings::invalid;
+
+/// How long the cell that a restored one replaces may take to show that it still runs.
+const OLD_CELL_LIMIT: Duration = Duration::from_secs(2);
 
 /// A cell whose map is being changed.
 struct Party {
@@ -114,20 +120,44 @@ impl Client {
         if addresses.is_empty() {
             return invalid("no address was given: give the HOST:PORT of the cell's replicas".into());
         }
-        let (session, map) = self.runtime().run(self.connect_to(&name, &addresses, self.until())).await?;
-        session.queue.close();
-        self.runtime().run(session.ended()).await;
-        if map.history == 0 {
+        let known = self.identify(&name, &addresses).await?;
+        if known.history == 0 {
             return Err(unavailable(format!(
                 "the cell {name} does not work at version 5 yet: upgrade its replicas"
             )));
         }
         let mut local = self.party(LOCAL).await?;
         local.map.cells.retain(|cell| cell.name != name);
-        local.map.cells.push(entry(&map, &addresses, &session));
+        local.map.cells.push(known);
         local.map.cells.sort_by(|one, other| one.name.cmp(&other.name));
         local.write().await?;
         self.cell_map().await.map(drop).map_err(unfinished)
+    }
+
+    /// A cell with its own authority or token key refuses this client. A replica then asks it, with its `mirror_credentials`.
+    async fn identify(&self, name: &str, addresses: &[String]) -> Result<KnownCell, Error> {
+        let refusal = match self.visit(name, addresses, self.until()).await {
+            Err(refusal @ (Error::Unauthenticated { .. } | Error::PermissionDenied { .. })) => refusal,
+            known => return known,
+        };
+        let (source, addresses) = (Some(Source { cell: name.to_owned(), scope: None }), addresses.to_vec());
+        let request = ChangeRequest {
+            verb: Verb::Identify.into(),
+            source,
+            addresses: addresses.clone(),
+            ..Default::default()
+        };
+        match self.send_change(request).await {
+            Ok(reply) => Ok(KnownCell { name: name.to_owned(), history: reply.history, addresses }),
+            Err(_) => Err(refusal),
+        }
+    }
+
+    async fn visit(&self, name: &str, addresses: &[String], until: Instant) -> Result<KnownCell, Error> {
+        let (session, map) = self.runtime().run(self.connect_to(name, addresses, until)).await?;
+        session.queue.close();
+        self.runtime().run(session.ended()).await;
+        Ok(entry(&map, addresses, &session))
     }
 
     /// Removes a cell from the list.
@@ -170,7 +200,76 @@ impl Client {
                 cells.join(", ")
             ));
         }
-        let mut parties = self.parties(local, &mount).await?;
+        self.activate(local, mount).await
+    }
+
+    /// Opens the mounts of a restored cell again, including those that only the other cells know of, and tells these cells its new
+    /// identity. A mount that another of its cells no longer has stays closed. Returns the mounts that it has opened.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] if the old cell still runs, and the errors of [`Client::mount`].
+    pub async fn reopen_mounts(&self) -> Result<Vec<Mount>, Error> {
+        let local = self.party(LOCAL).await?;
+        let (own, mut others) = (self.own_entry(&local).await?, Vec::new());
+        let takes_part = |mount: &Mount, cell: &String| {
+            mount.state != MountState::Removed && mount.cells.iter().chain([&mount.home]).any(|it| it == cell)
+        };
+        for KnownCell { name, .. } in &local.map.cells {
+            match self.party(name).await {
+                Ok(other) => others.push(other),
+                Err(error) if local.map.mounts.iter().any(|mount| takes_part(mount, name)) => {
+                    return Err(error);
+                }
+                Err(error) => tracing::warn!(cell = name, %error, "cannot ask another cell for its mounts"),
+            }
+        }
+        let mut wanted: Vec<Mount> = Vec::new();
+        for mount in others.iter().flat_map(|other| &other.map.mounts).filter(|it| takes_part(it, &own.name))
+        {
+            let is_in = |party: &Party| {
+                matches!(party.state_of(mount), Some(MountState::Active | MountState::Closed))
+            };
+            let all_agree = others.iter().filter(|other| takes_part(mount, &other.map.name)).all(is_in);
+            let is_open = local.state_of(mount) == Some(MountState::Active);
+            if all_agree && !is_open && wanted.iter().all(|other| other.path != mount.path) {
+                wanted.push(Mount { state: MountState::Active, ..mount.clone() });
+            }
+        }
+        for other in &mut others {
+            let Some(old) =
+                other.map.cells.iter_mut().find(|it| it.name == own.name && it.history != own.history)
+            else {
+                continue;
+            };
+            let found = self
+                .visit(&old.name, &old.addresses, self.until().min(Instant::now() + OLD_CELL_LIMIT))
+                .await;
+            if found.is_ok_and(|found| found.history == old.history) {
+                return invalid(format!(
+                    "the old cell {} still runs at {}: stop it for good",
+                    old.name,
+                    old.addresses.join(",")
+                ));
+            }
+            old.history = own.history;
+            old.addresses.clone_from(&own.addresses);
+            other.write().await?;
+        }
+        for mount in &wanted {
+            self.activate(self.party(&mount.home).await?, mount.clone()).await?;
+        }
+        Ok(wanted)
+    }
+
+    /// Adds this cell to the list of another one, unless it is there.
+    pub(super) async fn introduce_to(&self, cell: &str) -> Result<(), Error> {
+        let (own, mut other) = (self.own_entry(&self.party(LOCAL).await?).await?, self.party(cell).await?);
+        other.introduce(&own)?;
+        if other.map.cells.len() == other.before.cells.len() { Ok(()) } else { other.write().await }
+    }
+
+    async fn activate(&self, home: Party, mount: Mount) -> Result<(), Error> {
+        let mut parties = self.parties(home, &mount).await?;
         for party in parties.iter_mut().filter(|party| party.state_of(&mount) != Some(MountState::Active)) {
             party.record(&mount, Some(MountState::Closed));
         }
@@ -233,19 +332,26 @@ impl Client {
     }
 
     async fn party(&self, cell: &str) -> Result<Party, Error> {
+        let is_local = self.cells.maps().get(LOCAL).is_some_and(|map| map.name == cell);
+        let cell = if is_local { LOCAL } else { cell };
         let map = Arc::unwrap_or_clone(self.refresh_map(cell, self.until()).await?);
         let session = self.session_in(cell, self.until()).await?;
         Ok(Party { session, allowed: self.deadline(), before: map.clone(), map })
     }
 
-    /// The home and then the other cells of a mount, each with the others in its list.
-    async fn parties(&self, home: Party, mount: &Mount) -> Result<Vec<Party>, Error> {
-        let members = self.with_session(home.session.clone()).status().await?.members;
+    /// How other cells are to list a cell.
+    async fn own_entry(&self, cell: &Party) -> Result<KnownCell, Error> {
+        let members = self.with_session(cell.session.clone()).status().await?.members;
         let addresses = members.into_iter().map(|member| member.client_address);
         let addresses: Vec<_> = addresses.filter(|address| !address.is_empty()).collect();
         // A proxy hides the members.
-        let addresses = if addresses.is_empty() { &home.session.settings.addresses } else { &addresses };
-        let mut entries = vec![entry(&home.map, addresses, &home.session)];
+        let addresses = if addresses.is_empty() { &cell.session.settings.addresses } else { &addresses };
+        Ok(entry(&cell.map, addresses, &cell.session))
+    }
+
+    /// The home and then the other cells of a mount, each with the others in its list.
+    async fn parties(&self, home: Party, mount: &Mount) -> Result<Vec<Party>, Error> {
+        let mut entries = vec![self.own_entry(&home).await?];
         let mut parties = vec![home];
         for cell in mount.cells.iter().filter(|cell| **cell != mount.home) {
             let Some(known) = parties[0].map.cell(cell) else { return invalid(unknown_cell(cell)) };

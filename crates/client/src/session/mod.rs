@@ -15,8 +15,8 @@ pub(crate) mod token;
 
 pub(crate) mod events;
 pub(crate) mod cache;
-pub(crate) mod settings;
 pub(crate) mod security;
+pub(crate) mod settings;
 pub(crate) mod view;
 pub(crate) mod watch_events;
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bramah_wire::tls::{ConnectSettings, TlsRefusal, TlsTransport};
 use bramah_wire::transport::{TLS_ONLY, Transport};
 
-use super::settings::invalid;
 use crate::error::Error;
 
 /// The settings of a client for TLS.
@@ -28,6 +27,19 @@ impl Security {
         }
     }
 
+    /// The settings for another cell, if these demand the name that the members of their own cell have.
+    #[cfg(feature = "tls")]
+    pub(crate) fn for_cell(&self, cell: &str) -> Option<Self> {
+        self.settings.name.as_ref()?.strip_prefix("member.")?.strip_suffix(".bramah")?;
+        let name = Some(format!("member.{cell}.bramah"));
+        Some(Self { is_on: true, settings: ConnectSettings { name, ..self.settings.clone() } })
+    }
+
+    #[cfg(not(feature = "tls"))]
+    pub(crate) fn for_cell(&self, _cell: &str) -> Option<Self> {
+        None
+    }
+
     /// The transport that makes the connections of `transport` secure, if that is wanted.
     #[cfg(feature = "tls")]
     pub(crate) async fn secure(&self, transport: Arc<dyn Transport>) -> Result<Arc<dyn Transport>, Error> {
@@ -38,8 +50,8 @@ impl Security {
         let read = move || TlsTransport::new(transport, Some(&settings), None);
         match tokio::task::spawn_blocking(read).await {
             Ok(Ok(secured)) => Ok(Arc::new(secured)),
-            Ok(Err(error)) => invalid(error.to_string()),
-            Err(error) => invalid(format!("cannot read the TLS files: {error}")),
+            Ok(Err(error)) => Err(invalid(error.to_string())),
+            Err(error) => Err(invalid(format!("cannot read the TLS files: {error}"))),
         }
     }
 
@@ -47,9 +59,13 @@ impl Security {
     pub(crate) async fn secure(&self, transport: Arc<dyn Transport>) -> Result<Arc<dyn Transport>, Error> {
         match self.is_on {
             false => Ok(transport),
-            true => invalid("https:// needs the `tls` feature of the bramah-client crate".into()),
+            true => Err(invalid("https:// needs the `tls` feature of the bramah-client crate".into())),
         }
     }
+}
+
+fn invalid(message: String) -> Error {
+    Error::InvalidArgument { message }
 }
 
 /// Splits off `https://`, which asks for TLS. Returns the address, and whether it had that scheme.

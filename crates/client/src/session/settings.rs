@@ -9,6 +9,7 @@ use bramah_wire::transport::Transport;
 
 use super::cache::clock::Clock;
 use super::leader_lookup::LeaderLookups;
+use super::security::Security;
 use super::token::Token;
 use crate::error::Error;
 
@@ -47,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) transport: Arc<dyn Transport>,
     /// Whether the transport encrypts.
     pub(crate) is_secure: bool,
+    /// What `transport` was made of.
+    pub(crate) security: (Security, Arc<dyn Transport>),
     /// The connections of the sessions that have these settings.
     pub(crate) pool: Arc<Pool>,
     pub(crate) leader_lookups: Arc<LeaderLookups>,

@@ -191,16 +191,26 @@ impl RevokeHandle {
         let (session, handle) = (self.session, self.handle);
         let found = Arc::clone(state.handles.find(session, handle)?);
         if !state.allows(session, &found) {
-            state.await_confirmation((session, handle));
-            state.close_handle((session, handle), ReleaseCause::Involuntary, events);
-            let revision = state.tree.revisions.stamp();
-            events.push(state.event(&found.path, revision, Change::HandleClosed { session, handle }));
+            state.revoke_handle((session, handle), events);
         }
         Ok(Answer::Done)
     }
 }
 
 impl State {
+    /// Closes a handle against the will of its session, and tells it so.
+    pub(crate) fn revoke_handle(
+        &mut self,
+        (session, handle): (SessionId, HandleId),
+        events: &mut Vec<Event>,
+    ) {
+        let Some(path) = self.handle(session, handle).map(|found| found.path.clone()) else { return };
+        self.await_confirmation((session, handle));
+        self.close_handle((session, handle), ReleaseCause::Involuntary, events);
+        let revision = self.tree.revisions.stamp();
+        events.push(self.event(&path, revision, Change::HandleClosed { session, handle }));
+    }
+
     fn allows(&self, session: SessionId, handle: &Handle) -> bool {
         let session = self.session(session);
         session.is_none_or(|session| self.permissions_of_command(&session.principal).allows(handle))

@@ -1,10 +1,12 @@
 //! The keys of mirrors: only the mirror writes them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 
 use super::Keyspace;
 use super::key_range::KeyRange;
-use super::leases::MAX_TTL;
+use super::leases::{MAX_TTL, MIN_TTL};
 use super::txn::Step;
 use super::version::KeyEvent;
 use crate::mirror_table::{Mirrors, Scope};
@@ -12,9 +14,13 @@ use crate::mirror_table::{Mirrors, Scope};
 /// "mirror" in ASCII. Keys that have a lease at their source get this one, which never expires. A promotion finds them by
 /// it.
 const LEASE: i64 = 0x6d69_7272_6f72;
+/// If the time to live at the source is known, it is added to this id instead.
+const LEASE_WITH_TTL: i64 = LEASE << 16;
+/// The time to live after a promotion, in seconds, of a key whose source has not told it.
+const UNKNOWN_TTL: i64 = 120;
 
-/// A key, and unless it is deleted, its value and whether it has a lease at the source.
-type MirroredKey = (Bytes, Option<(Bytes, bool)>);
+/// A key, and unless it is deleted, its value and the time to live of its lease at the source, which is 0 if it is unknown.
+type MirroredKey = (Bytes, Option<(Bytes, Option<i64>)>);
 
 impl Keyspace {
     /// Changes keys with one revision.
@@ -24,24 +30,96 @@ impl Keyspace {
         now_ms: u64,
         events: &mut Vec<KeyEvent>,
     ) {
-        // A client may have chosen the id for a lease that does expire.
-        let is_usable = |id: &i64| self.leases.get(*id).is_none_or(|lease| lease.ttl == MAX_TTL);
-        let lease = (LEASE..).find(is_usable).unwrap_or(LEASE);
+        let mut leases = BTreeSet::from([self.placeholder(0)]);
         self.store.begin();
         for (key, change) in changes {
+            let before = self.store.get(&key).map(|version| version.lease);
+            leases.extend(before.filter(|lease| ttl_in(*lease).is_some() && self.never_expires(*lease)));
             events.extend(match change {
-                Some((value, is_leased)) => {
-                    Some(self.store.put(key, value, if is_leased { lease } else { 0 }))
+                Some((value, ttl)) => {
+                    let lease = ttl.map(|ttl| self.placeholder(ttl));
+                    leases.extend(lease);
+                    Some(self.store.put(key, value, lease.unwrap_or(0)))
                 }
-                None => self.store.get(&key).is_some().then(|| self.store.delete(key)),
+                None => before.map(|_| self.store.delete(key)),
             });
         }
-        // An error says that the lease is already there, or already gone.
-        if self.store.keys_of_lease(lease).next().is_some() {
-            let _ = self.leases.grant(lease, MAX_TTL, now_ms);
-        } else {
+        for lease in leases {
+            // An error says that the lease is already there, or already gone.
+            if self.store.keys_of_lease(lease).next().is_some() {
+                let _ = self.leases.grant(lease, MAX_TTL, now_ms);
+            } else {
+                let _ = self.leases.remove(lease);
+            }
+        }
+    }
+
+    fn never_expires(&self, lease: i64) -> bool {
+        self.leases.get(lease).is_none_or(|lease| lease.ttl == MAX_TTL)
+    }
+
+    /// A client may have chosen such an id for a lease that does expire.
+    fn placeholder(&self, ttl: i64) -> i64 {
+        let with_ttl = Some(LEASE_WITH_TTL.wrapping_add(ttl)).filter(|id| ttl_in(*id).is_some());
+        with_ttl.into_iter().chain(LEASE..).find(|id| self.never_expires(*id)).unwrap_or(LEASE)
+    }
+
+    /// The time to live of a lease, or of the one that it stands for, if that is known.
+    pub(crate) fn ttl_to_mirror(&self, lease: i64) -> Option<i64> {
+        Some(self.leases.get(lease)?.ttl).filter(|ttl| *ttl < MAX_TTL).or(ttl_in(lease))
+    }
+
+    /// Makes mirrored keys this cell's own, at a revision that their source has not reached. Clients that remember an earlier
+    /// one find it compacted, and no comparison with a number of the source holds. Leased keys get one more time to live.
+    pub(crate) fn take_over(&mut self, range: &KeyRange, revision: i64, now_ms: u64) {
+        let versions: Vec<_> = self.store.scan(range, self.store.revision).flatten().cloned().collect();
+        let mut successors = BTreeMap::from([(0, 0)]);
+        self.store.revision = revision - 1;
+        self.store.begin();
+        for version in versions {
+            let lease = *successors
+                .entry(version.lease)
+                .or_insert_with(|| self.grant_successor(version.lease, now_ms));
+            self.store.put_as_new(version.key.clone(), version.value.clone(), lease);
+        }
+        for placeholder in successors.into_keys() {
+            if self.store.keys_of_lease(placeholder).next().is_none() {
+                let _ = self.leases.remove(placeholder);
+            }
+        }
+        // The versions that were replaced are freed only by a compaction at a later revision.
+        self.store.revision = revision + 1;
+        self.store.drop_history(revision + 1);
+    }
+
+    /// Ends the leases of keys that become a mirror, so that their holders learn of it. The keys stay: those in the range for
+    /// as long as their new source has them, and others for one more time to live.
+    pub(crate) fn hand_over(&mut self, range: &KeyRange, now_ms: u64, events: &mut Vec<KeyEvent>) {
+        let leases = self.store.scan(range, self.store.revision).flatten().map(|version| version.lease);
+        let (leases, mut mirrored): (BTreeSet<i64>, _) = (leases.collect(), Vec::new());
+        self.store.begin();
+        for lease in leases.into_iter().filter(|lease| *lease != 0) {
+            let (ttl, mut successor) = (self.ttl_to_mirror(lease).unwrap_or(0), None);
+            let versions = self.store.keys_of_lease(lease).filter_map(|key| self.store.get(key));
+            for (key, value) in versions.map(|it| (it.key.clone(), it.value.clone())).collect::<Vec<_>>() {
+                if range.contains(&key) {
+                    mirrored.push((key, Some((value, Some(ttl)))));
+                } else {
+                    let successor = *successor.get_or_insert_with(|| self.grant_successor(lease, now_ms));
+                    events.push(self.store.put(key, value, successor));
+                }
+            }
             let _ = self.leases.remove(lease);
         }
+        self.write_mirrored(mirrored, now_ms, events);
+    }
+
+    /// A lease that nobody renews, with the time to live of this one.
+    fn grant_successor(&mut self, lease: i64, now_ms: u64) -> i64 {
+        let id =
+            (LEASE + self.store.revision..).find(|id| self.leases.get(*id).is_none()).unwrap_or_default();
+        let _ = self.leases.grant(id, self.ttl_to_mirror(lease).unwrap_or(UNKNOWN_TTL), now_ms);
+        id
     }
 
     pub(super) fn has_mirrored_keys(&self, lease: i64, mirrors: &Mirrors) -> bool {
@@ -51,6 +129,10 @@ impl Keyspace {
                 .keys_of_lease(lease)
                 .any(|key| prefixes(mirrors).any(|prefix| key.starts_with(prefix)))
     }
+}
+
+fn ttl_in(placeholder: i64) -> Option<i64> {
+    Some(placeholder.wrapping_sub(LEASE_WITH_TTL)).filter(|ttl| (MIN_TTL..MAX_TTL).contains(ttl))
 }
 
 pub(super) fn prefixes(mirrors: &Mirrors) -> impl Iterator<Item = &Bytes> {

@@ -271,6 +271,14 @@ impl Store {
         })
     }
 
+    /// The same, but all numbers of the key are those of this revision.
+    pub(super) fn put_as_new(&mut self, key: Bytes, value: Bytes, lease: i64) {
+        let version = Version { key, value, lease, ..self.next_version() };
+        self.append(Arc::new(version), |version, _| {
+            (version.created, version.puts) = (version.revision, version.revision)
+        });
+    }
+
     /// Deletes a key that exists.
     pub(super) fn delete(&mut self, key: Bytes) -> KeyEvent {
         let version = Version { key, ..self.next_version() };

@@ -1,16 +1,21 @@
-//! Adds, promotes and removes mirrors.
+//! Adds, pauses, promotes and removes mirrors, and turns data into one.
 
 use super::command::{Action, MirrorCommand};
-use super::item::{Difference, Item, check_size, range_of};
+use super::item::{Difference, Item, check_size, malformed, range_of};
 use super::source::Summary;
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
 use crate::failure::Failure;
+use crate::handle::Place;
 use crate::keyspace::Effects;
 use crate::mirror_table::{Mirror, Scope};
 use crate::node::NewNode;
 use crate::reply::{MirrorEnd, Reply};
+use crate::version::LAPSE_VERSION;
 use crate::{Command, CreateDirectory, Event, Kind, Path, Principal, Refusal, Right, State, Usage};
+
+/// No honest source comes near this revision, and counting on from it cannot overflow.
+const MAX_SOURCE_REVISION: u64 = 1 << 60;
 
 #[doc(hidden)]
 impl State {
@@ -23,36 +28,43 @@ impl State {
     ) -> Result<Reply, Failure> {
         match (self.mirror(id).cloned(), action) {
             (None, Action::Add { cell, source, summary, now_ms }) => {
-                let mirror = Mirror {
-                    id,
-                    target,
-                    cell,
-                    source,
-                    history: summary.history,
-                    revision: None,
-                    current_ms: now_ms,
-                    upstream: summary.upstream.clone(),
-                    trouble: String::new(),
-                    is_stopped: false,
-                };
+                let (new, upstream) =
+                    (Mirror::new(id, target, cell, source, summary.history), summary.upstream.clone());
+                let mirror = Mirror { current_ms: now_ms, upstream, ..new };
                 self.add_mirror(mirror, &summary, principal, events)?;
             }
+            (None, Action::HandOver { cell, source, summary, now_ms }) => {
+                let mirror =
+                    Mirror { current_ms: now_ms, ..Mirror::new(id, target, cell, source, summary.history) };
+                self.hand_over(mirror, &summary, events, effects)?;
+            }
             (Some(mirror), action) if mirror.target == target => match action {
-                Action::Promote if mirror.revision.is_none() && self.items(&target).is_empty() => {
+                Action::Promote | Action::TakeOver { .. }
+                    if mirror.revision.is_none() && self.items(&target).is_empty() =>
+                {
                     return Err(Refusal::invalid("the mirror has no copy yet; remove it instead").into());
                 }
                 Action::Promote => return self.end_mirror(&mirror, Item::is_ephemeral, events, effects),
+                Action::TakeOver { now_ms, lock_delay_ms } => {
+                    return self.take_over(&mirror, now_ms, lock_delay_ms, events, effects);
+                }
+                Action::Pause => self.pause_mirror(mirror, "an operator has paused it"),
+                Action::Resume if mirror.is_paused => {
+                    self.save_mirror(Mirror {
+                        trouble: String::new(),
+                        is_stopped: false,
+                        is_paused: false,
+                        ..mirror
+                    });
+                }
                 Action::Remove => return self.end_mirror(&mirror, |_| true, events, effects),
                 Action::Resync { id, history } if mirror.is_stopped && self.mirror(id).is_none() => {
                     self.forget_mirror(mirror.id);
-                    let trouble = String::new();
+                    let Mirror { cell, source, current_ms, upstream, .. } = mirror;
                     self.save_mirror(Mirror {
-                        id,
-                        history,
-                        revision: None,
-                        trouble,
-                        is_stopped: false,
-                        ..mirror
+                        current_ms,
+                        upstream,
+                        ..Mirror::new(id, target, cell, source, history)
                     });
                 }
                 action => self.advance_mirror(mirror, action, events, effects)?,
@@ -76,29 +88,131 @@ impl State {
         }
     }
 
-    /// How many nodes or keys a promotion would delete. This reads the whole mirror.
-    pub fn ephemeral_in_mirror(&self, mirror: &Mirror) -> u64 {
-        self.items(&mirror.target).iter().filter(|item| item.is_ephemeral()).count() as u64
+    /// How many nodes or keys a mirror has, and how many of them a promotion would delete. This reads all of them.
+    pub fn count_mirror(&self, target: &Scope) -> (u64, u64) {
+        let items = self.items(target);
+        let stay = matches!(target, Scope::Keys(_)) && self.version >= LAPSE_VERSION;
+        (items.len() as u64, items.iter().filter(|item| item.is_ephemeral() && !stay).count() as u64)
     }
 
-    fn add_mirror(
+    /// How many nodes or keys a promotion would delete. This reads the whole mirror.
+    pub fn ephemeral_in_mirror(&self, mirror: &Mirror) -> u64 {
+        self.count_mirror(&mirror.target).1
+    }
+
+    /// For a restored cell.
+    pub(crate) fn pause_mirrors(&mut self) {
+        for mirror in self.mirrors().cloned().collect::<Vec<_>>() {
+            self.pause_mirror(mirror, "it is paused, because this cell was restored");
+        }
+    }
+
+    /// A mirror that has stopped keeps its reason.
+    fn pause_mirror(&mut self, mirror: Mirror, why: &str) {
+        if !mirror.is_stopped {
+            let trouble = format!("{why}; continue with `bramah mirror resume`");
+            self.save_mirror(Mirror { trouble, is_stopped: true, is_paused: true, ..mirror });
+        }
+    }
+
+    /// Begins a new history for the data of a mirror, as a restore does for a whole cell (guarantee I-4).
+    fn take_over(
+        &mut self,
+        mirror: &Mirror,
+        now_ms: u64,
+        lock_delay_ms: Option<u64>,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+    ) -> Result<Reply, Failure> {
+        let is_tree = matches!(mirror.target, Scope::Tree(_));
+        let reply = self.end_mirror(mirror, |item| is_tree && item.is_ephemeral(), events, effects)?;
+        let seen = mirror.revision.unwrap_or(0).min(MAX_SOURCE_REVISION);
+        let count = self.count_after(seen, now_ms.max(self.time_ms)).max(self.highest_count() + 2);
+        match &mirror.target {
+            Scope::Tree(top) => {
+                self.continue_tree_at(top, count);
+                self.delay_locks_within(top, lock_delay_ms);
+            }
+            Scope::Keys(prefix) => {
+                self.keyspace.take_over(&range_of(prefix), count as i64, self.time_ms);
+                self.count_keyspace();
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Makes data read-only, and takes its locks and leases from their holders. Repeating it pauses the mirror again.
+    fn hand_over(
         &mut self,
         mirror: Mirror,
         summary: &Summary,
-        principal: &Principal,
         events: &mut Vec<Event>,
+        effects: &mut Effects,
     ) -> Result<(), Refusal> {
-        let Mirror { target, source, cell, .. } = &mirror;
+        let why = format!(
+            "it is being switched to the cell {}; repeat `bramah mirror switch` there if that has failed",
+            mirror.cell
+        );
+        if let Some(same) = self.check_new_mirror(&mirror)? {
+            if same.revision.is_some() {
+                return Err(Refusal::invalid(format!(
+                    "{} is already a mirror of {}",
+                    mirror.target, mirror.cell
+                )));
+            }
+            self.save_mirror(Mirror { trouble: why, is_stopped: true, is_paused: true, ..same });
+            return Ok(());
+        }
+        if summary.is_guarded {
+            self.check_protected(&mirror.target)?;
+        }
+        match (&mirror.source, &mirror.target) {
+            (Scope::Tree(_), Scope::Tree(top)) => {
+                self.check_place(top)?;
+                self.evict_holders(top, events);
+            }
+            (Scope::Keys(_), Scope::Keys(prefix)) if !self.keyspace.is_importing() => {
+                self.keyspace.hand_over(&range_of(prefix), self.time_ms, &mut effects.events);
+                self.count_keyspace();
+            }
+            _ => return Err(malformed()),
+        }
+        self.save_mirror(Mirror { trouble: why, is_stopped: true, is_paused: true, ..mirror });
+        Ok(())
+    }
+
+    /// Closes the handles in a subtree that hold or await a lock, or keep an ephemeral node.
+    fn evict_holders(&mut self, top: &Path, events: &mut Vec<Event>) {
+        let is_ephemeral = |path| self.node(path).is_some_and(|node| node.ephemeral.is_some());
+        let within = self.handles.table.iter().filter(|(_, it)| it.path == *top || it.path.is_below(top));
+        let evicted = within.filter(|(_, it)| it.place != Place::Apart || is_ephemeral(&it.path));
+        let mut evicted: Vec<_> =
+            evicted.map(|(who, it)| (matches!(it.place, Place::Holding { .. }), *who)).collect();
+        // Waiters first, so that none of them gets a lock.
+        evicted.sort_unstable();
+        evicted.into_iter().for_each(|(_, who)| self.revoke_handle(who, events));
+        let left = self.subtree(top).filter(|(_, node)| node.ephemeral.is_some());
+        for path in left.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+            match self.tree.node_mut(&path) {
+                Some(node) if matches!(node.kind, Kind::Directory { .. }) => node.ephemeral = None,
+                _ => _ = self.remove_node(path, events),
+            }
+        }
+    }
+
+    /// Returns the same mirror, if that exists.
+    fn check_new_mirror(&self, mirror: &Mirror) -> Result<Option<Mirror>, Refusal> {
+        let Mirror { target, source, cell, history, .. } = mirror;
         let refuse = |why: String| Err(Refusal::invalid(why));
         match self.mirrors().find(|other| other.target.overlaps(target)) {
             Some(other) if (&other.target, &other.source, &other.cell) == (target, source, cell) => {
-                return Ok(());
+                return Ok(Some(other.clone()));
             }
             Some(other) => return refuse(format!("{target} overlaps the mirror at {}", other.target)),
             None if self.mirrors().count() >= MAX_MIRRORS => {
                 return refuse(format!("a cell can have at most {MAX_MIRRORS} mirrors"));
             }
-            None if summary.history == self.history.id => {
+            None if *history == self.history.id => {
                 return refuse("a cell cannot mirror itself".into());
             }
             None => {}
@@ -109,6 +223,21 @@ impl State {
                 "the path or prefix of a mirror can have at most {MAX_SCOPE_BYTES} bytes"
             ));
         }
+        Ok(None)
+    }
+
+    fn add_mirror(
+        &mut self,
+        mirror: Mirror,
+        summary: &Summary,
+        principal: &Principal,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Refusal> {
+        let Mirror { target, source, .. } = &mirror;
+        let refuse = |why: String| Err(Refusal::invalid(why));
+        if self.check_new_mirror(&mirror)?.is_some() {
+            return Ok(());
+        }
         let bytes = summary.name_bytes.saturating_add(summary.content_bytes);
         check_size(summary.items, bytes)?;
         self.check_upstream(target, &summary.upstream)?;
@@ -117,7 +246,7 @@ impl State {
         }
         match (source, target) {
             (Scope::Tree(_), Scope::Tree(top)) => {
-                self.check_place(top, principal)?;
+                self.check_empty_place(top, principal)?;
                 let usage = Usage { nodes: summary.items, bytes: summary.content_bytes };
                 self.atomically(events, |state, events| state.prepare_place(top, usage, events))?;
             }
@@ -129,7 +258,7 @@ impl State {
                         "{target} has keys in this cell; delete them, or use another prefix"
                     ));
                 }
-                self.check_room_for_keys(prefix, summary.items, bytes)?;
+                self.check_room_for_keys(prefix, (summary.items, bytes), std::iter::empty())?;
             }
             _ => return refuse("nodes cannot be mirrored as keys, nor keys as nodes".into()),
         }
@@ -137,25 +266,31 @@ impl State {
         Ok(())
     }
 
-    fn check_place(&self, top: &Path, principal: &Principal) -> Result<(), Refusal> {
-        let refuse =
-            |why: &str| Err(Refusal::invalid(format!("{} cannot be a mirror: {why}", top.abridged())));
+    fn check_place(&self, top: &Path) -> Result<(), Refusal> {
         let upwards = || std::iter::successors(Some(top.clone()), Path::parent);
         if top.is_root() || top.is_internal() || upwards().any(|at| at.as_str() == ACL_DIRECTORY) {
-            return refuse("it holds this cell's own configuration; choose another path");
+            return refuse_place(top, "it holds this cell's own configuration; choose another path");
         }
         if self.overlaps_mount(top) {
-            return refuse("it overlaps a mount");
+            return refuse_place(top, "it overlaps a mount");
         }
+        if upwards().any(|at| self.node(&at).is_some_and(|node| node.ephemeral.is_some())) {
+            return refuse_place(top, "it is in an ephemeral directory");
+        }
+        Ok(())
+    }
+
+    fn check_empty_place(&self, top: &Path, principal: &Principal) -> Result<(), Refusal> {
+        self.check_place(top)?;
         let creation = Command::CreateDirectory(CreateDirectory { path: top.clone(), parents: true });
         self.permissions(principal).permit_command(&creation)?;
         if self.node(top).is_some_and(|node| node.kind != Kind::Directory { children: 0 }) {
-            return refuse("it exists, and is not an empty directory; delete it, or choose another path");
+            return refuse_place(
+                top,
+                "it exists, and is not an empty directory; delete it, or choose another path",
+            );
         }
-        if upwards().any(|at| self.node(&at).is_some_and(|node| node.ephemeral.is_some())) {
-            return refuse("it is in an ephemeral directory");
-        }
-        if self.lock(top).is_some() { refuse("its lock is in use") } else { Ok(()) }
+        if self.lock(top).is_some() { refuse_place(top, "its lock is in use") } else { Ok(()) }
     }
 
     /// Creates the directories above a new mirror, and checks that it will fit.
@@ -190,4 +325,8 @@ impl State {
         self.forget_mirror(mirror.id);
         Ok(Reply::MirrorEnded(end))
     }
+}
+
+fn refuse_place(top: &Path, why: &str) -> Result<(), Refusal> {
+    Err(Refusal::invalid(format!("{} cannot be a mirror: {why}", top.abridged())))
 }

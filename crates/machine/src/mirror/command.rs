@@ -1,5 +1,7 @@
 //! The commands for mirrors. The order of all fields and variants is part of the durable format.
 
+use std::hash::Hasher;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
@@ -7,7 +9,8 @@ use twox_hash::XxHash3_64;
 use super::item::{Difference, append};
 use super::source::Summary;
 use crate::mirror_table::{Mirror, Scope};
-use crate::{MAX_CONTENTS_BYTES, Path};
+use crate::version::LAPSE_VERSION;
+use crate::{HISTORY_VERSION, MAX_CONTENTS_BYTES, Path};
 
 pub(super) const PIECE_BYTES: usize = MAX_CONTENTS_BYTES;
 /// Larger steps are applied on another thread, and invalidate all that is cached of the mirror.
@@ -24,7 +27,7 @@ pub struct MirrorCommand {
 /// The history and the revision of the source that a mirror must have for an action to apply.
 pub type Position = (u64, Option<u64>);
 
-/// What happens to a mirror. Operators ask for the first four, and the leader sends the others.
+/// What happens to a mirror. The leader sends steps and reports, and operators ask for the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "most fields are those of `Mirror`")]
@@ -33,7 +36,7 @@ pub enum Action {
     Add { cell: String, source: Scope, summary: Summary, now_ms: u64 },
     /// Deletes the mirror with its data.
     Remove,
-    /// Makes the data writable, and deletes what depends on sessions and leases of the source.
+    /// The promotion of cell version 5. It moves no counts, and deletes leased keys at once.
     Promote,
     /// Lets a stopped mirror follow this history, under a new id.
     Resync { id: u64, history: u64 },
@@ -43,6 +46,16 @@ pub enum Action {
     Step { at: Position, revision: u64, current_ms: u64, pieces: u32, rest: Bytes, checksum: u64 },
     /// Records why the mirror does not advance.
     Report { at: Position, trouble: String, stops: bool },
+    /// Makes the data writable, as a new history. This and the following actions need cell version 6.
+    TakeOver { now_ms: u64, lock_delay_ms: Option<u64> },
+    /// Makes data of this cell the paused mirror of the cell that is about to take it over.
+    HandOver { cell: String, source: Scope, summary: Summary, now_ms: u64 },
+    /// Stops the steps until the mirror is resumed.
+    Pause,
+    /// Continues a paused mirror.
+    Resume,
+    /// Records the timeline of the source that the next steps come from.
+    Timeline { at: Position, id: u64 },
 }
 
 impl Mirror {
@@ -58,15 +71,43 @@ impl Mirror {
 
     /// The commands that take this mirror to a later revision. Only the last one changes what readers see.
     pub fn step(&self, difference: &Difference, revision: u64, current_ms: u64) -> Vec<MirrorCommand> {
-        let (at, mut rest, mut commands) = (self.position(), difference.encode(), Vec::new());
-        let checksum = XxHash3_64::oneshot(&rest);
-        while rest.len() > PIECE_BYTES {
-            let (index, bytes) = (commands.len() as u32, rest.split_to(PIECE_BYTES));
-            commands.push(self.command(Action::Stage { at, index, bytes }));
-        }
-        let pieces = commands.len() as u32;
-        commands.push(self.command(Action::Step { at, revision, current_ms, pieces, rest, checksum }));
-        commands
+        self.clone().into_step(difference.clone(), revision, current_ms).collect()
+    }
+
+    /// The same, but each piece is encoded only when it is needed, and its items are freed.
+    pub fn into_step(
+        self,
+        difference: Difference,
+        revision: u64,
+        current_ms: u64,
+    ) -> impl Iterator<Item = MirrorCommand> {
+        let (at, mut hasher, mut pieces) = (self.position(), XxHash3_64::new(), 0);
+        let (mut items, mut encoded) = (difference.items.into_iter(), Vec::new());
+        append(&difference.upstream, &mut encoded);
+        let mut waiting = Some(encoded);
+        std::iter::from_fn(move || {
+            let mut encoded = waiting.take()?;
+            while encoded.len() <= PIECE_BYTES
+                && let Some(item) = items.next()
+            {
+                item.encode(&mut encoded);
+            }
+            waiting = (encoded.len() > PIECE_BYTES).then(|| encoded.split_off(PIECE_BYTES));
+            hasher.write(&encoded);
+            let (index, bytes) = (pieces, Bytes::from(encoded));
+            pieces += 1;
+            Some(self.command(match waiting {
+                Some(_) => Action::Stage { at, index, bytes },
+                None => Action::Step {
+                    at,
+                    revision,
+                    current_ms,
+                    pieces: index,
+                    rest: bytes,
+                    checksum: hasher.finish(),
+                },
+            }))
+        })
     }
 }
 
@@ -89,27 +130,63 @@ impl MirrorCommand {
     /// The target of the mirror, if an operator asks for the action.
     pub(crate) fn managed(&self) -> Option<&Scope> {
         match self.action {
-            Action::Add { .. } | Action::Remove | Action::Promote | Action::Resync { .. } => {
-                Some(&self.target)
+            Action::Add { .. }
+            | Action::Remove
+            | Action::Promote
+            | Action::Resync { .. }
+            | Action::TakeOver { .. }
+            | Action::HandOver { .. }
+            | Action::Pause
+            | Action::Resume => Some(&self.target),
+            Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } | Action::Timeline { .. } => {
+                None
             }
-            Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } => None,
+        }
+    }
+
+    /// The cell version that has the action.
+    pub fn since_version(&self) -> u32 {
+        match self.action {
+            Action::TakeOver { .. }
+            | Action::HandOver { .. }
+            | Action::Pause
+            | Action::Resume
+            | Action::Timeline { .. } => LAPSE_VERSION,
+            Action::Add { .. }
+            | Action::Remove
+            | Action::Promote
+            | Action::Resync { .. }
+            | Action::Stage { .. }
+            | Action::Step { .. }
+            | Action::Report { .. } => HISTORY_VERSION,
         }
     }
 
     pub(crate) fn may_take_long(&self) -> bool {
         match &self.action {
-            Action::Add { .. } | Action::Remove | Action::Promote => true,
+            Action::Add { .. }
+            | Action::Remove
+            | Action::Promote
+            | Action::TakeOver { .. }
+            | Action::HandOver { .. } => true,
             Action::Step { pieces, rest, .. } => *pieces > 0 || rest.len() > SMALL_STEP_BYTES,
-            Action::Resync { .. } | Action::Stage { .. } | Action::Report { .. } => false,
+            Action::Resync { .. }
+            | Action::Stage { .. }
+            | Action::Report { .. }
+            | Action::Pause
+            | Action::Resume
+            | Action::Timeline { .. } => false,
         }
     }
 
     /// The subtrees that the command may change.
     pub(crate) fn touched(&self) -> Vec<Path> {
         match (&self.target, &self.action) {
+            // The generation of the root changes too.
+            (Scope::Tree(_), Action::TakeOver { .. }) => vec![Path::root()],
             (Scope::Tree(top), _) if self.may_take_long() => vec![top.clone()],
             (Scope::Tree(top), Action::Step { rest, .. }) => {
-                let items = Difference::decode(rest).unwrap_or_default().items;
+                let items = Difference::decode(std::slice::from_ref(rest)).unwrap_or_default().items;
                 items.iter().filter_map(|item| item.path_in(top).ok()).collect()
             }
             _ => Vec::new(),

@@ -21,14 +21,19 @@ fn piece_path(id: u64, index: u32) -> Path {
     Path::internal(&format!("/ls/pieces/{id}/{index}"))
 }
 
+fn decode(record: &[u8]) -> Option<Mirror> {
+    let (mirror, rest) = postcard::take_from_bytes(record).ok()?;
+    let (is_paused, timeline) = if rest.is_empty() { (false, 0) } else { postcard::from_bytes(rest).ok()? };
+    Some(Mirror { is_paused, timeline, ..mirror })
+}
+
 impl State {
     /// Builds the index of a state that was read from a snapshot.
     pub(crate) fn load_mirrors(&mut self) -> Result<(), String> {
         let following = self.tree.nodes.range(Path::internal(RECORDS)..).map(|(path, _)| path);
         for path in following.take_while(|path| path.as_str().starts_with(RECORDS)) {
-            let read =
-                self.tree.contents(path).ok().and_then(|file| postcard::from_bytes(&file.contents).ok());
-            let mirror: Mirror = read.ok_or_else(|| format!("{path} is not the record of a mirror"))?;
+            let read = self.tree.contents(path).ok().and_then(|file| decode(&file.contents));
+            let mirror = read.ok_or_else(|| format!("{path} is not the record of a mirror"))?;
             self.mirrors.0.insert(mirror.id, Arc::new(mirror));
         }
         Ok(())
@@ -43,6 +48,9 @@ impl State {
     pub(super) fn save_mirror(&mut self, mirror: Mirror) {
         let mut encoded = Vec::new();
         append(&mirror, &mut encoded);
+        if mirror.is_paused || mirror.timeline != 0 {
+            append(&(mirror.is_paused, mirror.timeline), &mut encoded);
+        }
         self.drop_pieces(mirror.id);
         self.write_internal(record_path(mirror.id), encoded.into());
         self.mirrors.0.insert(mirror.id, Arc::new(mirror));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_STEP_BYTES, MAX_STEP_ITEMS};
-use crate::keyspace::{KeyRange, Version};
+use crate::keyspace::{KeyRange, Keyspace, Version};
 use crate::mirror_table::{Scope, Upstream};
 use crate::{AclNames, Kind, Node, Path, Refusal, State};
 
@@ -32,6 +32,8 @@ pub(super) enum Value {
     Directory,
     Bytes(Bytes),
     Counter(i64),
+    /// The value of a key, and the time to live of its lease. It needs cell version 6.
+    Leased(Bytes, i64),
 }
 
 impl Content {
@@ -52,8 +54,11 @@ impl Item {
         Item { name: Bytes::copy_from_slice(name.as_bytes()), content: node.map(Content::of) }
     }
 
-    pub(super) fn of_key(prefix: &[u8], version: &Version) -> Item {
-        let value = Value::Bytes(version.value.clone());
+    pub(super) fn of_key(prefix: &[u8], version: &Version, keyspace: &Keyspace) -> Item {
+        let value = match keyspace.ttl_to_mirror(version.lease) {
+            Some(ttl) => Value::Leased(version.value.clone(), ttl),
+            None => Value::Bytes(version.value.clone()),
+        };
         let content = Content { value, is_ephemeral: version.lease != 0, acl: None };
         Item { name: version.key.slice(prefix.len()..), content: (!version.is_deletion()).then_some(content) }
     }
@@ -73,8 +78,26 @@ impl Item {
     pub(super) fn content_bytes(&self) -> u64 {
         match self.content.as_ref().map(|content| &content.value) {
             None | Some(Value::Directory) => 0,
-            Some(Value::Bytes(bytes)) => bytes.len() as u64,
+            Some(Value::Bytes(bytes) | Value::Leased(bytes, _)) => bytes.len() as u64,
             Some(Value::Counter(_)) => 8,
+        }
+    }
+
+    /// Whether it was deleted.
+    pub fn is_deletion(&self) -> bool {
+        self.content.is_none()
+    }
+
+    pub(super) fn has_ttl(&self) -> bool {
+        matches!(self.content, Some(Content { value: Value::Leased(..), .. }))
+    }
+
+    /// Gives it the form that cell version 5 knows.
+    pub(super) fn drop_ttl(&mut self) {
+        if let Some(Content { value, .. }) = &mut self.content
+            && let Value::Leased(bytes, _) = value
+        {
+            *value = Value::Bytes(std::mem::take(bytes));
         }
     }
 
@@ -115,31 +138,40 @@ impl Difference {
     ///
     /// # Errors
     /// If they are malformed, out of order, or too many for one step.
-    pub fn add_encoded(&mut self, mut encoded: &[u8]) -> Result<(), Refusal> {
-        self.decoded_bytes += encoded.len();
-        while !encoded.is_empty() {
+    pub fn add_encoded(&mut self, encoded: &[u8]) -> Result<(), Refusal> {
+        if self.add_whole_items(encoded)? == encoded.len() { Ok(()) } else { Err(malformed()) }
+    }
+
+    /// Returns how many bytes they take.
+    fn add_whole_items(&mut self, encoded: &[u8]) -> Result<usize, Refusal> {
+        let mut left = encoded;
+        while let Ok((item, rest)) = postcard::take_from_bytes::<Item>(left) {
+            self.decoded_bytes += left.len() - rest.len();
             check_size(self.items.len() as u64 + 1, self.decoded_bytes as u64)?;
-            let (item, rest): (Item, _) = postcard::take_from_bytes(encoded).map_err(|_| malformed())?;
             if self.items.last().is_some_and(|last| last.name >= item.name) {
                 return Err(malformed());
             }
             self.items.push(item);
-            encoded = rest;
+            left = rest;
         }
-        Ok(())
+        Ok(encoded.len() - left.len())
     }
 
-    pub(super) fn encode(&self) -> Bytes {
-        let mut encoded = Vec::new();
-        append(&self.upstream, &mut encoded);
-        self.items.iter().for_each(|item| item.encode(&mut encoded));
-        encoded.into()
+    /// About how much memory the items take.
+    pub fn bytes(&self) -> u64 {
+        self.items.iter().map(|item| item.name.len() as u64 + item.content_bytes()).sum()
     }
 
-    pub(super) fn decode(encoded: &[u8]) -> Result<Difference, Refusal> {
-        let (upstream, items) = postcard::take_from_bytes(encoded).map_err(|_| malformed())?;
-        let mut difference = Difference::new(Vec::new(), upstream);
-        difference.add_encoded(items).map(|()| difference)
+    /// Decodes one piece at a time, because their concatenation would be a further copy. The first has all of the upstream.
+    pub(super) fn decode(pieces: &[Bytes]) -> Result<Difference, Refusal> {
+        let (first, later) = pieces.split_first().ok_or_else(malformed)?;
+        let (upstream, items) = postcard::take_from_bytes(first).map_err(|_| malformed())?;
+        let (mut difference, mut encoded) = (Difference::new(Vec::new(), upstream), items.to_vec());
+        for piece in later {
+            encoded.drain(..difference.add_whole_items(&encoded)?);
+            encoded.extend_from_slice(piece);
+        }
+        difference.add_encoded(&encoded).map(|()| difference)
     }
 }
 
@@ -151,6 +183,20 @@ impl State {
         all.filter(|(path, _)| !path.is_internal()).map(|(path, node)| (path, &**node))
     }
 
+    /// The size of the key that an item stands for, if that exists.
+    pub(super) fn key_bytes(&self, target: &Scope, item: &Item) -> Option<u64> {
+        self.keyspace.store().get(&item.name_in(target)).map(|version| version.bytes())
+    }
+
+    /// Whether the node or key that an item stands for exists.
+    #[doc(hidden)]
+    pub fn has_item(&self, target: &Scope, item: &Item) -> bool {
+        match target {
+            Scope::Tree(top) => item.path_in(top).is_ok_and(|path| self.node(&path).is_some()),
+            Scope::Keys(_) => self.key_bytes(target, item).is_some(),
+        }
+    }
+
     /// Everything in a scope.
     pub(super) fn items<'a>(&'a self, scope: &'a Scope) -> Vec<Item> {
         match scope {
@@ -159,7 +205,11 @@ impl State {
             }
             Scope::Keys(prefix) => {
                 let (store, range) = (self.keyspace.store(), range_of(prefix));
-                store.scan(&range, store.revision()).flatten().map(|key| Item::of_key(prefix, key)).collect()
+                store
+                    .scan(&range, store.revision())
+                    .flatten()
+                    .map(|key| Item::of_key(prefix, key, &self.keyspace))
+                    .collect()
             }
         }
     }

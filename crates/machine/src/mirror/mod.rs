@@ -58,6 +58,11 @@ impl State {
     }
 
     fn may_know_mirror(&self, principal: &Principal, scope: &Scope) -> bool {
-        self.may_read_scope(principal, scope) || self.permit_managing_mirror(principal, scope).is_ok()
+        self.may_read_scope(principal, scope) || self.administers(principal)
+    }
+
+    /// Whether a principal may change the members.
+    pub fn administers(&self, principal: &Principal) -> bool {
+        self.permissions(principal).permit_administration().is_ok()
     }
 }

@@ -110,6 +110,7 @@ fn can_become(node: &Node, new: &Content) -> bool {
 fn check(content: &Content) -> Result<(), Refusal> {
     match &content.value {
         Value::Directory if content.is_ephemeral => Err(malformed()),
+        Value::Leased(..) => Err(malformed()),
         Value::Bytes(bytes) if bytes.len() > MAX_CONTENTS_BYTES => Err(malformed()),
         _ => content.acl.as_ref().map_or(Ok(()), |acl| acl.check()),
     }
@@ -118,7 +119,7 @@ fn check(content: &Content) -> Result<(), Refusal> {
 fn kind_of(value: Value) -> Kind {
     match value {
         Value::Directory => Kind::Directory { children: 0 },
-        Value::Bytes(bytes) => Kind::File(bytes.into()),
+        Value::Bytes(bytes) | Value::Leased(bytes, _) => Kind::File(bytes.into()),
         Value::Counter(value) => Kind::Counter(value),
     }
 }

@@ -59,6 +59,9 @@ pub struct Cursor {
     scope: Scope,
     principal: Principal,
     revision: u64,
+    timeline: u64,
+    /// Whether the mirror understands the times to live of leases.
+    sends_ttls: bool,
     /// That version of the tree. It is empty for keys, which have a history.
     nodes: OrdMap<Path, Arc<Node>>,
 }
@@ -71,12 +74,25 @@ impl Cursor {
         scope: Scope,
         checksums: &[u64],
     ) -> Result<(Cursor, Vec<u32>, Difference), SourceError> {
+        Self::compare_with(state, principal, scope, checksums, false)
+    }
+
+    /// The same, and with `sends_ttls` for a mirror at cell version 6 or later.
+    pub fn compare_with(
+        state: &State,
+        principal: Principal,
+        scope: Scope,
+        checksums: &[u64],
+        sends_ttls: bool,
+    ) -> Result<(Cursor, Vec<u32>, Difference), SourceError> {
         if !(1..=MAX_BUCKETS).contains(&checksums.len()) {
             return Err(SourceError::Checksums);
         }
         let mut items = state.readable_items(&principal, &scope)?;
+        let mut cursor =
+            Cursor { scope, principal, revision: 0, timeline: 0, sends_ttls, nodes: OrdMap::new() };
+        cursor.adapt(&mut items);
         let differing = keep_differing(&mut items, checksums);
-        let mut cursor = Cursor { scope, principal, revision: 0, nodes: OrdMap::new() };
         let difference = cursor.move_to(state, items);
         Ok((cursor, differing, difference))
     }
@@ -84,6 +100,16 @@ impl Cursor {
     /// The revision of the tree or of the keyspace.
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// The timeline of the state with that revision, or 0.
+    pub fn timeline(&self) -> u64 {
+        self.timeline
+    }
+
+    /// Whether the data cannot change any more, so that a switch may be waiting for the last revision.
+    pub fn is_frozen(&self, state: &State) -> bool {
+        state.mirrors().any(|mirror| mirror.is_paused && mirror.target.contains(&self.scope))
     }
 
     /// Whether anything may have changed in a later state.
@@ -94,15 +120,22 @@ impl Cursor {
     /// Moves to a later state. The cost depends on how much has changed in the cell, and not on its size.
     pub fn advance(&mut self, state: &State) -> Result<Difference, SourceError> {
         state.check_source(&self.principal, &self.scope)?;
-        let items = match &self.scope {
+        let mut items = match &self.scope {
             Scope::Tree(top) => self.changed_nodes(state, top)?,
             Scope::Keys(prefix) => self.changed_keys(state, prefix)?,
         };
+        self.adapt(&mut items);
         Ok(self.move_to(state, items))
     }
 
+    fn adapt(&self, items: &mut [Item]) {
+        if !self.sends_ttls {
+            items.iter_mut().for_each(Item::drop_ttl);
+        }
+    }
+
     fn move_to(&mut self, state: &State, items: Vec<Item>) -> Difference {
-        self.revision = state.revision_of(&self.scope);
+        (self.revision, self.timeline) = (state.revision_of(&self.scope), state.timelines.current());
         if let Scope::Tree(_) = self.scope {
             self.nodes = state.tree.nodes.clone();
         }
@@ -143,7 +176,7 @@ impl Cursor {
         {
             newest.insert(event.version.key.clone(), event.version);
         }
-        Ok(newest.values().map(|version| Item::of_key(prefix, version)).collect())
+        Ok(newest.values().map(|version| Item::of_key(prefix, version, &state.keyspace)).collect())
     }
 }
 
@@ -171,6 +204,15 @@ impl State {
             Scope::Tree(_) => self.revision(),
             Scope::Keys(_) => self.keyspace.store().revision().unsigned_abs(),
         }
+    }
+
+    /// Whether this state comes after the one that a mirror shows. A cell that was rolled back may have its revision again.
+    pub fn continues_mirror(&self, scope: &Scope, history: u64, timeline: u64, revision: u64) -> bool {
+        let has_lost = match scope {
+            Scope::Tree(_) => self.timelines.have_lost(timeline, revision),
+            Scope::Keys(_) => self.timelines.have_lost_keys(timeline, revision),
+        };
+        self.history.id == history && self.revision_of(scope) >= revision && !has_lost
     }
 
     /// Whether a principal may read the top of a subtree, or all keys of a prefix.
@@ -207,8 +249,9 @@ impl State {
 
     fn upstream_of(&self, scope: &Scope) -> Upstream {
         let mut all = BTreeSet::new();
-        for Mirror { history, source, upstream, .. } in self.mirrors().filter(|it| it.target.overlaps(scope))
-        {
+        // Data that was handed over is still this cell's own, until the other cell has all of it.
+        let copies = |it: &&Mirror| it.target.overlaps(scope) && !(it.is_paused && it.revision.is_none());
+        for Mirror { history, source, upstream, .. } in self.mirrors().filter(copies) {
             all.insert((*history, source.clone()));
             all.extend(upstream.iter().cloned());
         }

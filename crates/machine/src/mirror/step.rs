@@ -1,5 +1,7 @@
 //! Takes a mirror from one state of its source to a later one, completely or not at all.
 
+use std::hash::Hasher;
+
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
@@ -9,6 +11,7 @@ use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::failure::Failure;
 use crate::keyspace::{Effects, Version};
 use crate::mirror_table::{Mirror, Scope, Upstream};
+use crate::version::LAPSE_VERSION;
 use crate::{Event, Path, QuotaKind, Refusal, State};
 
 const MAX_TROUBLE_BYTES: usize = 1024;
@@ -46,6 +49,7 @@ impl State {
                 trouble.truncate(trouble.floor_char_boundary(MAX_TROUBLE_BYTES));
                 self.save_mirror(Mirror { trouble, is_stopped: stops, ..mirror });
             }
+            Action::Timeline { at, id } if is_at(at) => self.save_mirror(Mirror { timeline: id, ..mirror }),
             _ => return Err(Failure::MirrorOvertaken),
         }
         Ok(())
@@ -55,9 +59,10 @@ impl State {
     fn assemble(&self, id: u64, pieces: u32, rest: Bytes, checksum: u64) -> Result<Difference, Failure> {
         let pieces: Option<Vec<_>> =
             (0..pieces).map(|index| self.piece(id, index)).chain([Some(rest)]).collect();
-        let encoded = pieces.ok_or(Failure::MirrorOvertaken)?.concat();
-        if XxHash3_64::oneshot(&encoded) == checksum {
-            Ok(Difference::decode(&encoded)?)
+        let (pieces, mut hasher) = (pieces.ok_or(Failure::MirrorOvertaken)?, XxHash3_64::new());
+        pieces.iter().for_each(|piece| hasher.write(piece));
+        if hasher.finish() == checksum {
+            Ok(Difference::decode(&pieces)?)
         } else {
             Err(Failure::MirrorOvertaken)
         }
@@ -68,6 +73,9 @@ impl State {
     pub fn check_mirror_step(&self, mirror: &Mirror, difference: &Difference) -> Result<(), Refusal> {
         let Difference { items, upstream, .. } = difference;
         check_size(items.len() as u64, 0)?;
+        if self.version < LAPSE_VERSION && items.iter().any(Item::has_ttl) {
+            return Err(malformed());
+        }
         self.check_upstream(&mirror.target, upstream)?;
         if difference.has_guarded_keys || items.iter().any(Item::is_guarded) {
             self.check_protected(&mirror.target)?;
@@ -77,7 +85,8 @@ impl State {
             Scope::Keys(prefix) => {
                 let puts = items.iter().filter(|item| item.content.is_some());
                 let bytes = puts.clone().map(|item| item.name.len() as u64 + item.content_bytes()).sum();
-                self.check_room_for_keys(prefix, puts.count() as u64, bytes)
+                let replaced = items.iter().filter_map(|item| self.key_bytes(&mirror.target, item));
+                self.check_room_for_keys(prefix, (puts.count() as u64, bytes), replaced)
             }
         }
     }
@@ -113,11 +122,24 @@ impl State {
         }
     }
 
-    pub(super) fn check_room_for_keys(&self, prefix: &Bytes, keys: u64, bytes: u64) -> Result<(), Refusal> {
+    /// From cell version 6 on, the history and the `replaced` keys do not count, because a compaction follows the step.
+    pub(super) fn check_room_for_keys(
+        &self,
+        prefix: &Bytes,
+        (keys, bytes): (u64, u64),
+        replaced: impl Iterator<Item = u64>,
+    ) -> Result<(), Refusal> {
+        let (freed_keys, freed_bytes) = match self.version {
+            LAPSE_VERSION.. => replaced
+                .fold((0, self.keyspace.store().history_bytes()), |(keys, sum), bytes| {
+                    (keys + 1, sum + bytes)
+                }),
+            _ => (0, 0),
+        };
         let each = Version { key: prefix.clone(), ..Version::default() }.bytes();
-        let would_be = self.keyspace.bytes() + keys * each + bytes;
-        let allowed =
-            self.keyspace_quota().min(self.tree.quotas.capacity_for_keyspace(keys).unwrap_or(u64::MAX));
+        let would_be = self.keyspace.bytes() - freed_bytes + keys * each + bytes;
+        let of_capacity = self.tree.quotas.capacity_for_keyspace(keys.saturating_sub(freed_keys));
+        let allowed = self.keyspace_quota().min(of_capacity.unwrap_or(u64::MAX));
         match keys {
             0 => Ok(()),
             _ if self.keyspace.alarms().next().is_some() => {
@@ -148,7 +170,10 @@ impl State {
             )),
             (key, None) => Ok((key, None)),
             (key, Some(Content { value: Value::Bytes(value), is_ephemeral, acl: None })) => {
-                Ok((key, Some((value, is_ephemeral))))
+                Ok((key, Some((value, is_ephemeral.then_some(0)))))
+            }
+            (key, Some(Content { value: Value::Leased(value, ttl), is_ephemeral: true, acl: None })) => {
+                Ok((key, Some((value, Some(ttl)))))
             }
             _ => Err(malformed()),
         });

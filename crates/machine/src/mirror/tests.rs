@@ -110,7 +110,8 @@ impl Pair {
             self.cursor.as_mut().map(|cursor| cursor.advance(east).unwrap()).unwrap_or_else(|| {
                 let sums = west.mirror_checksums(&mirror.target);
                 let compared =
-                    Cursor::compare(east, Principal::superuser(), mirror.source.clone(), &sums).unwrap();
+                    Cursor::compare_with(east, Principal::superuser(), mirror.source.clone(), &sums, true)
+                        .unwrap();
                 self.cursor = Some(compared.0);
                 west.mirror_changes(&mirror.target, &compared.1, compared.2)
             });
@@ -428,7 +429,9 @@ fn fuzz_differences() {
         [Pair::of_trees(), Pair::new(keys(""), keys("m"))].map(|pair| (pair.mirror(), pair.west.state));
     let pairs = std::panic::AssertUnwindSafe(pairs);
     bramah_fuzz::fuzz!("mirror", |bytes: &[u8]| {
-        let decoded = bramah_fuzz::within_bytes((2 << 20) + 200 * bytes.len(), || Difference::decode(bytes));
+        let decoded = bramah_fuzz::within_bytes((2 << 20) + 200 * bytes.len(), || {
+            Difference::decode(&[Bytes::copy_from_slice(bytes)])
+        });
         let Ok(difference) = decoded else { return };
         for (mirror, state) in &*pairs {
             let mut west = Cell { state: state.clone(), ..Cell::new() };
@@ -437,4 +440,139 @@ fn fuzz_differences() {
             assert!(west.events.iter().all(|event| mirror.target.contains(&Scope::Tree(event.path.clone()))));
         }
     });
+}
+
+const NOW_MS: u64 = 1_800_000_000_000;
+
+fn take_over(lock_delay_ms: Option<u64>) -> Action {
+    Action::TakeOver { now_ms: NOW_MS, lock_delay_ms }
+}
+
+fn hand_over(pair: &mut Pair) {
+    let Mirror { source, target, .. } = pair.mirror();
+    let summary = pair.west.state.mirror_summary(&Principal::superuser(), &target).unwrap();
+    let action = Action::HandOver { cell: "west".into(), source: target, summary, now_ms: 0 };
+    pair.east.run(MirrorCommand::new(unused_id(&pair.east), source, action).into()).unwrap();
+}
+
+fn unused_id(cell: &Cell) -> u64 {
+    100 + cell.state.mirrors().count() as u64
+}
+
+fn reloaded(state: &crate::State) -> crate::State {
+    let mut bytes = Vec::new();
+    state.write_snapshot(&mut bytes).unwrap();
+    crate::State::read_snapshot(&mut &bytes[..]).unwrap()
+}
+
+/// Guarantee I-4.
+#[test]
+fn a_promoted_subtree_has_higher_numbers_and_delays_only_its_own_locks() {
+    let mut pair = Pair::of_trees();
+    pair.west.run(write("/own", "")).unwrap();
+    pair.act(take_over(None)).unwrap();
+    pair.west.state = reloaded(&pair.west.state);
+    pair.west.run(write("/in/m/new", "")).unwrap();
+    let generation = |name| pair.west.state.node(&path(name)).unwrap().lock_generation;
+    let least = NOW_MS * 1_000 - 1;
+    assert!(
+        [generation("/in/m/a"), generation("/in/m/new"), pair.west.state.revision()]
+            .iter()
+            .all(|it| *it >= least)
+    );
+    assert_eq!(generation("/own"), 0);
+    let session = pair.west.open_session();
+    let [own, promoted] =
+        ["/own", "/in/m/new"].map(|name| opened(pair.west.by(session, open_node(name, None))));
+    let waits =
+        |cell: &mut Cell, handle| matches!(cell.share(session, handle), Ok(Answer::LockWaiting { .. }));
+    assert!(!waits(&mut pair.west, own) && waits(&mut pair.west, promoted));
+    pair.west.moment.time_ms += 120_001;
+    assert!(!waits(&mut pair.west, promoted));
+}
+
+/// Guarantee I-4.
+#[test]
+fn promoted_keys_have_higher_numbers_and_one_more_time_to_live() {
+    let mut pair = Pair::new(keys("s/"), keys("m/"));
+    let grants = [Operation::Grant { id: 5, ttl: 10 }, Operation::Grant { id: 6, ttl: 500 }];
+    for operation in grants.into_iter().chain([put("s/a", 0), put("s/brief", 5), put("s/long", 6)]) {
+        call(&mut pair.east, operation).unwrap();
+    }
+    pair.sync();
+    pair.act(take_over(None)).unwrap();
+    pair.west.state = reloaded(&pair.west.state);
+    let store = pair.west.state.keyspace().store();
+    let (key, least) = (store.get(b"m/a").unwrap(), NOW_MS as i64 * 1_000);
+    assert!([key.revision, key.created, key.puts, store.compacted()].iter().all(|it| *it >= least));
+    assert_eq!(store.history_bytes(), 0);
+    for (later_ms, left) in [(9_000, 3), (2_000, 2), (490_000, 1)] {
+        pair.west.moment.time_ms += later_ms;
+        call(&mut pair.west, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
+        assert_eq!(pair.west.state.keyspace().store().key_count(), left);
+    }
+    assert_eq!(pair.west.state.keyspace().leases().count(), 0);
+}
+
+#[test]
+fn a_restored_mirror_takes_no_step_until_it_is_resumed() {
+    let mut pair = Pair::of_trees();
+    pair.west.state.begin_history(9, NOW_MS).unwrap();
+    pair.west.state = reloaded(&pair.west.state);
+    pair.east.run(delete("/s/a")).unwrap();
+    let step = pair.steps().remove(0);
+    assert_refused(&mut pair.west, step.clone(), OVERTAKEN);
+    pair.act(Action::Resume).unwrap();
+    pair.west.run(step.into()).unwrap();
+    pair.west.state.version = 5;
+    assert!(
+        pair.act(Action::Pause).is_err() && !pair.mirror().is_stopped,
+        "replicas of version 5 do not know it"
+    );
+}
+
+#[test]
+fn keys_that_replace_others_need_no_room_of_their_own() {
+    let mut pair = Pair::new(keys("s/"), keys("m/"));
+    for letter in *b"abc" {
+        let value = Some(vec![letter; 100_000].into());
+        let large = Put { key: "s/large".into(), value, lease: Some(0), returns_previous: false };
+        call(&mut pair.east, Operation::Step(Step::Put(large))).unwrap();
+        pair.west.state.tree.quotas.capacity = Some(150_000);
+        pair.sync();
+    }
+}
+
+/// Guarantee I-5.
+#[test]
+fn a_subtree_that_is_handed_over_loses_its_holders_and_still_reaches_its_mirror() {
+    let mut pair = Pair::of_trees();
+    let session = pair.east.open_session();
+    pair.east.open_ephemeral(session, "/s/e");
+    let handle = opened(pair.east.by(session, open_node("/s/a", None)));
+    pair.east.share(session, handle).unwrap();
+    (0..2).for_each(|_| hand_over(&mut pair));
+    assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
+    assert!(pair.east.state.handle(session, handle).is_none());
+    assert!(pair.east.state.lock_delay_within(&path("/s")) >= 60_000);
+    pair.east.close(session, handle).unwrap();
+    assert_eq!(pair.east.state.lock_delay_within(&path("/s")), 0);
+    pair.sync();
+    assert!(pair.west.state.node(&path("/in/m/e")).is_none());
+}
+
+/// Guarantee I-5.
+#[test]
+fn the_leases_of_keys_that_are_handed_over_cannot_be_renewed() {
+    let mut pair = Pair::new(keys("s/"), keys("m/"));
+    for operation in [Operation::Grant { id: 5, ttl: 10 }, put("s/lock", 5), put("other", 5)] {
+        call(&mut pair.east, operation).unwrap();
+    }
+    hand_over(&mut pair);
+    assert_eq!(call(&mut pair.east, Operation::Renew(5)), Err(keyspace::Error::LeaseNotFound));
+    assert_eq!(pair.east.state.keyspace().store().key_count(), 2);
+    pair.east.moment.time_ms += 11_000;
+    call(&mut pair.east, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
+    pair.sync();
+    assert_eq!([&pair.east, &pair.west].map(|cell| cell.state.keyspace().store().key_count()), [1, 1]);
 }

@@ -42,6 +42,6 @@ pub(super) fn read(
         return Ok((history, Timelines::default(), Vec::new()));
     }
     tree.deleted_lock_generation = Some(records.record("the lock generation", 0)?);
-    let (begun, restart): (Vec<(u64, u64)>, _) = records.record("the timelines", 0)?;
+    let (begun, restart): (Vec<(u64, [u64; 2])>, _) = records.record("the timelines", 0)?;
     Ok((history, Timelines { begun: begun.into(), restart }, records.record("the spares", 0)?))
 }

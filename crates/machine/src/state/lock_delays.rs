@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use twox_hash::XxHash3_64;
+
 use super::State;
 use crate::former_holders::LostLock;
 use crate::handle::Place;
@@ -14,16 +16,23 @@ use crate::{Event, HandleId, MAX_LEASE_MS, MAX_LOCK_DELAY_MS, Path, Refusal, Ses
 /// How many ended lock-delays of deleted nodes are forgotten with each command.
 const CLEARED_PER_COMMAND: usize = 16;
 
+/// The delay of a whole subtree is stored below this name, and that of the whole tree as the root's own.
+const SUBTREES: &str = "/ls/delays/";
+
+/// A hash, because the path itself could make the name too long. A collision only delays more locks.
+fn name_of_subtree(top: &Path) -> Path {
+    match top.is_root() {
+        true => Path::root(),
+        false => Path::internal(&format!("{SUBTREES}{:x}", XxHash3_64::oneshot(top.as_str().as_bytes()))),
+    }
+}
+
 impl State {
     /// The cell time at which the next lock-delay ends. The leader proposes a command then.
     pub fn next_lock_delay_ms(&self) -> Option<u64> {
-        self.locks
-            .delays
-            .get_min()
-            .map(|(end, _)| *end)
-            .into_iter()
-            .chain(self.orphaned_delay(&Path::root()))
-            .min()
+        let of_locks = self.locks.delays.get_min().map(|(end, _)| *end);
+        let of_subtrees = self.subtree_delays().filter(|end_ms| *end_ms > self.time_ms);
+        of_locks.into_iter().chain(self.orphaned_delay(&Path::root())).chain(of_subtrees).min()
     }
 
     /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
@@ -37,11 +46,16 @@ impl State {
         if self.time_ms == 0 && self.version >= 2 {
             self.time_ms = now_ms;
         }
+        self.delay_locks_within(&Path::root(), delay_ms);
+    }
+
+    /// The same for the locks of a subtree.
+    pub(crate) fn delay_locks_within(&mut self, top: &Path, delay_ms: Option<u64>) {
         let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + MAX_LOCK_DELAY_MS));
-        let delays = &mut self.locks.orphaned_delays;
-        delays.take(&Path::root());
+        let (delays, name) = (&mut self.locks.orphaned_delays, name_of_subtree(top));
+        delays.take(&name);
         if delay_ms > 0 && !planted::is(Bug::RestoredLocksFree) {
-            delays.insert(Path::root(), self.time_ms.saturating_add(delay_ms));
+            delays.insert(name, self.time_ms.saturating_add(delay_ms));
         }
         if delays.by_path.len() > MAX_ORPHANED_DELAYS
             && let Some(earliest) = delays.take_ended(u64::MAX)
@@ -63,8 +77,29 @@ impl State {
         losses.map(|(handle, lost)| (handle, lost.generation)).collect()
     }
 
-    fn delay_of_all(&self) -> Option<u64> {
-        self.orphaned_delay(&Path::root()).filter(|_| self.version >= LAPSE_VERSION)
+    /// For how long some lock in a subtree is still delayed. This reads all lock-delays.
+    #[doc(hidden)]
+    pub fn lock_delay_within(&self, top: &Path) -> u64 {
+        let is_within = |path: &Path| path == top || path.is_below(top);
+        let locks =
+            self.locks.table.values().filter(|lock| is_within(&lock.path)).map(|lock| lock.free_at_ms);
+        // The name of a subtree's delay does not tell whether it is below `top`.
+        let others = self.locks.orphaned_delays.by_path.iter();
+        let others = others.filter(|(path, _)| is_within(path) || path.is_root() || path.is_internal());
+        locks.chain(others.map(|(_, end_ms)| *end_ms)).max().unwrap_or(0).saturating_sub(self.time_ms)
+    }
+
+    fn subtree_delays(&self) -> impl Iterator<Item = u64> {
+        let following = self.locks.orphaned_delays.by_path.range(Path::internal(SUBTREES)..);
+        following.take_while(|(path, _)| path.is_internal()).map(|(_, end_ms)| *end_ms)
+    }
+
+    /// The delay that a new history has left for a subtree with this path.
+    fn delay_of_history(&self, path: &Path) -> Option<u64> {
+        let first = if self.subtree_delays().next().is_some() { path.clone() } else { Path::root() };
+        let tops = std::iter::successors(Some(first), Path::parent);
+        let ends = tops.filter_map(|top| self.orphaned_delay(&name_of_subtree(&top)));
+        ends.max().filter(|_| self.version >= LAPSE_VERSION)
     }
 
     fn orphaned_delay(&self, path: &Path) -> Option<u64> {
@@ -74,7 +109,7 @@ impl State {
     /// Whether a deleted node with this name, or an earlier history, has left a lock-delay that has not ended.
     pub(crate) fn inherits_delay(&self, path: &Path) -> bool {
         let any = !self.locks.orphaned_delays.by_path.is_empty();
-        any && (self.orphaned_delay(path).is_some() || self.delay_of_all().is_some())
+        any && (self.orphaned_delay(path).is_some() || self.delay_of_history(path).is_some())
     }
 
     /// Moves such a lock-delay to the lock, which must be in the table.
@@ -82,7 +117,7 @@ impl State {
         if !self.inherits_delay(path) {
             return;
         }
-        let of_all = self.delay_of_all();
+        let of_all = self.delay_of_history(path);
         if let Some(end_ms) = self.orphaned_delay(path).filter(|_| of_all.is_none() || !path.is_root()) {
             self.locks.orphaned_delays.take(path);
             self.set_delay(path, end_ms);

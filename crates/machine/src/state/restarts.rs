@@ -15,7 +15,7 @@ impl State {
                 until_ms: self.time_ms.saturating_add(2 * u64::from(MAX_LEASE_MS)),
             });
         }
-        self.timelines.begin(begin.id, revision);
+        self.timelines.begin(begin.id, [revision, self.keyspace.store().revision().unsigned_abs()]);
     }
 
     fn recent_restart(&self) -> Option<Restart> {

@@ -11,8 +11,6 @@ import { live } from "../parts/live.js";
 import { Charts } from "./charts.js";
 import { Counters } from "./counters.js";
 import { cellFacts } from "./facts.js";
-import { Mounts } from "./mounts.js";
-import { Mirrors } from "./mirrors.js";
 import { replicaList } from "./replicas.js";
 import { LONGEST_SPAN_MS, timeline } from "./timeline.js";
 import { verdict } from "./verdict.js";
@@ -58,8 +56,6 @@ export function Overview({ cell }) {
     <div>${verdict(cell, past)}</div>
     ${cell.data && html`
       ${live(cell, (status) => [replicaList(status, past), cellFacts(status)])}
-      <${Mounts} />
-      <${Mirrors} />
       <div class="activity">
         ${live(history, () => html`<${Charts} timeline=${past} />`)}
         <div>

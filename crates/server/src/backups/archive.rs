@@ -10,15 +10,19 @@ use std::time::Duration;
 use bramah_cell::internal::Backoff;
 use bramah_cell::{Cell, WallClock};
 use bramah_machine::State;
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::name::{StoredBackup, StoredSegment};
+use super::name::{IdleMark, StoredBackup, StoredSegment};
 use super::report::BackupReports;
 use super::target::BackupTarget;
 
 /// The time from one segment to the next. It leaves as much for an upload and an election (guarantee B-8).
 const INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often the archive of an idle cell records that nothing has happened.
+const MARK_EVERY: Duration = Duration::from_secs(60);
 
 /// Room for the parts of a backup that the size of the state does not count.
 const BACKUP_MARGIN_BYTES: u64 = 1 << 20;
@@ -30,7 +34,7 @@ pub(super) struct Archiver<'a> {
     pub(super) clock: &'a WallClock,
     /// Describes the state when this replica began to lead. Its first backup is no older.
     pub(super) start: StoredBackup,
-    /// Notified when a segment was written that may follow a gap.
+    /// Notified when the archive goes on after what may be a gap.
     pub(super) resumed: &'a Notify,
 }
 
@@ -91,7 +95,7 @@ async fn newest_segment(
 impl Archiver<'_> {
     /// Runs for as long as it is polled.
     pub(super) async fn run(&self) -> Infallible {
-        let mut archived = None;
+        let (mut archived, mut marked_at) = (None, Instant::now());
         let mut backoff = Backoff::up_to(INTERVAL);
         loop {
             let began = Instant::now();
@@ -102,6 +106,14 @@ impl Archiver<'_> {
                     }
                     backoff.reset();
                     self.reports.change(|report| report.archive_failure.clear());
+                    if let Some(Position { index, .. }) =
+                        archived.filter(|_| marked_at.elapsed() >= MARK_EVERY)
+                    {
+                        marked_at = began;
+                        if let Err(error) = self.mark_if_idle(index).await {
+                            tracing::debug!(%error, "cannot record that the cell is idle");
+                        }
+                    }
                     if is_up_to_date {
                         sleep_until(began + INTERVAL).await;
                     }
@@ -117,6 +129,28 @@ impl Archiver<'_> {
         }
     }
 
+    /// Lets a restore tell an idle cell from an archive that has stopped. Only the newest mark is needed.
+    async fn mark_if_idle(&self, index: u64) -> io::Result<()> {
+        let (archive, mark) =
+            (self.start.archive(), IdleMark { index, time_ms: self.clock.now_ms() / 1_000 * 1_000 });
+        if self.cell.read_barrier(Instant::now() + INTERVAL).await.map_err(io::Error::other)? != index {
+            return Ok(());
+        }
+        self.target.put(&archive, &mark.name(), Bytes::new()).await?;
+        let marks = IdleMark::among(&self.target.archived_names(&archive, u64::MAX).await?);
+        for older in marks.into_iter().filter(|other| *other != mark) {
+            self.target.remove(&format!("{archive}/{}", older.name())).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes all that this replica has applied.
+    pub(super) async fn flush(&self) -> io::Result<()> {
+        let (mut archived, last) = (None, self.start.index);
+        while !self.step(&mut archived).await? && archived.map(|position| position.index) < last {}
+        Ok(())
+    }
+
     /// Writes the next segment, if there are new entries. Returns whether the archive has all of them.
     async fn step(&self, archived: &mut Option<Position>) -> io::Result<bool> {
         let position = match archived.filter(|position| self.cell.has_log_after(position.index)) {
@@ -126,6 +160,10 @@ impl Archiver<'_> {
         let now_ms = self.clock.now_ms();
         let Some(segment) = self.cell.segment_after(position.index).await? else {
             self.report(position.index, now_ms);
+            if position.follows_gap {
+                *archived = Some(Position { follows_gap: false, ..position });
+                self.resumed.notify_one();
+            }
             return Ok(true);
         };
         let stored = StoredSegment::of(&segment, now_ms);
@@ -137,7 +175,7 @@ impl Archiver<'_> {
                        `backup.keep` or `backup.every`";
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
-        self.target.put_segment(&self.start.archive(), stored, bytes).await?;
+        self.target.put(&self.start.archive(), &stored.name(), bytes).await?;
         *archived = Some(Position { index: segment.last(), follows_gap: false });
         self.report(segment.last(), if segment.is_up_to_date() { now_ms } else { stored.time_ms });
         if position.follows_gap {
@@ -153,18 +191,29 @@ impl Archiver<'_> {
         });
     }
 
+    /// Whether this replica or another one still has the entry after this one.
+    async fn can_continue(&self, index: u64) -> bool {
+        self.cell.has_log_after(index) || self.cell.segment_after(index).await.is_ok()
+    }
+
     /// Finds the earliest entry that the log still has, and that continues something in the target.
     async fn locate(&self) -> io::Result<Position> {
         let end =
             newest_segment(self.cell, self.target, &self.start.archive()).await?.map(|segment| segment.last);
-        if let Some(index) = end.filter(|end| self.cell.has_log_after(*end)) {
+        if let Some(index) = end
+            && self.can_continue(index).await
+        {
             return Ok(Position { index, follows_gap: false });
         }
         let backups = self.target.backups().await?;
         let own = backups.iter().filter(|backup| backup.shares_history_with(&self.start));
-        let mut bases = own.filter_map(|backup| backup.index).chain(self.start.index);
-        let base = bases.find(|index| self.cell.has_log_after(*index));
-        let index = base.unwrap_or_else(|| self.cell.backup().header().index);
+        let mut index = self.cell.backup().header().index;
+        for base in own.filter_map(|backup| backup.index).chain(self.start.index).collect::<Vec<_>>() {
+            if self.can_continue(base).await {
+                index = base;
+                break;
+            }
+        }
         if let Some(end) = end {
             tracing::error!(
                 first = end + 1,

@@ -4,11 +4,8 @@ use std::io;
 
 use bramah_cell::backup::{BackupHeader, Until, utc_text};
 
-use super::name::{StoredBackup, StoredSegment};
+use super::name::{IdleMark, RESTORED_REVISION, StoredBackup, StoredSegment};
 use super::target::BackupTarget;
-
-/// Every restored cell has a higher revision than this.
-const RESTORED_REVISION: u64 = 10_000_000_000;
 
 /// The backups and the archive of one history.
 #[derive(Clone, Debug)]
@@ -17,6 +14,7 @@ pub struct StoredHistory {
     /// At least one; the oldest is first.
     pub(super) backups: Vec<StoredBackup>,
     pub(super) segments: Vec<StoredSegment>,
+    pub(super) idle: Option<IdleMark>,
 }
 
 /// A time range in which any point in time can be restored, unless a file is damaged.
@@ -25,7 +23,7 @@ pub struct StoredHistory {
 pub struct Span {
     /// The start of the range, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The time of the last change or backup in the range, rounded down to a second.
+    /// The last time at which the state is known, rounded down to a second.
     pub to_ms: u64,
     /// The log index of the backup that starts the range, or 0 if the backup does not record it.
     pub first_entry: u64,
@@ -49,11 +47,12 @@ impl BackupTarget {
     pub async fn histories(&self) -> io::Result<Vec<StoredHistory>> {
         let mut histories = Vec::new();
         for backups in self.backups().await?.chunk_by(StoredBackup::shares_history_with) {
-            let segments = match backups[0].index {
-                Some(_) => self.segments(&backups[0].archive(), 0).await?,
+            let names = match backups[0].index {
+                Some(_) => self.archived_names(&backups[0].archive(), 0).await?,
                 None => Vec::new(),
             };
-            histories.push(StoredHistory { target: self.clone(), backups: backups.to_vec(), segments });
+            let (segments, idle) = (StoredSegment::among(&names), IdleMark::among(&names).into_iter().max());
+            histories.push(StoredHistory { target: self.clone(), backups: backups.to_vec(), segments, idle });
         }
         histories.sort_by_key(|history| (history.backups[0].time_ms, history.has_archive()));
         Ok(histories)
@@ -80,6 +79,16 @@ impl BackupTarget {
         if all.len() <= 1 {
             return all.pop().ok_or_else(|| none("there are no scheduled backups".to_owned()));
         }
+        if let (Until::End | Until::Time(_), [earlier @ .., latest]) = (until, &all[..])
+            && let Some(other) = earlier.iter().find(|it| it.last_ms() > latest.backups[0].time_ms)
+        {
+            let why = format!(
+                "history {:016x} went on after history {:016x} had begun, as after a drill or an abandoned restore",
+                other.id(),
+                latest.id()
+            );
+            return Err(ambiguous(&why, &all));
+        }
         // Revisions rise from history to history, unless one began empty. The numbers of entries do not.
         for (place, history) in all.iter().enumerate().rev() {
             if place > 0 && history.has_lost(&all[place - 1]).await? {
@@ -97,8 +106,12 @@ impl BackupTarget {
 
 fn ambiguous(why: &str, histories: &[StoredHistory]) -> io::Error {
     let describe = |history: &StoredHistory| {
-        let newest = history.backups.last().map_or(0, |backup| backup.time_ms);
-        format!("{:016x} (cell {}, last backup {})", history.id(), history.cell(), utc_text(newest))
+        format!(
+            "{:016x} (cell {}, last written {})",
+            history.id(),
+            history.cell(),
+            utc_text(history.last_ms())
+        )
     };
     let list = histories.iter().map(describe).collect::<Vec<_>>().join(", ");
     io::Error::new(io::ErrorKind::InvalidInput, format!("{why}; choose a history: {list}"))
@@ -137,21 +150,42 @@ impl StoredHistory {
             }
             let first_entry = index.unwrap_or(0);
             let end = StoredSegment::chain(&self.segments, first_entry).last().copied();
-            let to_ms = end.map_or(*time_ms, |end| end.time_ms.max(*time_ms));
-            spans.push(Span {
-                from_ms: *time_ms,
-                to_ms,
-                first_entry,
-                last_entry: end.map_or(first_entry, |end| end.last),
-            });
+            let last_entry = end.map_or(first_entry, |end| end.last);
+            let to_ms =
+                end.map_or(*time_ms, |end| end.time_ms.max(*time_ms)).max(self.idle_until(last_entry));
+            spans.push(Span { from_ms: *time_ms, to_ms, first_entry, last_entry });
         }
         spans
+    }
+
+    /// Until when no entry is known to have followed this one, or 0.
+    pub(super) fn idle_until(&self, index: u64) -> u64 {
+        self.idle.filter(|mark| mark.index == index).map_or(0, |mark| mark.time_ms)
+    }
+
+    /// The time of its last files, rounded down to a second.
+    fn last_ms(&self) -> u64 {
+        let times = [
+            self.backups.last().map(|it| it.time_ms),
+            self.segments.last().map(|it| it.time_ms),
+            self.idle.map(|it| it.time_ms),
+        ];
+        times.into_iter().flatten().max().unwrap_or(0)
+    }
+
+    /// Merges the small segments of each hour that has begun before this time. The leader does so by itself.
+    ///
+    /// # Errors
+    /// If a segment is damaged, or the target fails. No entry is lost then.
+    pub async fn merge_segments(&self, before_ms: u64) -> io::Result<()> {
+        self.target.merge_segments(&self.backups[0].archive(), 0..before_ms).await
     }
 
     /// Whether the archive continues after a gap with no later backup, so that its end cannot be restored.
     pub fn ends_after_gap(&self) -> bool {
         let end = self.spans().last().map_or(0, |span| span.last_entry);
         self.segments.iter().any(|segment| segment.last > end)
+            || self.idle.is_some_and(|mark| mark.index > end)
     }
 
     /// Whether it began without the data of the history before it.

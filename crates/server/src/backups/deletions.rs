@@ -5,8 +5,10 @@ use bramah_machine::Change;
 
 use super::catalog::StoredHistory;
 
-/// A command that deletes this many is reported alone. Smaller ones are added up for each second.
+/// A command that deletes this many is reported alone. Smaller ones are added up.
 const MANY: u64 = 10;
+/// Small deletions belong together until they pause for the first of these times, and at most for the second.
+const RUN_MS: (u64, u64) = (2_000, 60_000);
 
 /// Where something was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub enum Store {
     Keyspace,
 }
 
-/// The deletions of one command, or the small deletions within one second.
+/// The deletions of one command, or small deletions that follow each other for up to a minute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deletion {
@@ -35,6 +37,14 @@ pub struct Deletion {
 }
 
 impl Deletion {
+    /// Keeps the `limit` largest, and among equal ones the earliest. Returns the others. Both are in chronological order.
+    pub fn keep_largest(all: &mut Vec<Deletion>, limit: usize) -> Vec<Deletion> {
+        all.sort_by_key(|deletion| (std::cmp::Reverse(deletion.count), deletion.time_ms));
+        let mut others = all.split_off(limit.min(all.len()));
+        [&mut *all, &mut others].into_iter().for_each(|part| part.sort_by_key(|deletion| deletion.time_ms));
+        others
+    }
+
     fn add(&mut self, count: u64, prefix: &[u8]) {
         self.count += count;
         self.prefix
@@ -48,8 +58,8 @@ struct Finder<'a> {
     prefix: &'a [u8],
     limit: usize,
     found: Vec<Deletion>,
-    /// The small deletions of the present second, at most one for each store.
-    small: Vec<Deletion>,
+    /// The small deletions that may go on, at most one for each store, with the time of the last one.
+    small: Vec<(Deletion, u64)>,
 }
 
 impl StoredHistory {
@@ -106,28 +116,27 @@ impl Finder<'_> {
     }
 
     fn note(&mut self, deletion: Deletion) {
-        let second = deletion.time_ms / 1_000;
-        self.found.extend(self.small.extract_if(.., |small| small.time_ms / 1_000 != second));
-        match self.small.iter_mut().find(|small| small.store == deletion.store) {
+        let now_ms = deletion.time_ms;
+        let is_over = |(small, last_ms): &mut (Deletion, u64)| {
+            now_ms.abs_diff(*last_ms) > RUN_MS.0 || now_ms.abs_diff(small.time_ms) > RUN_MS.1
+        };
+        self.found.extend(self.small.extract_if(.., is_over).map(|(small, _)| small));
+        match self.small.iter_mut().find(|(small, _)| small.store == deletion.store) {
             _ if deletion.count >= MANY => self.found.push(deletion),
-            Some(small) => small.add(deletion.count, &deletion.prefix),
-            None => self.small.push(deletion),
+            Some((small, last_ms)) => {
+                small.add(deletion.count, &deletion.prefix);
+                *last_ms = now_ms;
+            }
+            None => self.small.push((deletion, now_ms)),
         }
         if self.found.len() > self.limit.saturating_mul(2) {
-            self.keep_largest();
+            Deletion::keep_largest(&mut self.found, self.limit);
         }
-    }
-
-    /// Among equal ones, the later stays.
-    fn keep_largest(&mut self) {
-        self.found.sort_by_key(|deletion| std::cmp::Reverse((deletion.count, deletion.time_ms)));
-        self.found.truncate(self.limit);
     }
 
     fn finish(mut self) -> Vec<Deletion> {
-        self.found.append(&mut self.small);
-        self.keep_largest();
-        self.found.sort_by_key(|deletion| deletion.time_ms);
+        self.found.extend(self.small.into_iter().map(|(small, _)| small));
+        Deletion::keep_largest(&mut self.found, self.limit);
         self.found
     }
 }
@@ -139,17 +148,18 @@ mod tests {
     #[test]
     fn a_large_deletion_stands_alone_and_small_ones_add_up() {
         let mut finder =
-            Finder { since_ms: 0, prefix: b"/r/", limit: 2, found: Vec::new(), small: Vec::new() };
+            Finder { since_ms: 0, prefix: b"/r/", limit: 3, found: Vec::new(), small: Vec::new() };
         let mut delete = |time_ms, revision, names: &[&'static str]| {
             let deleted = names.iter().map(|name| (Until::KeyspaceRevision(revision), name.as_bytes()));
             finder.see_in(Store::Keyspace, time_ms, deleted);
         };
-        (0..9).for_each(|second| delete(second * 1_000, 1, &["/r/alone"]));
+        delete(0, 0, &["/r/alone"]);
+        (3..6).for_each(|second| delete(second * 1_000, 1, &["/r/slow"]));
         delete(9_100, 2, &["/r/pods/a", "/other"]);
         delete(9_200, 3, &["/r/all"; 10]);
         delete(9_300, 4, &["/r/pods/b"]);
         let found: Vec<_> = finder.finish().into_iter().map(|it| (it.count, it.prefix, it.before)).collect();
-        let expected = [(2, "/r/pods/", 2), (10, "/r/all", 3)];
+        let expected = [(3, "/r/slow", 1), (2, "/r/pods/", 2), (10, "/r/all", 3)];
         assert_eq!(
             found,
             expected.map(|(count, prefix, before)| (count, prefix.into(), Until::KeyspaceRevision(before)))

@@ -9,6 +9,7 @@ mod s3;
 mod target;
 mod report;
 mod archive;
+mod merge;
 mod schedule;
 mod catalog;
 mod rebuild;
@@ -24,6 +25,6 @@ pub(crate) use report::{BackupReports, TOPIC};
 #[cfg(feature = "s3")]
 pub use s3::S3Bucket;
 pub use schedule::BackupSchedule;
-pub(crate) use schedule::follow;
+pub(crate) use schedule::{flush, follow};
 pub use target::{BackupStore, BackupTarget};
 pub use verify::Verified;

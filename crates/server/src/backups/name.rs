@@ -3,6 +3,9 @@
 use bramah_cell::backup::{BackupHeader, Segment};
 use chrono::{DateTime, NaiveDateTime};
 
+/// Every restored cell has a higher revision than this.
+pub(super) const RESTORED_REVISION: u64 = 10_000_000_000;
+
 /// A complete backup in a target, as described by its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -132,6 +135,28 @@ impl StoredSegment {
             fits
         };
         segments.iter().copied().filter(|segment| continues(segment)).collect()
+    }
+}
+
+/// An empty file in the archive, which says that no entry had followed this one by then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct IdleMark {
+    pub(super) index: u64,
+    pub(super) time_ms: u64,
+}
+
+impl IdleMark {
+    /// It sorts after the names of all segments.
+    pub(super) fn name(&self) -> String {
+        format!("idle-{}-{}", self.index, stamp(self.time_ms))
+    }
+
+    pub(super) fn among(names: &[String]) -> Vec<Self> {
+        let parse = |name: &String| {
+            let (index, time) = name.strip_prefix("idle-")?.split_once('-')?;
+            Some(Self { index: index.parse().ok()?, time_ms: time_of(time)? })
+        };
+        names.iter().filter_map(parse).collect()
     }
 }
 

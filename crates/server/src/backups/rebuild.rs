@@ -65,6 +65,30 @@ impl StoredHistory {
         Err(with_reasons(why, &passed_over))
     }
 
+    /// The same, but mounts that the cell has got later are closed, so that a cell which begins with the state grants none of
+    /// their locks.
+    ///
+    /// # Errors
+    /// As [`StoredHistory::rebuild`].
+    pub async fn rebuild_for_restore(&self, until: Until) -> io::Result<Rebuilt> {
+        let ends = self.spans().into_iter().rev().map(|span| Until::Entry(span.last_entry));
+        let backups = self.backups.iter().rev().filter_map(|backup| backup.index.map(Until::Entry));
+        let mut later = None;
+        // First, so that only one state is in memory at a time. The end of the archive may be damaged.
+        for moment in
+            ends.take(1).chain(backups.take(1)).filter(|_| until != Until::End && self.has_archive())
+        {
+            if later.is_none()
+                && let Ok(rebuilt) = self.rebuild(moment).await
+            {
+                later = Some(rebuilt.backup.state().cell_map().clone());
+            }
+        }
+        let mut rebuilt = self.rebuild(until).await?;
+        later.iter().for_each(|later| rebuilt.backup.close_later_mounts(later));
+        Ok(rebuilt)
+    }
+
     /// `None` if the backup is from after the moment.
     async fn read_if_before(&self, stored: &StoredBackup, until: Until) -> io::Result<Option<Backup>> {
         if !until.admits(&self.target.header(&stored.name).await?) {
@@ -90,7 +114,7 @@ impl StoredHistory {
         mut seen: impl FnMut(Changes),
     ) -> io::Result<()> {
         let archive = &self.backups[0].archive();
-        let mut segments = self.segments.clone();
+        let (mut segments, mut failed) = (self.segments.clone(), Vec::new());
         let mut damaged: Option<(u64, io::Error)> = None;
         'chain: while !replay.has_stopped() {
             let fetch = |stored| async move { (stored, self.target.segment(archive, stored).await) };
@@ -103,9 +127,11 @@ impl StoredHistory {
                     Ok(segment) => replay
                         .apply(&segment, &mut seen)
                         .map_err(|error| io::Error::other(format!("{archive}/{}: {error}", stored.name())))?,
-                    // Another leader may have written the same entries.
+                    // Another leader may have written the same entries, or the segment was merged meanwhile.
                     Err(error) => {
-                        segments.retain(|other| *other != stored);
+                        failed.push(stored);
+                        segments = self.target.segments(archive, stored.first).await.unwrap_or(segments);
+                        segments.retain(|other| !failed.contains(other));
                         damaged =
                             damaged.filter(|(last, _)| *last >= stored.last).or(Some((stored.last, error)));
                         continue 'chain;
@@ -127,13 +153,18 @@ impl StoredHistory {
         let is_idle_until = |backup: &StoredBackup| {
             backup.index == Some(index) && matches!(until, Until::Time(time_ms) if backup.time_ms >= time_ms)
         };
-        if replay.has_stopped() || self.backups.iter().any(is_idle_until) {
+        let is_marked = matches!(until, Until::Time(time_ms) if self.idle_until(index) >= time_ms);
+        if replay.has_stopped() || is_marked || self.backups.iter().any(is_idle_until) {
             return Ok(());
         }
         let after_segments =
             self.segments.iter().filter(|segment| segment.last > index).map(|segment| segment.first - 1);
-        let after_backups =
-            self.backups.iter().filter_map(|backup| backup.index).filter(|later| *later > index);
+        let after_backups = self
+            .backups
+            .iter()
+            .filter_map(|backup| backup.index)
+            .chain(self.idle.map(|mark| mark.index))
+            .filter(|later| *later > index);
         match after_segments.chain(after_backups).min() {
             Some(last) => Err(stopped_short(
                 &format!("the archive lacks the log entries {} to {last}", index + 1),

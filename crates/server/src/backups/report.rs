@@ -35,6 +35,7 @@ pub(super) struct LeaderReport {
     pub(super) newest_ms: u64,
     pub(super) failure: String,
     pub(super) archive_failure: String,
+    pub(super) pruning_failure: String,
     /// The cell began empty beside the backups of an earlier one.
     pub(super) lost_cell: String,
 }
@@ -67,7 +68,7 @@ impl BackupReports {
     pub(crate) fn warnings(&self, cell: &Cell) -> Vec<String> {
         let Some(report) = self.0.lock().clone() else { return Vec::new() };
         let ScheduledBackups { every_ms, age_ms, archive_lag_ms, .. } = report.status(cell);
-        let LeaderReport { failure, archive_failure, lost_cell, .. } = &report.of_leader;
+        let LeaderReport { failure, archive_failure, pruning_failure, lost_cell, .. } = &report.of_leader;
         let leads = cell.leadership().borrow().here;
         let mut all = Vec::new();
         let without_ms = age_ms.unwrap_or_else(|| report.since_ms(report.started_ms));
@@ -80,6 +81,10 @@ impl BackupReports {
             let why = if archive_failure.is_empty() { "the backup store is slow" } else { archive_failure };
             all.push(format!("the log archive is {} s behind: {why}", lag_ms / 1_000));
         }
+        all.extend(
+            (!pruning_failure.is_empty())
+                .then(|| format!("backups are made, but old ones stay: {pruning_failure}")),
+        );
         all.extend((!lost_cell.is_empty()).then(|| lost_cell.clone()));
         let without = cell.voters_without_backups().into_iter();
         all.extend(without.map(|id| {

@@ -15,7 +15,8 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::archive::{Archiver, until_continued};
-use super::name::{StoredBackup, StoredSegment};
+use super::merge::HOUR_MS;
+use super::name::{RESTORED_REVISION, StoredBackup, StoredSegment};
 use super::report::{BackupReports, LeaderPart};
 use super::target::BackupTarget;
 
@@ -76,6 +77,45 @@ pub(crate) fn follow(
     }
 }
 
+/// Archives what a replica that stops has applied, whether it leads or not: the next leader may be stopping too.
+pub(crate) async fn flush(cell: Cell, schedule: BackupSchedule, clock: WallClock) {
+    let start = StoredBackup::of(cell.backup().header());
+    let (reports, resumed) = (&BackupReports::default(), &Notify::new());
+    let progress = cell.backup_progress();
+    if start.index.is_none_or(|index| index <= progress.archived_index) {
+        return;
+    }
+    // Only a leader that has archived something has checked that the cell continues its archive.
+    let flushed = match progress.archived_ms {
+        0 => Err(io::Error::other("the archive has not worked since this replica started")),
+        _ => {
+            Archiver { cell: &cell, target: &schedule.target, reports, clock: &clock, start, resumed }
+                .flush()
+                .await
+        }
+    };
+    if let Err(error) = flushed {
+        tracing::warn!(%error, "the last changes are not in the archive, so a restore would lack them");
+    }
+}
+
+/// Runs for as long as it is polled.
+async fn merge_old_segments(cell: &Cell, target: &BackupTarget, clock: &WallClock) -> Infallible {
+    let mut merged_ms = 0;
+    loop {
+        sleep(LOOK_EVERY).await;
+        // The newest segments stay as they are, because a new leader compares them with its log.
+        let until_ms = (clock.now_ms() / HOUR_MS).saturating_sub(1) * HOUR_MS;
+        if until_ms != merged_ms {
+            let archive = StoredBackup::of(cell.backup().header()).archive();
+            if let Err(error) = target.merge_segments(&archive, merged_ms..until_ms).await {
+                tracing::warn!(%error, "cannot merge old segments of the archive, which makes restores slower");
+            }
+            merged_ms = until_ms;
+        }
+    }
+}
+
 struct Backups<'a> {
     cell: &'a Cell,
     schedule: &'a BackupSchedule,
@@ -117,6 +157,7 @@ impl Backups<'_> {
         tokio::select! {
             biased;
             never = archive => never,
+            never = merge_old_segments(cell, &schedule.target, clock) => never,
             never = self.make_on_schedule(&resumed) => never,
         }
     }
@@ -179,8 +220,9 @@ impl Backups<'_> {
         // The newest one stays, whatever the clocks said when the others were made.
         own.retain(|older| older.name != newest.name && older.shares_history_with(&newest));
         if self.pruned_for != newest.name {
-            self.prune(own, &newest).await?;
-            self.pruned_for = newest.name;
+            let failure = self.prune(own, &newest).await.err().map(|error| error.to_string());
+            self.pruned_for = if failure.is_none() { newest.name } else { String::new() };
+            self.reports.change(|report| report.pruning_failure = failure.unwrap_or_default());
         }
         Ok(wait.min(look_again))
     }
@@ -197,9 +239,11 @@ impl Backups<'_> {
     /// The last entry that a restore from this backup reaches, if the archive goes on after a gap there.
     async fn gap_after(&self, newest: &StoredBackup) -> io::Result<Option<u64>> {
         let Some(index) = newest.index else { return Ok(None) };
+        // No segment may follow a gap yet.
+        let skipped_to = self.cell.backup_progress().archived_index;
         let segments = self.schedule.target.segments(&newest.archive(), index + 1).await?;
         let end = StoredSegment::chain(&segments, index).last().map_or(index, |segment| segment.last);
-        Ok(segments.iter().any(|segment| segment.last > end).then_some(end))
+        Ok((skipped_to > end || segments.iter().any(|segment| segment.last > end)).then_some(end))
     }
 
     async fn make_after_gap(&mut self, end: u64) -> io::Result<StoredBackup> {
@@ -268,12 +312,25 @@ async fn lost_cell(target: &BackupTarget, all: &[StoredBackup], header: &BackupH
         ahead =
             target.header(&backup.name).await.is_ok_and(|head| head.index > header.index).then_some(backup);
     }
+    let began_ms = |of: &StoredBackup| {
+        all.iter().find(|backup| backup.shares_history_with(of)).map(|first| first.time_ms)
+    };
+    let has_begun_before = |other: &StoredBackup| {
+        other.revision >= RESTORED_REVISION
+            && began_ms(&now).is_some_and(|own_ms| Some(own_ms) <= began_ms(other))
+    };
     let is_earlier = |backup: &&StoredBackup| match header.history {
         0 if backup.shares_history_with(&now) => {
             backup.revision > now.revision || ahead.is_some_and(|ahead| ahead.name == backup.name)
         }
         0 => backup.cell == now.cell && backup.index.is_some(),
-        _ => header.began_empty && backup.cell == now.cell && !backup.shares_history_with(&now),
+        // A history that began later was restored from this one.
+        _ => {
+            header.began_empty
+                && backup.cell == now.cell
+                && !backup.shares_history_with(&now)
+                && !has_begun_before(backup)
+        }
     };
     let newest = all.iter().filter(is_earlier).max_by_key(|backup| backup.time_ms)?;
     Some(format!(

@@ -128,13 +128,19 @@ impl BackupTarget {
 
     /// The segments in an archive that end at the entry `from` or later.
     pub(super) async fn segments(&self, archive: &str, from: u64) -> io::Result<Vec<StoredSegment>> {
-        let names = match &self.0 {
-            Place::Folder(folder) => folder.names(archive).await?,
-            #[cfg(feature = "s3")]
-            Place::Bucket(bucket) => bucket.names_within(archive, &StoredSegment::name_from(from)).await?,
-            Place::Other(store) => store.names(archive).await?,
-        };
+        let names = self.archived_names(archive, from).await?;
         Ok(StoredSegment::among(&names).into_iter().filter(|segment| segment.last >= from).collect())
+    }
+
+    /// The names of at least those segments, and of the marks.
+    #[cfg_attr(not(feature = "s3"), expect(unused_variables))]
+    pub(super) async fn archived_names(&self, archive: &str, from: u64) -> io::Result<Vec<String>> {
+        match &self.0 {
+            Place::Folder(folder) => folder.names(archive).await,
+            #[cfg(feature = "s3")]
+            Place::Bucket(bucket) => bucket.names_within(archive, &StoredSegment::name_from(from)).await,
+            Place::Other(store) => store.names(archive).await,
+        }
     }
 
     /// Whether this many more bytes fit. Only a folder can tell that they do not.
@@ -143,15 +149,9 @@ impl BackupTarget {
         folder.free_bytes().await.ok().is_none_or(|free| free >= bytes)
     }
 
-    pub(super) async fn put_segment(
-        &self,
-        archive: &str,
-        stored: StoredSegment,
-        bytes: Bytes,
-    ) -> io::Result<()> {
-        let name = stored.name();
+    pub(super) async fn put(&self, archive: &str, name: &str, bytes: Bytes) -> io::Result<()> {
         match &self.0 {
-            Place::Folder(folder) => folder.put(archive, &name, bytes).await,
+            Place::Folder(folder) => folder.put(archive, name, bytes).await,
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => bucket.put(&format!("{archive}/{name}"), bytes).await,
             Place::Other(store) => store.put(&format!("{archive}/{name}"), bytes).await,

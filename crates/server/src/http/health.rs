@@ -46,7 +46,7 @@ pub(super) async fn ready(front: &Front, is_corrupt: bool, head: &Parts, only: O
     let problem = match front.outage().filter(Outage::is_stall) {
         _ if !needs_read => None,
         Some(stall) => Some(stall.to_string()),
-        None => front.cell.read_barrier(Instant::now() + READ_LIMIT).await.err().map(|error| {
+        None => front.cell.read_barrier(Instant::now() + read_limit(&front.cell)).await.err().map(|error| {
             serving(&front.cell)
                 .hindrance
                 .map_or_else(|| error.to_string(), |cause| format!("{cause}; {error}"))
@@ -54,6 +54,11 @@ pub(super) async fn ready(front: &Front, is_corrupt: bool, head: &Parts, only: O
     };
     checks.push(Check { name: READ, problem });
     report("readyz", head, only, checks)
+}
+
+/// A follower may wait for an earlier confirmation and then for its own, each of which takes two round trips.
+fn read_limit(cell: &Cell) -> Duration {
+    READ_LIMIT.max(5 * cell.links().iter().filter_map(|link| link.round_trip).max().unwrap_or_default())
 }
 
 fn live_checks(cell: &Cell) -> Vec<Check> {

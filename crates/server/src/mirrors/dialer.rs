@@ -58,7 +58,11 @@ impl Dialer {
         let (address, wants_tls) =
             address.strip_prefix("https://").map_or((address, false), |rest| (rest, true));
         let wants_tls = wants_tls || (self.requires_tls && !is_loopback(address));
-        let folder = self.credentials.as_ref().filter(|_| cell != "..").map(|all| all.join(cell));
+        let folder = self
+            .credentials
+            .as_ref()
+            .filter(|_| cell != ".." && !cell.contains('/'))
+            .map(|all| all.join(cell));
         let dialer = self.clone();
         let (transport, authorization) = match folder.is_some() || wants_tls {
             true => tokio::task::spawn_blocking(move || secure(dialer, folder.as_deref(), wants_tls))

@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::Memory;
 use bramah_cell::internal::{Backoff, DUTY_LIMIT, Reminder, while_leading};
-use bramah_machine::mirror::{Action, Mirror, MirrorCommand};
+use bramah_machine::State;
+use bramah_machine::internal::LAPSE_VERSION;
+use bramah_machine::mirror::{Action, Difference, Mirror, MirrorCommand};
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -18,6 +22,7 @@ use super::dialer::{addresses_of, at_source, more_telling};
 use super::messages::{is_transient, refused, unavailable};
 use super::pull::Step;
 use crate::front::LOOK_EVERY;
+use crate::front::translate::failure;
 use crate::identity::authenticator::Identity;
 
 /// The longest pause after a large difference that was fetched in vain.
@@ -155,7 +160,11 @@ impl Updater {
     }
 
     async fn take(&mut self, mirror: &mut Mirror, step: Step) -> Result<(), Failure> {
-        let Step { difference, revision, current_ms } = step;
+        let Step { difference, revision, timeline, current_ms } = step;
+        if timeline != mirror.timeline && self.mirrors.front.cell.read(State::version) >= LAPSE_VERSION {
+            self.propose([mirror.command(Action::Timeline { at: mirror.position(), id: timeline })]).await?;
+            mirror.timeline = timeline;
+        }
         let (before, current_ms) = (mirror.clone(), current_ms.unwrap_or(mirror.current_ms));
         if let Some(old) =
             mirror.revision.filter(|_| planted::is(Bug::MirrorStepTorn) && difference.items.len() > 1)
@@ -166,18 +175,17 @@ impl Updater {
             sleep(Duration::from_millis(20)).await;
         }
         let commands = self.mirrors.compute(move |state| {
-            state
-                .check_mirror_step(&before, &difference)
-                .map(|()| before.step(&difference, revision, current_ms))
+            state.check_mirror_step(&before, &difference).map_err(|refusal| refused(&refusal))?;
+            check_memory(state, &difference).map(|()| before.into_step(difference, revision, current_ms))
         });
-        self.propose(commands.await?.map_err(|refusal| refused(&refusal))?).await?;
+        self.propose(commands.await??).await?;
         (mirror.revision, mirror.current_ms) = (Some(revision), current_ms);
         (self.last_step, self.reminder) = (Instant::now(), Reminder::default());
         Ok(())
     }
 
     /// One after the other, so that a large step leaves room for the writes of clients.
-    async fn propose(&self, commands: Vec<MirrorCommand>) -> Result<(), Failure> {
+    async fn propose(&self, commands: impl IntoIterator<Item = MirrorCommand>) -> Result<(), Failure> {
         for command in commands {
             self.mirrors.propose(&Identity::anonymous(), command, Instant::now() + DUTY_LIMIT).await?;
         }
@@ -196,10 +204,23 @@ impl Updater {
     }
 }
 
+/// While a step is applied, each replica has the old data, the pieces and the new data.
+fn check_memory(state: &State, difference: &Difference) -> Result<(), Failure> {
+    let (bytes, most) = (difference.bytes(), state.capacity().map_or(u64::MAX, Memory::peak_within));
+    if state.memory_bytes() + 2 * bytes <= most {
+        return Ok(());
+    }
+    let why = format!(
+        "the next step has {} MiB, and needs twice that beside the data; give the replicas more memory, or mirror smaller parts",
+        bytes >> 20
+    );
+    Err(failure(Code::QuotaExceeded, why))
+}
+
 fn restored(mirror: &Mirror) -> String {
     format!(
-        "the cell {} was restored or replaced, and may lack data that this mirror has; keep the data with `bramah mirror \
-         promote`, or follow the source again with `bramah mirror resync`",
+        "the cell {} was restored, rolled back or replaced, and may lack data that this mirror has; see `bramah mirror \
+         diff`, and then keep the data with `bramah mirror promote`, or follow the source again with `bramah mirror resync`",
         mirror.cell
     )
 }

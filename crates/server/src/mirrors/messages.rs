@@ -53,6 +53,8 @@ pub(super) fn status(mirror: &Mirror, now_ms: u64) -> wire::MirrorStatus {
         revision: mirror.revision,
         age_ms: age_ms(mirror, now_ms),
         trouble: mirror.trouble.clone(),
+        paused: mirror.is_paused,
+        id: mirror.id,
     }
 }
 

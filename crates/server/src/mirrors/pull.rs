@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bramah_machine::State;
+use bramah_machine::internal::LAPSE_VERSION;
 use bramah_machine::mirror::{Difference, Mirror};
 use bramah_wire::mirrors::{DifferenceEnd, FollowReply, FollowRequest};
 use bramah_wire::v1::Failure;
@@ -28,6 +29,7 @@ pub(super) struct Pull {
 pub(super) struct Step {
     pub(super) difference: Difference,
     pub(super) revision: u64,
+    pub(super) timeline: u64,
     /// See [`Mirror::current_ms`]. The source does not confirm every step.
     pub(super) current_ms: Option<u64>,
 }
@@ -36,7 +38,7 @@ impl Step {
     fn new(mut difference: Difference, end: &DifferenceEnd, asked_ms: u64) -> Step {
         difference.has_guarded_keys = end.has_guarded_keys;
         let current_ms = end.current_after_ms.map(|after| asked_ms.saturating_add(after));
-        Step { difference, revision: end.revision, current_ms }
+        Step { difference, revision: end.revision, timeline: end.timeline, current_ms }
     }
 }
 
@@ -54,6 +56,8 @@ impl Mirrors {
             source: Some(wire_source(&mirror.cell, &mirror.source)),
             history: mirror.history,
             revision: mirror.revision.unwrap_or(0),
+            timeline: mirror.timeline,
+            with_ttls: view.version() >= LAPSE_VERSION,
             checksums: self.compute(move |_| own.mirror_checksums(&target)).await?,
         };
         let ((requests, sent), asked_ms) = (mpsc::channel(1), self.now_ms());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bramah_cell::internal::AwaitedEntries;
 use bramah_machine::State;
-use bramah_machine::mirror::{Cursor, Difference, Scope, SourceError};
+use bramah_machine::mirror::{Cursor, Difference, Scope, SourceError, Summary};
 use bramah_wire::mirrors::{DifferenceEnd, FollowReply, FollowRequest, Source, SourceSummary};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
@@ -46,6 +46,12 @@ impl Mirrors {
         identity: Identity,
         source: Source,
     ) -> Result<SourceSummary, Failure> {
+        if source.scope.is_none() {
+            self.check_addressed(&identity, &source.cell).await?;
+            let mut summary = Summary::default();
+            summary.history = self.front.cell.read(|state| state.history().id);
+            return Ok(SourceSummary { summary: encode(&summary)? });
+        }
         let scope = self.own_scope(&identity, Some(source)).await?;
         let summary = self.read(move |state| state.mirror_summary(&identity.principal, &scope)).await?;
         Ok(SourceSummary { summary: encode(&summary)? })
@@ -76,15 +82,20 @@ impl Mirrors {
         Ok(received)
     }
 
-    /// Checks that a source is in this cell, and that this replica is up to date.
     async fn own_scope(&self, identity: &Identity, source: Option<Source>) -> Result<Scope, Failure> {
-        let ((cell, scope), own) = (messages::source(source)?, self.front.cell.name());
+        let (cell, scope) = messages::source(source)?;
+        self.check_addressed(identity, &cell).await.map(|()| scope)
+    }
+
+    /// Checks that this is the cell, and that this replica is up to date.
+    async fn check_addressed(&self, identity: &Identity, cell: &str) -> Result<(), Failure> {
+        let own = self.front.cell.name();
         if cell != own {
             let why = format!("this address belongs to the cell {own}; correct the list of cells");
             return Err(failure(Code::InvalidArgument, why));
         }
         self.front.read_barrier_for(identity, Instant::now() + CONFIRM_LIMIT).await?;
-        self.check_version().map(|()| scope)
+        self.check_version()
     }
 
     pub(super) fn check_version(&self) -> Result<(), Failure> {
@@ -119,10 +130,16 @@ impl Served<'_> {
         let (mut entries, mut confirmed, mut looked) =
             (AwaitedEntries::of(&front.cell), Instant::now(), Instant::now());
         self.mirrors.keeping_view(self.request()).await??;
-        let mut asked = Instant::now();
+        let (mut asked, mut sent) = (Instant::now(), cursor.revision());
         loop {
             sleep_until(looked + STEP_EVERY).await;
-            if !front.cell.read(|state| cursor.is_behind(state)) {
+            // A revision without changes waits for the next confirmation, unless a switch waits for it.
+            let is_owed = |cursor: &Cursor| {
+                cursor.revision() != sent && front.cell.read(|state| cursor.is_frozen(state))
+            };
+            let is_due =
+                |cursor: &Cursor| front.cell.read(|state| cursor.is_behind(state)) || is_owed(cursor);
+            if !is_due(&cursor) {
                 let _ = timeout_at(confirmed + CONFIRM_EVERY, entries.next()).await;
             }
             looked = Instant::now();
@@ -130,37 +147,39 @@ impl Served<'_> {
             if confirms {
                 confirmed = looked;
                 front.read_barrier(looked + CONFIRM_LIMIT).await?;
-            } else if !front.cell.read(|state| cursor.is_behind(state)) {
+            } else if !is_due(&cursor) {
                 continue;
             }
             let difference;
             (difference, cursor) =
                 self.mirrors.read(move |state| Ok((cursor.advance(state)?, cursor))).await?;
-            if confirms || !difference.items.is_empty() {
+            if confirms || !difference.items.is_empty() || is_owed(&cursor) {
                 let current_after = confirms.then(|| looked - asked);
                 self.mirrors
                     .keeping_view(self.send(difference, &cursor, current_after, Vec::new()))
                     .await??;
                 self.mirrors.keeping_view(self.request()).await??;
-                asked = Instant::now();
+                (asked, sent) = (Instant::now(), cursor.revision());
             }
         }
     }
 
     /// Answers the first request. `None`: the mirror has a state that this cell's history does not contain.
     async fn catch_up(&mut self) -> Result<Option<Cursor>, Failure> {
-        let FollowRequest { source, history, revision, checksums } = self.request().await?;
+        let FollowRequest { source, history, revision, checksums, timeline, with_ttls } =
+            self.request().await?;
         let scope = self.mirrors.own_scope(&self.identity, source).await?;
-        let continues =
-            |state: &State| state.history().id == history && state.revision_of(&scope) >= revision;
-        if !self.mirrors.front.cell.read(continues) {
+        if !self.mirrors.front.cell.read(|state| state.continues_mirror(&scope, history, timeline, revision))
+        {
             return Ok(None);
         }
         let turn = timeout(TURN_LIMIT, self.mirrors.catching_up.acquire()).await;
         let _turn =
             turn.map_err(|_| failure(Code::Overloaded, "too many mirrors are catching up".to_owned()))?;
         let principal = self.identity.principal.clone();
-        let comparing = self.mirrors.read(move |state| Cursor::compare(state, principal, scope, &checksums));
+        let comparing = self
+            .mirrors
+            .read(move |state| Cursor::compare_with(state, principal, scope, &checksums, with_ttls));
         let (cursor, buckets, difference) = comparing.await?;
         self.mirrors.keeping_view(self.send(difference, &cursor, Some(Duration::ZERO), buckets)).await??;
         Ok(Some(cursor))
@@ -199,6 +218,7 @@ impl Served<'_> {
             buckets,
             upstream: encode(&difference.upstream)?,
             has_guarded_keys: difference.has_guarded_keys,
+            timeline: cursor.timeline(),
         };
         self.reply(FollowReply { items: items.into(), end: Some(end), restored: false }).await
     }

@@ -34,7 +34,7 @@ pub struct Server {
     consensus: Thread,
     front: Thread,
     /// Scheduled backups, if there are any.
-    backups: Option<Thread>,
+    backups: Option<(Thread, backups::BackupSchedule)>,
     audit: Option<AuditLog>,
 }
 
@@ -78,8 +78,8 @@ impl Server {
         let (front, (client_address, dns_addresses)) = Thread::start("front", workers, start).await?;
         let backups = match options.backups {
             Some(schedule) => {
-                let following = backups::follow(cell.clone(), schedule, reports, WallClock::system());
-                Some(Thread::cancellable("backups", following).await?)
+                let following = backups::follow(cell.clone(), schedule.clone(), reports, WallClock::system());
+                Some((Thread::cancellable("backups", following).await?, schedule))
             }
             None => None,
         };
@@ -147,6 +147,10 @@ impl Server {
         if ending == Ending::Stop {
             cell.hand_over().await;
         }
+        let (backups, schedule) = backups.unzip();
+        let flush = schedule
+            .filter(|_| ending == Ending::Stop)
+            .map(|it| backups::flush(cell.clone(), it, WallClock::system()));
         drop(cell);
         // This comes before the parts that it uses.
         if let Some(backups) = backups {
@@ -154,12 +158,21 @@ impl Server {
         }
         // The front stops first, so that consensus can still complete what its clients wait for.
         front.end(ending).await;
+        if let Some(flush) = flush
+            && let Ok(thread) = Thread::cancellable("backups", flush).await
+            && !thread.has_ended_within(FLUSH_LIMIT).await
+        {
+            tracing::warn!("the backup store is too slow, so a restore would lack the last changes");
+        }
         consensus.end(ending).await;
         if let (Some(audit), Ending::Stop) = (audit, ending) {
             let _ = tokio::task::spawn_blocking(move || audit.flush(STOP_LIMIT)).await;
         }
     }
 }
+
+/// How long a stop waits for the last segments of the archive.
+const FLUSH_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);
 
 impl std::fmt::Debug for Server {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -93,6 +93,12 @@ impl Thread {
         let _ = self.ended.await;
     }
 
+    /// Lets the work go on for this long, and then drops it.
+    pub(super) async fn has_ended_within(self, limit: Duration) -> bool {
+        let Thread { instructions: _kept, ended, .. } = self;
+        tokio::time::timeout(limit, ended).await.is_ok()
+    }
+
     /// Blocks until the thread has ended.
     #[cfg(feature = "testing")]
     pub(super) fn kill_blocking(self) {

@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_client::Client;
 use bramah_server::backup::Until;
-use bramah_server::{BackupSchedule, BackupTarget, Server, ServerConfig, ServerOptions, StoredHistory};
+use bramah_server::{
+    BackupSchedule, BackupTarget, Server, ServerConfig, ServerOptions, StoredHistory, recovery,
+};
 
 use crate::raw::{LIMIT, config_in, eventually, leader_among, status_of, three_in};
 
@@ -183,4 +185,78 @@ async fn a_replica_warns_of_voters_that_would_make_no_backups() {
             .then_some(())
     })
     .await;
+}
+
+/// Starts the replica, writes a file once the archive works, and stops it at once.
+async fn write_and_stop(config: &ServerConfig, target: &BackupTarget, file: &str) {
+    let server = Server::start_with(config.clone(), daily(target.clone())).await.expect("it starts");
+    leader_among(&[&server]).await;
+    let address = server.client_address().to_string();
+    eventually("there is a backup", async || status_of(&address).await.scheduled_backups?.age_ms).await;
+    connect(&[&server]).await.set(file, "x").await.expect("it is written");
+    server.stop().await;
+}
+
+/// Guarantee B-8.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_flushes_the_archive_and_merged_segments_give_the_same_states() {
+    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (config, target) = (config_in(data.path()), BackupTarget::folder(folder.path()));
+    for file in ["/first", "/second", "/third"] {
+        write_and_stop(&config, &target, file).await;
+        assert!(has(&target.history(None, Until::End).await.unwrap(), Until::End, file).await);
+    }
+    let listed_before = target.history(None, Until::End).await.unwrap();
+    listed_before.merge_segments(u64::MAX).await.unwrap();
+    assert!(segments(folder.path()).len() <= 2, "one for each hour: {:?}", segments(folder.path()));
+    assert!(has(&listed_before, Until::End, "/third").await);
+    assert_eq!(target.history(None, Until::End).await.unwrap().verify(0).await.problems, [""; 0]);
+}
+
+/// Guarantee B-8.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_history_that_went_on_beside_its_restore_must_be_chosen() {
+    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (config, target) = (config_in(data.path()), BackupTarget::folder(folder.path()));
+    let next_second = async || {
+        let second = now_ms() / 1_000;
+        eventually("the clock moves on", async || (now_ms() / 1_000 > second).then_some(())).await;
+    };
+    write_and_stop(&config, &target, "/old").await;
+    let real = target.history(None, Until::End).await.unwrap();
+    let drill = ServerConfig { data: data.path().join("drill"), ..config.clone() };
+    let (replica, member) = config.members[0].clone();
+    let into = recovery::Restored { cell: config.cell.clone(), replica, member };
+    recovery::restore(real.rebuild(Until::End).await.unwrap().backup, into, &drill.data).await.unwrap();
+    next_second().await;
+    write_and_stop(&drill, &target, "/drill").await;
+    assert_ne!(target.history(None, Until::End).await.unwrap().id(), real.id());
+    next_second().await;
+    write_and_stop(&config, &target, "/new").await;
+    let refusal = target.history(None, Until::End).await.unwrap_err().to_string();
+    assert!(refusal.contains("abandoned restore"), "{refusal}");
+    assert!(has(&target.history(Some(real.id()), Until::End).await.unwrap(), Until::End, "/new").await);
+}
+
+/// Guarantee B-8: no later write shows the gap.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_follows_when_a_repair_has_deleted_the_last_entries_before_they_were_archived() {
+    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (config, target) = (config_in(data.path()), BackupTarget::folder(folder.path()));
+    write_and_stop(&config, &target, "/first").await;
+    let server = Server::start(config.clone()).await.expect("it starts without backups");
+    let client = connect(&[&server]).await;
+    client.set("/unarchived", "x").await.expect("it is written");
+    client.close().await;
+    std::fs::remove_dir_all(config.data.join("log")).unwrap();
+    eventually("the log is replaced", async || (server.status().purged_index > 0).then_some(())).await;
+    let address = server.client_address().to_string();
+    eventually("it is repaired", async || status_of(&address).await.trouble.is_empty().then_some(())).await;
+    server.stop().await;
+    let _server = Server::start_with(config.clone(), daily(target.clone())).await.expect("it starts");
+    let history = eventually("there is a new backup", async || {
+        target.history(None, Until::End).await.ok().filter(|it| it.backups().len() == 2)
+    })
+    .await;
+    assert!(has(&history, Until::End, "/unarchived").await);
 }

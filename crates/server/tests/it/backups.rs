@@ -175,8 +175,12 @@ async fn old_backups_are_removed_between_new_ones() {
     std::fs::create_dir(folder.path().join(&older)).expect("a new folder");
     let server = Server::start_with(config, options).await.expect("it starts again");
     let address = server.client_address().to_string();
-    until("the failure is reported", async || reported(&address).await.0.contains(&older)).await;
-    assert_eq!(reported(&address).await.1, made, "no new one was due");
+    let stays = |text: &str| text.contains("old ones stay") && text.contains(&older);
+    until("the failure is reported", async || {
+        crate::raw::status_of(&address).await.warnings.iter().any(|it| stays(&it.text))
+    })
+    .await;
+    assert_eq!(reported(&address).await, (String::new(), made.clone()), "no backup has failed, or was due");
     assert_eq!(names(folder.path()), [older, made]);
     server.stop().await;
 }

@@ -2,9 +2,15 @@
 
 use std::time::Duration;
 
-use bramah_client::{AclNames, Client, Code, Error, MirrorState, MirrorStatus, Mirrored, TxnOp, WatchEvent};
+use bramah_client::{
+    AclNames, Client, Code, Error, MirrorSide, MirrorState, MirrorStatus, Mirrored, TxnOp, WatchEvent,
+};
 use bramah_etcd::{methods, pb};
 use bramah_server::{Server, ServerConfig, ServerOptions, TokenKey};
+use bramah_wire::mirrors::change_request::Verb;
+use bramah_wire::mirrors::mirrors_client::MirrorsClient;
+use bramah_wire::mirrors::{ChangeRequest, ListRequest, Source};
+use tonic::transport::Endpoint;
 
 use crate::http::get;
 use crate::principals::{KEY, key_file};
@@ -195,6 +201,105 @@ async fn a_source_with_another_history_stops_the_mirror_until_a_resync() -> Resu
     reader.wait_for_mirror(&copy(), revision).await?;
     assert_eq!(reader.get("/m").await?.contents, "a file now");
     Ok(())
+}
+
+/// Guarantee I-1.
+#[tokio::test]
+async fn a_source_that_was_rolled_back_stops_the_mirror_although_its_revision_is_higher() -> Result<(), Error>
+{
+    let (mut east, _, mut west, reader) = pair(1).await;
+    east.kill_leader().await;
+    let old = east.configs[0].data.with_extension("old");
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-R")
+            .args([&east.configs[0].data, &old])
+            .status()
+            .unwrap()
+            .success()
+    );
+    east.restart().await;
+    reader.wait_for_mirror(&copy(), east.client().await.set("/s/lost", "x").await?.revision).await?;
+    west.kill_leader().await;
+    east.kill_leader().await;
+    east.configs[0].data = old;
+    east.restart().await;
+    for name in ["/s/a", "/s/new", "/s/new"] {
+        east.client().await.set(name, "later").await?;
+    }
+    west.restart().await;
+    let reader = west.client().await;
+    until(&reader, |mirror| mirror.state == MirrorState::Stopped).await;
+    let differing = reader.compare_mirror(&copy(), None).await?.first;
+    let expected =
+        [("/m/a", MirrorSide::Both), ("/m/lost", MirrorSide::Here), ("/m/new", MirrorSide::Source)];
+    assert_eq!(differing, expected.map(|(name, side)| (name.to_owned(), side)));
+    Ok(())
+}
+
+/// Guarantees I-4 and I-5.
+#[tokio::test]
+async fn a_switch_and_the_way_back_lose_no_increment() -> Result<(), Error> {
+    let (_east, in_east, _west, in_west) = pair(1).await;
+    let mut watch = in_west.watch("/m/a").await?;
+    let (sides, acknowledged) = ([(&in_east, "/s/n"), (&in_west, "/m/n")], std::cell::Cell::new(0));
+    let count = async |(client, path): (&Client, &str)| loop {
+        match client.counter(path).increment(1).await {
+            Ok(_) => acknowledged.set(acknowledged.get() + 1),
+            Err(error) => assert_fails::<()>(Err(error), Code::InvalidArgument, "read-only mirror"),
+        }
+    };
+    let switch = async {
+        for (client, top) in [(&in_west, "/m"), (&in_west, "/m"), (&in_east, "/s")] {
+            let before = acknowledged.get();
+            eventually("one side counts", async || (acknowledged.get() > before + 5).then_some(())).await;
+            client.switch_mirror(&Mirrored::tree(top)).await?;
+        }
+        in_west.pause_mirror(&copy()).await
+    };
+    let paused = tokio::select! { paused = switch => paused?, _ = async { tokio::join!(count(sides[0]), count(sides[1])) } => unreachable!() };
+    assert_eq!(paused.state, MirrorState::Paused);
+    assert!(matches!(in_time(watch.next()).await?, WatchEvent::Gap { .. }));
+    let last = in_east.counter("/s/n").increment(1).await?;
+    // The last call may have been executed unanswered.
+    assert!((1..=2).contains(&(last - acknowledged.get())), "{last:?} after {acknowledged:?}");
+    in_west.resume_mirror(&copy()).await?;
+    in_west.wait_for_mirror(&copy(), in_east.stat("/s/n").await?.modified_revision).await?;
+    assert_eq!(in_west.compare_mirror(&copy(), None).await?.first, []);
+    Ok(())
+}
+
+/// Guarantee I-5.
+#[tokio::test]
+async fn neither_a_late_request_nor_a_removed_mirror_spoils_a_switch() -> Result<(), Error> {
+    let (east, in_east, west, in_west) = pair(1).await;
+    let connect = |site: &Site| {
+        MirrorsClient::new(
+            Endpoint::from_shared(format!("http://{}", site.addresses()[0])).unwrap().connect_lazy(),
+        )
+    };
+    let (mut to_east, mut to_west) = (connect(&east), connect(&west));
+    let first = to_west.list(ListRequest::default()).await.unwrap().into_inner().mirrors.remove(0);
+    in_west.switch_mirror(&copy()).await?;
+    in_east.switch_mirror(&Mirrored::tree("/s")).await?;
+    until(&in_west, |mirror| mirror.state == MirrorState::Following).await;
+    let late = ChangeRequest {
+        verb: Verb::Promote.into(),
+        id: first.id,
+        target: first.target.clone(),
+        ..Default::default()
+    };
+    assert!(to_west.change(late).await.is_err(), "both sides are writable");
+
+    let (target, source) =
+        (first.source.unwrap().scope, Some(Source { cell: "west".into(), scope: first.target }));
+    to_east
+        .change(ChangeRequest { verb: Verb::HandOver.into(), target, source, ..Default::default() })
+        .await
+        .unwrap();
+    in_west.remove_mirror(&copy()).await?;
+    assert_fails(in_west.switch_mirror(&copy()).await, Code::InvalidArgument, "removed and not promoted");
+    in_east.get("/s/a").await.map(drop)
 }
 
 #[tokio::test]

@@ -86,7 +86,7 @@ impl Plan {
                 self.replicas = 5;
                 &["partition"]
             }
-            Bug::MirrorStepTorn | Bug::ForeignPathAccepted | Bug::DeadCellBlocks => {
+            Bug::MirrorStepTorn | Bug::ForeignPathAccepted | Bug::DeadCellBlocks | Bug::SwitchEndsEarly => {
                 &[DEAD_CELL, "crash", "partition"]
             }
             _ => return,

@@ -172,6 +172,7 @@ fn several_cells_keep_mirrors_and_counters_exact() {
     assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
     assert!(report["faults"]["mount changes"].as_u64() > Some(1), "{report}");
     assert!(report["faults"]["mirrored transactions"].as_u64() > Some(26), "{report}");
+    assert!(report["faults"]["switches"].as_u64() > Some(0), "{report}");
 }
 
 #[test]
@@ -183,6 +184,7 @@ fn bugs_between_cells_are_found() {
         ("mirror-step-torn", "differs from its source"),
         ("foreign-path-accepted", "exists in several cells"),
         ("dead-cell-blocks", "did not reach revision"),
+        ("switch-ends-early", "went back"),
     ] {
         let found = (5..25).any(|seed| {
             let report = storm(seed, &[&SHORT_AND_NEAR[..], &["--bug", bug]].concat());

@@ -31,6 +31,12 @@ pub struct MirrorStatus {
     /// Why the mirror does not advance.
     #[prost(string, tag = "6")]
     pub trouble: ::prost::alloc::string::String,
+    /// With STOPPED: it continues when it is resumed.
+    #[prost(bool, tag = "7")]
+    pub paused: bool,
+    /// Tells it from earlier and later mirrors at the same target.
+    #[prost(fixed64, tag = "8")]
+    pub id: u64,
 }
 /// Nested message and enum types in `MirrorStatus`.
 pub mod mirror_status {
@@ -106,9 +112,17 @@ pub struct ChangeRequest {
     pub verb: i32,
     #[prost(message, optional, tag = "3")]
     pub target: ::core::option::Option<Scope>,
-    /// For ADD.
     #[prost(message, optional, tag = "4")]
     pub source: ::core::option::Option<Source>,
+    /// For PROMOTE: how long the subtree grants no locks. Absent: two minutes.
+    #[prost(uint64, optional, tag = "5")]
+    pub lock_delay_ms: ::core::option::Option<u64>,
+    /// For IDENTIFY.
+    #[prost(string, repeated, tag = "6")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Unless it is 0, only the mirror with this id is changed, so a late request leaves its successor alone.
+    #[prost(fixed64, tag = "7")]
+    pub id: u64,
 }
 /// Nested message and enum types in `ChangeRequest`.
 pub mod change_request {
@@ -132,6 +146,14 @@ pub mod change_request {
         /// Answers as PROMOTE would, and changes nothing.
         PreviewPromotion = 4,
         Resync = 5,
+        Pause = 6,
+        Resume = 7,
+        /// Compares the target with `source`, or else with the source of the mirror there. It changes nothing.
+        Compare = 8,
+        /// Makes the target a paused mirror of `source`, which is its mirror and is about to be promoted.
+        HandOver = 9,
+        /// Asks the cell that `source` names for its history, at `addresses` and with this cell's own credentials.
+        Identify = 10,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -146,6 +168,11 @@ pub mod change_request {
                 Self::Promote => "PROMOTE",
                 Self::PreviewPromotion => "PREVIEW_PROMOTION",
                 Self::Resync => "RESYNC",
+                Self::Pause => "PAUSE",
+                Self::Resume => "RESUME",
+                Self::Compare => "COMPARE",
+                Self::HandOver => "HAND_OVER",
+                Self::Identify => "IDENTIFY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -157,6 +184,11 @@ pub mod change_request {
                 "PROMOTE" => Some(Self::Promote),
                 "PREVIEW_PROMOTION" => Some(Self::PreviewPromotion),
                 "RESYNC" => Some(Self::Resync),
+                "PAUSE" => Some(Self::Pause),
+                "RESUME" => Some(Self::Resume),
+                "COMPARE" => Some(Self::Compare),
+                "HAND_OVER" => Some(Self::HandOver),
+                "IDENTIFY" => Some(Self::Identify),
                 _ => None,
             }
         }
@@ -175,6 +207,24 @@ pub struct ChangeReply {
     pub differences: ::core::option::Option<u64>,
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub differing: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// How many of the differences exist on one side only, and the sides of the first 100.
+    #[prost(uint64, tag = "5")]
+    pub only_here: u64,
+    #[prost(uint64, tag = "6")]
+    pub only_at_source: u64,
+    #[prost(enumeration = "Side", repeated, tag = "7")]
+    pub sides: ::prost::alloc::vec::Vec<i32>,
+    /// For a promotion or a comparison: how many nodes or keys the target has.
+    #[prost(uint64, tag = "8")]
+    pub size: u64,
+    /// For HAND_OVER: the last revision of the data, and for how long a former holder may still rely on one of its locks.
+    #[prost(uint64, tag = "9")]
+    pub revision: u64,
+    #[prost(uint64, tag = "10")]
+    pub lock_delay_ms: u64,
+    /// For IDENTIFY.
+    #[prost(fixed64, tag = "11")]
+    pub history: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourceSummary {
@@ -194,6 +244,12 @@ pub struct FollowRequest {
     pub revision: u64,
     #[prost(fixed64, repeated, tag = "4")]
     pub checksums: ::prost::alloc::vec::Vec<u64>,
+    /// A timeline of the source whose past has that revision, or 0.
+    #[prost(fixed64, tag = "5")]
+    pub timeline: u64,
+    /// The mirror understands items with the time to live of their lease.
+    #[prost(bool, tag = "6")]
+    pub with_ttls: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowReply {
@@ -221,6 +277,37 @@ pub struct DifferenceEnd {
     /// The items are keys that not everybody may read at the source.
     #[prost(bool, tag = "5")]
     pub has_guarded_keys: bool,
+    #[prost(fixed64, tag = "6")]
+    pub timeline: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Side {
+    Both = 0,
+    Here = 1,
+    AtSource = 2,
+}
+impl Side {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Both => "BOTH",
+            Self::Here => "HERE",
+            Self::AtSource => "AT_SOURCE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BOTH" => Some(Self::Both),
+            "HERE" => Some(Self::Here),
+            "AT_SOURCE" => Some(Self::AtSource),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod mirrors_client {
@@ -380,6 +467,7 @@ pub mod mirrors_client {
             self.inner.unary(req, path, codec).await
         }
         /// A cell calls these two at the source of a mirror. It must be allowed to read everything in the scope.
+        /// Without a scope, the summary has only the history.
         pub async fn summarize(
             &mut self,
             request: impl tonic::IntoRequest<super::Source>,
@@ -457,6 +545,7 @@ pub mod mirrors_server {
             request: tonic::Request<super::ChangeRequest>,
         ) -> std::result::Result<tonic::Response<super::ChangeReply>, tonic::Status>;
         /// A cell calls these two at the source of a mirror. It must be allowed to read everything in the scope.
+        /// Without a scope, the summary has only the history.
         async fn summarize(
             &self,
             request: tonic::Request<super::Source>,

@@ -99,6 +99,7 @@ fn folder(settings: &Settings) -> Finding {
         Ok(Some(_)) => Finding::pass(check, format!("{path} belongs to this replica")),
         Ok(None) => {
             let begins = match (settings.replace, !settings.join.is_empty(), settings.bootstrap) {
+                _ if settings.restore.is_some() => "the members restore a backup",
                 (true, ..) => "the other replicas repair this one",
                 (_, true, _) => "the replica joins its cell",
                 (.., true) => "the replica starts a new cell",

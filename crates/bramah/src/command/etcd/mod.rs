@@ -2,12 +2,14 @@
 
 mod connection;
 mod keys;
+mod copy;
 mod source;
 mod comparison;
 mod losses;
 mod import;
 mod status;
 
+pub(super) use self::copy::copy_keys;
 use crate::cli::{EtcdCommand, Shared};
 use crate::output::Failure;
 

@@ -22,7 +22,7 @@ pub(in crate::command) async fn restore_at_start(
         );
         return Ok(());
     }
-    let source = Source(settings.from);
+    let source = Source(settings.from, settings.credentials_file);
     // Wrong keys show before the wait.
     source.as_folder()?;
     if Server::roll_call(config, options).await? != RestorePart::Restore {
@@ -36,7 +36,7 @@ pub(in crate::command) async fn restore_at_start(
     for reason in &found.passed_over {
         tracing::warn!("a newer backup cannot be used: {reason}");
     }
-    let header = found.backup.header().clone();
+    let (header, resume) = (found.backup.header().clone(), super::resume_note(&found.backup));
     let member =
         config.members.iter().find(|(id, _)| *id == config.replica).map(|(_, member)| member.clone());
     let into =
@@ -49,7 +49,7 @@ pub(in crate::command) async fn restore_at_start(
         nodes = header.nodes,
         keys = header.keys,
         keyspace_revision = header.keyspace_revision,
-        "restored the cell; the other members join it now{}",
+        "restored the cell; the other members join it now{}{resume}",
         super::lock_delay_note(settings.lock_delay)
     );
     Ok(())

@@ -28,18 +28,24 @@ pub(super) async fn run(shared: &Shared, args: &DeletionsArgs) -> Result<(), Fai
     let prefix = prefix.as_deref().unwrap_or_default().as_bytes();
     let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
     let since_ms = search.since.unwrap_or(0);
-    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    let (mut found, mut hidden, mut problems) = (Vec::new(), Vec::new(), Vec::new());
     // After a restore to a wrong moment, the deletion is in an earlier history.
     let is_recent = |history: &&StoredHistory| {
         history.ends_after_gap() || history.spans().last().is_some_and(|span| span.to_ms + 1_000 > since_ms)
     };
     for history in histories.iter().filter(is_recent) {
-        let (deletions, more) = history.deletions(since_ms, prefix, limit).await;
+        let (mut deletions, more) = history.deletions(since_ms, prefix, usize::MAX).await;
+        hidden.extend(Deletion::keep_largest(&mut deletions, limit));
         found.extend(deletions.into_iter().map(|deletion| (history.id(), deletion)));
         problems.extend(more);
     }
-    let value = json!({ "deletions": found.iter().map(as_json).collect::<Value>(), "problems": problems });
-    Printer { json: shared.is_json() }.answer(describe(&found, has_several), value)?;
+    let value = json!({ "deletions": found.iter().map(as_json).collect::<Value>(), "omitted": hidden.len(), "problems": problems });
+    let note = hidden.first().map(|Deletion { time_ms, before, .. }| {
+        let (count, time) = (with_noun(hidden.len() as u64, "smaller deletion"), utc_text(*time_ms));
+        format!("\nnot shown: {count}, the first at {time} (after {before}); raise --limit, or narrow --since and --prefix")
+    });
+    Printer { json: shared.is_json() }
+        .answer(describe(&found, has_several) + &note.unwrap_or_default(), value)?;
     match &problems[..] {
         [] => Ok(()),
         _ if shared.is_json() => Err(Failure::said()),

@@ -11,7 +11,7 @@ mod at_start;
 
 use std::time::Duration;
 
-use bramah_server::backup::{BackupHeader, utc_text};
+use bramah_server::backup::{Backup, BackupHeader, utc_text};
 use serde_json::{Value, json};
 
 pub(super) use self::at_start::restore_at_start;
@@ -76,5 +76,15 @@ pub(super) fn lock_delay_note(chosen: Option<Duration>) -> String {
         None => ". The new cell grants no locks for two minutes".to_owned(),
         Some(Duration::ZERO) => String::new(),
         Some(delay) => format!(". The new cell grants no locks for {delay:?}"),
+    }
+}
+
+/// A further sentence for a state with mounts or mirrors.
+fn resume_note(backup: &Backup) -> &'static str {
+    match backup.state().cell_map().live_mounts().next().is_some()
+        || backup.state().mirrors().next().is_some()
+    {
+        true => ". Its mounts are closed and its mirrors paused until you run `bramah cell resume`",
+        false => "",
     }
 }

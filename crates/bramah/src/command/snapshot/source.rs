@@ -1,7 +1,8 @@
 //! Finds what a path or an `s3://` address stands for: one backup, or the backups and the archive of a cell.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bramah_server::backup::{Backup, Until};
 use bramah_server::{BackupTarget, StoredHistory};
@@ -13,13 +14,16 @@ use crate::input;
 use crate::output::Failure;
 use crate::settings::backups::BackupPlace;
 
+/// How long a request to an object store is repeated. Nobody else would try again.
+const PATIENCE: Duration = Duration::from_secs(180);
+
 /// Whether a file stands for standard input or output.
 pub(super) fn is_stream(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-/// A place that a person has named.
-pub(super) struct Source(pub(super) BackupPlace);
+/// A place that a person has named, and a file with keys that replace those of the environment.
+pub(super) struct Source(pub(super) BackupPlace, pub(super) Option<PathBuf>);
 
 /// The state to restore.
 pub(super) struct Found {
@@ -35,7 +39,7 @@ impl Source {
         let endpoint =
             store.backup_endpoint.as_deref().map(input::bare).filter(|endpoint| !endpoint.is_empty());
         BackupPlace::parse(path, endpoint, input::bare(&store.backup_region))
-            .map(Self)
+            .map(|place| Self(place, None))
             .map_err(Failure::usage)
     }
 
@@ -45,7 +49,11 @@ impl Source {
 
     /// The place as one that holds many backups.
     pub(super) fn as_folder(&self) -> Result<BackupTarget, Failure> {
-        target(self.0.clone(), |name| std::env::var_os(name))
+        target(self.0.clone(), PATIENCE, |name| match (&self.1, name) {
+            (Some(file), "AWS_SHARED_CREDENTIALS_FILE") => Some(file.into()),
+            (None, _) | (_, "AWS_CA_BUNDLE") => std::env::var_os(name),
+            _ => None,
+        })
     }
 
     /// The place as an object: where it is, and its name. `None` for a path.
@@ -56,7 +64,7 @@ impl Source {
         if name.is_empty() {
             return Err(Failure::usage(format!("{} names no backup; write s3://BUCKET/NAME.backup", self.0)));
         }
-        Ok(Some((Self(place).as_folder()?, name)))
+        Ok(Some((Self(place, self.1.clone()).as_folder()?, name)))
     }
 
     /// Whether the place is one backup.
@@ -105,8 +113,12 @@ impl Source {
             }
             return Ok(Found { backup, base: None, passed_over: Vec::new() });
         }
-        let rebuilt =
-            self.history(history, until).await?.rebuild(until).await.map_err(|error| self.failed(&error))?;
+        let rebuilt = self
+            .history(history, until)
+            .await?
+            .rebuild_for_restore(until)
+            .await
+            .map_err(|error| self.failed(&error))?;
         Ok(Found { backup: rebuilt.backup, base: Some(rebuilt.base), passed_over: rebuilt.passed_over })
     }
 }

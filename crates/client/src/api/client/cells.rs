@@ -176,8 +176,12 @@ impl Client {
         settings.addresses = addresses.iter().map(|address| split_scheme(address).0.to_owned()).collect();
         settings.addresses.iter().try_for_each(|address| check_address(address))?;
         (settings.cell, settings.leader_lookups) = Default::default();
-        if !settings.is_secure && addresses.iter().any(|address| split_scheme(address).1) {
-            settings.transport = Security::with_system_roots().secure(settings.transport).await?;
+        let (own, plain) = &settings.security;
+        let begins_tls = !settings.is_secure && addresses.iter().any(|address| split_scheme(address).1);
+        if let Some(security) =
+            if begins_tls { Some(Security::with_system_roots()) } else { own.for_cell(name) }
+        {
+            settings.transport = security.secure(Arc::clone(plain)).await?;
             settings.pool = Arc::new(Pool::new(settings.transport.clone(), TIMEOUTS));
             settings.is_secure = true;
         }

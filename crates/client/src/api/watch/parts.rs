@@ -50,7 +50,7 @@ impl Part {
         let begun = poll_fn(|context| part.inbox.poll_begun(context));
         let begun = part.client.runtime().run(async { timeout(allowed, begun).await }).await;
         part.begun_at = begun.unwrap_or_else(|_| {
-            let message = format!("the watch of {path} did not start within {} s", allowed.as_secs_f64());
+            let message = format!("the watch of {path} did not start within {:.1} s", allowed.as_secs_f64());
             Err(Error::DeadlineExceeded { message, may_have_been_done: false })
         })?;
         Ok(part)
@@ -138,45 +138,59 @@ impl super::WatchRequest {
         self.interest.after = None;
         Merger(self.client.runtime().clone().spawn(async move {
             let path = self.client.canonical(&self.interest.path);
+            let mut is_whole = !parts.is_empty();
             loop {
-                while parts.is_empty() {
-                    match self.begin_parts(self.client.until()).await {
+                let clients = parts.iter().map(|part| part.client.clone()).collect();
+                // The remaining parts go on until all can begin again.
+                let ended = poll_fn(|context| {
+                    let mut forward = |(at, part): (usize, &mut Part)| {
+                        Some((at, part.forward(context, split_cell(&path).0, &inbox)?))
+                    };
+                    parts.iter_mut().enumerate().find_map(&mut forward).map_or(Poll::Pending, Poll::Ready)
+                });
+                let lost = tokio::select! {
+                    biased;
+                    (at, error) = ended => match error.wrong_cell() {
+                        Some(_) => at,
+                        None => return inbox.end(error),
+                    },
+                    at = until_replaced(clients) => at,
+                    begun = self.begin_again(&path), if !is_whole => match begun {
                         Ok(new) => {
                             inbox.gap(new[0].begun_at, GapReason::MountChanged);
-                            parts = new;
-                        }
-                        Err(error) if error.is_retryable() => {
-                            tracing::warn!(%path, %error, "cannot continue the watch in its new cells; trying again");
-                            sleep(PAUSE.1).await;
+                            (parts, is_whole) = (new, true);
+                            continue;
                         }
                         Err(error) => return inbox.end(error),
-                    }
-                }
-                let clients = parts.iter().map(|part| part.client.clone()).collect();
-                let ended = poll_fn(|context| {
-                    let ended = parts.iter_mut().find_map(|part| part.forward(context, split_cell(&path).0, &inbox));
-                    ended.map_or(Poll::Pending, Poll::Ready)
-                });
-                tokio::select! {
-                    biased;
-                    error = ended => if error.wrong_cell().is_none() {
-                        return inbox.end(error);
                     },
-                    () = until_replaced(clients) => {}
-                }
-                parts.clear();
+                };
+                parts.remove(lost);
+                is_whole = false;
                 inbox.interrupted();
             }
         }))
     }
+
+    async fn begin_again(&self, path: &str) -> Result<Vec<Part>, Error> {
+        loop {
+            match self.begin_parts(self.client.until()).await {
+                Err(error) if error.is_retryable() => {
+                    tracing::warn!(%path, %error, "cannot continue the watch in all its cells; trying again");
+                    sleep(PAUSE.1).await;
+                }
+                begun => return begun,
+            }
+        }
+    }
 }
 
-/// Completes when the list has another address or identity for a cell that cannot be reached, and so ends no watch.
-async fn until_replaced(mut clients: Vec<Client>) {
-    clients.retain(|client| !Arc::ptr_eq(&client.shared, &client.cells.local));
+/// Returns the position of a client when the list has another address or identity for a cell that cannot be reached, and so ends no watch.
+async fn until_replaced(clients: Vec<Client>) -> usize {
+    let is_remote = |(_, client): &(usize, Client)| !Arc::ptr_eq(&client.shared, &client.cells.local);
+    let clients: Vec<_> = clients.into_iter().enumerate().filter(is_remote).collect();
     while !clients.is_empty() {
         sleep(LOOK_EVERY).await;
-        for client in &clients {
+        for (at, client) in &clients {
             if client.session().is_some_and(|session| session.connected) {
                 continue;
             }
@@ -184,7 +198,7 @@ async fn until_replaced(mut clients: Vec<Client>) {
             if client.refresh_map(LOCAL, until).await.is_ok()
                 && client.session_in(&cell, until).await.is_ok_and(|now| !Arc::ptr_eq(&now, &client.shared))
             {
-                return;
+                return *at;
             }
         }
     }

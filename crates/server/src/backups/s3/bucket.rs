@@ -9,6 +9,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
 use super::credentials::{fixed, in_file};
+use super::transport::Connector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one request: a part over a slow line.
@@ -40,6 +41,9 @@ pub struct S3Bucket {
     pub credentials_file: Option<(PathBuf, String)>,
     /// A PEM file with the store's certificate authorities, used instead of those of the system.
     pub authorities: Option<PathBuf>,
+    /// How long a request is repeated while the store is overloaded or has stopped answering. By default it is only repeated
+    /// a few times, which suits a caller that reports the error and tries again by itself.
+    pub patience: Duration,
 }
 
 impl S3Bucket {
@@ -55,6 +59,7 @@ impl S3Bucket {
             session_token: None,
             credentials_file: None,
             authorities: None,
+            patience: Duration::ZERO,
         }
     }
 }
@@ -84,6 +89,7 @@ impl S3Bucket {
             .with_credentials(credentials)
             .with_client_options(self.client_options()?)
             .with_retry(retry)
+            .with_http_connector(Connector(self.patience))
             // Not every store supports the deletion of several objects at once.
             .with_disable_bulk_delete(true);
         match &self.endpoint {

@@ -2,6 +2,7 @@
 
 mod errors;
 mod credentials;
+mod transport;
 mod bucket;
 
 use std::io::{self, Read};

@@ -39,7 +39,7 @@ struct Mirror {
     /// The source cell.
     cell: String,
     source: Mirrored,
-    /// `copying`, `following`, `interrupted` or `stopped`.
+    /// `copying`, `following`, `interrupted`, `paused` or `stopped`.
     state: String,
     /// The revision of the source that the mirror shows; null before the first copy.
     revision: Option<u64>,
@@ -65,7 +65,7 @@ fn mirrored(scope: Option<wire::Scope>) -> Mirrored {
 }
 
 fn mirror(status: MirrorStatus) -> Mirror {
-    let state = status.state().as_str_name().to_lowercase();
+    let state = if status.paused { "paused".to_owned() } else { status.state().as_str_name().to_lowercase() };
     let MirrorStatus { target, source, revision, age_ms, trouble, .. } = status;
     let wire::Source { cell, scope } = source.unwrap_or_default();
     Mirror { target: mirrored(target), cell, source: mirrored(scope), state, revision, age_ms, trouble }

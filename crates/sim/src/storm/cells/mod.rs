@@ -4,6 +4,7 @@
 mod mirrored;
 mod mirror_clients;
 mod mount_clients;
+mod switches;
 mod outage;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use tokio::time::sleep;
 
 pub(super) use self::mirrored::MirrorRecords;
 use self::mount_clients::{COUNTERS, Caller, MOUNTED, Rounds, counter, directory};
+use self::switches::Switches;
 use super::application::Application;
 use super::timeline::Kind;
 use super::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, Storm, report};
@@ -45,8 +47,17 @@ impl Storm {
         let addresses = CELLS.map(|cell| storm.addresses_of(cell));
         let (_, is_set_up) = storm.start_in(EAST, |application| set_up(application, addresses));
         storm.wait_for_clients(&[is_set_up], "the cells were not set up");
-        let rounds = Arc::default();
-        let clients = storm.start_cell_clients(&rounds);
+        let (_, is_set_up) = storm.start_in(NORTH, switches::set_up);
+        storm.wait_for_clients(&[is_set_up], "the switched counter was not set up");
+        let (rounds, switches) = (Arc::default(), Arc::<Switches>::default());
+        let mut clients = storm.start_cell_clients(&rounds);
+        let east = storm.addresses_of(EAST);
+        clients.push(
+            storm.start_in(NORTH, |it| switches::switch_back_and_forth(it, east, Arc::clone(&switches))).1,
+        );
+        clients.extend(
+            [EAST, NORTH].map(|cell| storm.start_in(cell, |it| switches::count(it, Arc::clone(&switches))).1),
+        );
         storm.run_faults(faults, &[]);
         storm.heal();
         storm.timeline.note(None, Kind::Healed, "all brief faults are over");
@@ -61,6 +72,7 @@ impl Storm {
         storm.wait_for_clients(&clients, "not all clients ended");
         let (_, has_read) = storm.start_in(EAST, read_counters);
         storm.wait_for_clients(&[has_read], "the counters were not read");
+        storm.fired.insert("switches", switches.finished.load(Ordering::Relaxed));
         storm.check_cells(rounds.changes.load(Ordering::Relaxed))
     }
 
@@ -217,6 +229,7 @@ async fn set_up(application: Application, addresses: [Vec<String>; 3]) {
         }
         let path = directory(0);
         persist(|| client.mount(&path, CELLS)).await?;
+        persist(|| client.mkdir_all(switches::SWITCHED)).await?;
         persist(|| client.mkdir_all(mirrored::SOURCE)).await
     };
     if let Err(error) = steps.await {
