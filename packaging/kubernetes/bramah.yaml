@@ -271,6 +271,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/bramah
+            # For commands that `kubectl exec` runs.
+            - name: tmp
+              mountPath: /tmp
+      volumes:
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -128,6 +128,9 @@ tokens:
   # A secret in which each entry is a key that verifies tokens. Entries can be added and removed without a restart.
   existingSecret: ""
 
+# For each source of a mirror, a secret with any of token, ca.pem, client.pem and client.key, as in {east: east-access}.
+mirrorCredentials: {}
+
 backup:
   # s3://BUCKET/PREFIX, or /backups for the existing claim. Empty: no backups.
   to: ""
@@ -156,14 +159,14 @@ backup:
     activeDeadlineSeconds: 3600
     # The limit of the temporary folder into which it restores. Empty: persistence.size.
     scratchSize: ""
-    # Empty: the same as for a replica, because it holds the same data in memory.
+    # Empty: those of a replica with twice the memory, because it holds two states.
     resources: {}
 
 # Only replicas with empty volumes restore. Remove these values afterwards.
 restore:
   # s3://BUCKET/PREFIX, or /backups for backup.existingClaim; either may be followed by /NAME.backup.
   from: ""
-  # A time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N. Empty: as late as possible.
+  # A time such as 2026-12-22T10:00:00Z or "15m ago", revision:N, etcd:N or entry:N. Empty: as late as possible.
   until: ""
   # 16 hexadecimal digits, in quotes. It is only needed if the source is ambiguous.
   history: ""

@@ -11,7 +11,12 @@ use super::program::{CHART, Helm};
 const EXAMPLES: [(&str, &[&str], &[&str]); 3] = [
     (
         "single",
-        &["type: OnDelete", "claimName: \"backups\"", "args: [\"snapshot\", \"verify\", \"/backups\"]"],
+        &[
+            "type: OnDelete",
+            "memory: 1024Mi",
+            "claimName: \"backups\"",
+            "args: [\"snapshot\", \"verify\", \"/backups\"]",
+        ],
         &["2=bramah-2", "kind: ValidatingAdmissionPolicy", "kind: NetworkPolicy", "HTTPS", "BRAMAH_RESTORE"],
     ),
     (
@@ -35,6 +40,7 @@ const EXAMPLES: [(&str, &[&str], &[&str]); 3] = [
             "BRAMAH_RESTORE_UNTIL value: \"2026-12-22T10:00:00Z\"",
             "BRAMAH_RESTORE_HISTORY value: \"0123456789012345\"",
             "AWS_SHARED_CREDENTIALS_FILE",
+            "mountPath: \"/etc/bramah/mirrors/east\"",
             "BRAMAH_TLS_ACCEPT_PLAIN_TEXT",
         ],
         &["BRAMAH_BACKUP_TO", "AWS_ACCESS_KEY_ID", "BRAMAH_REQUIRE_TLS", "name: data"],

@@ -8,3 +8,5 @@ restore:
   from: s3://backups/west
   until: 2026-12-22T10:00:00Z
   history: "0123456789012345"
+mirrorCredentials:
+  east: east-access

@@ -34,8 +34,9 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if and (or $backup.existingClaim $backup.s3.existingSecret) (not (or $backup.to $restore.from)) }}
-{{- fail "no backups would be made: set backup.to to s3://BUCKET/PREFIX, or to /backups for the claim" }}
+{{/* Keys alone are allowed: a drill keeps them after its restore, and must make no backups. */}}
+{{- if and $backup.existingClaim (not (or $backup.to $restore.from)) }}
+{{- fail "no backups would be made: set backup.to to /backups for the claim" }}
 {{- end }}
 {{- if and $backup.s3.credentialsFileKey (not $backup.s3.existingSecret) }}
 {{- fail "backup.s3.credentialsFileKey needs backup.s3.existingSecret" }}

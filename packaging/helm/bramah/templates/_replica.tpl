@@ -22,6 +22,10 @@
 - name: BRAMAH_TOKEN_KEYS
   value: /etc/bramah/token-keys
 {{- end }}
+{{- if .Values.mirrorCredentials }}
+- name: BRAMAH_MIRROR_CREDENTIALS
+  value: /etc/bramah/mirrors
+{{- end }}
 {{- with .Values.backup }}
 {{- if .to }}
 - name: BRAMAH_BACKUP_TO
@@ -55,6 +59,14 @@
   mountPath: /etc/bramah/token-keys
   readOnly: true
 {{- end }}
+{{- range $number, $cell := keys (.Values.mirrorCredentials | default dict) | sortAlpha }}
+- name: mirror-{{ $number }}
+  mountPath: {{ printf "/etc/bramah/mirrors/%s" $cell | quote }}
+  readOnly: true
+{{- end }}
+# For commands that `kubectl exec` runs.
+- name: tmp
+  mountPath: /tmp
 {{- include "bramah.store.mounts" (dict "backup" .Values.backup "readOnly" false) }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
@@ -74,6 +86,14 @@
     secretName: {{ quote . }}
     defaultMode: 288 # 0440
 {{- end }}
+{{- range $number, $cell := keys (.Values.mirrorCredentials | default dict) | sortAlpha }}
+- name: mirror-{{ $number }}
+  secret:
+    secretName: {{ get $.Values.mirrorCredentials $cell | quote }}
+    defaultMode: 288 # 0440
+{{- end }}
+- name: tmp
+  emptyDir: {}
 {{- include "bramah.store.volumes" . }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}

@@ -48,7 +48,16 @@ spec:
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
               resources:
-                {{- $verify.resources | default .Values.resources | toYaml | nindent 16 }}
+                {{- $resources := deepCopy .Values.resources }}
+                {{- range $amounts := $resources }}
+                {{- if and (kindIs "map" $amounts) $amounts.memory }}
+                {{- $memory := $amounts.memory | toString }}
+                {{- $digits := regexFind "^[0-9.]+" $memory }}
+                {{- $doubled := mulf $digits 2 | printf "%.3f" | trimSuffix ".000" }}
+                {{- $_ := set $amounts "memory" (print $doubled (trimPrefix $digits $memory)) }}
+                {{- end }}
+                {{- end }}
+                {{- $verify.resources | default $resources | toYaml | nindent 16 }}
               volumeMounts:
                 - name: scratch
                   mountPath: /scratch
