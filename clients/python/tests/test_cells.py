@@ -125,7 +125,9 @@ def test_a_watch_follows_a_new_mount(client: Client, east: Cell, west: Cell) -> 
     assert [len(link.session._watches._all) for link in links] == [0]
 
 
-def test_a_watch_goes_on_in_its_own_cell_while_a_mount_is_closed(client: Client, east: Cell, west: Cell) -> None:
+def test_a_watch_goes_on_in_its_own_cell_while_a_mount_is_closed(
+    client: Client, east: Cell, west: Cell
+) -> None:
     run(east, "mount", "add", "/beside/d", west.name)
     watch = client.watch("/beside", subtree=True)
     with west.connect() as there:
@@ -133,7 +135,9 @@ def test_a_watch_goes_on_in_its_own_cell_while_a_mount_is_closed(client: Client,
         line = f"{east.name} {west.name} /beside/d".encode()
         closed = found.contents.replace(b"active " + line, b"closed " + line)
         there.set("/ls/_map", closed, if_generation=found.stat.content_generation)
-    eventually(lambda: any(not link.session._watches._all for link in client._inner._router._cells._links.values()))
+    eventually(
+        lambda: any(not link.session._watches._all for link in client._inner._router._cells._links.values())
+    )
     client.set("/beside/own", "")
     eventually(lambda: next_path(watch) == "/beside/own")
     run(east, "mount", "add", "/beside/d", west.name)

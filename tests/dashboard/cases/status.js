@@ -5,12 +5,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cell, open, sees } from "../support/browser.js";
 
-test("the overview says why a mirror is not being updated", async (t) => {
+test("the page of cells says why a mirror is not being updated", async (t) => {
   const place = { target: { path: "/copy" }, cell: "east", source: { path: "/config" } };
   const mirror = { ...place, state: "interrupted", revision: 42, age_ms: 600_000, trouble: "no answer in time" };
-  const page = await open(t, "");
+  const page = await open(t, "#/cells");
   await page.route(/v1.mirrors/, (route) => route.fulfill({ json: { mirrors: [mirror] } }));
-  await sees(page, "main", /copy.*config in east.*42.*10 min.*interrupted: no answer in time/);
+  await sees(page, "main", /copy.*config in east.*interrupted No answer in time.*42.*10 min/);
 });
 
 test("plain text is not called well, a warning gets a short headline, and a replica has a page", async (t) => {
