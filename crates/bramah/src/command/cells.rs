@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bramah_client::diagnosis::{Problem, Severity};
-use bramah_client::{CellMap, Client, Error, MirrorState, Mount, MountState};
+use bramah_client::{CellMap, Client, Error, Mount, MountState};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -51,13 +51,13 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
         }
     }));
     let mut mirrors = Vec::new();
-    for mirror in client.mirrors().await?.iter().filter(|mirror| mirror.state == MirrorState::Paused) {
+    for mirror in client.mirrors().await?.iter().filter(|mirror| mirror.restored) {
         let (line, status) = super::mirror::resume(client, &mirror.target, consent).await?;
         lines.push(line);
         mirrors.push(status);
     }
     let text = if lines.is_empty() {
-        "no mount is closed, and no mirror is paused".to_owned()
+        "no mount is closed, and no restore has paused a mirror".to_owned()
     } else {
         lines.join("\n")
     };

@@ -111,3 +111,34 @@ fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed
     assert!(look_until(|| !in_west(&["get", "/config/a"]).status.success(), |is_gone| *is_gone));
     assert_eq!(json(&in_west(&["mirror", "diff", "/config"]))["only_here"], 0);
 }
+
+/// Guarantee I-5.
+#[test]
+fn a_cell_that_is_restored_to_before_a_switch_leaves_the_writes_to_the_other() {
+    let home = ProcessCell::start(1);
+    let (backups, west) = (home.folder.path().join("backups"), Layout { cell: "west", ..Layout::new(1) });
+    std::fs::create_dir(&backups).unwrap();
+    let replica =
+        Replica::spawn(west.server(1, &home.folder.path().join("west")).arg("--backup-to").arg(&backups));
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    until_success(|| home.run(&["cell", "add", "west", &west.addresses()]));
+    until_success(|| run(&["snapshot", "list", backups.to_str().unwrap()]));
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    let moment = format!("revision:{}", json(&in_west(&["set", "-p", "/x/f", "old"]))["revision"]);
+    json(&in_west(&["set", "/x/f", "later"]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    until_success(|| home.run(&["mirror", "switch", "/x"]));
+    replica.signal(rustix::process::Signal::TERM);
+    replica.wait();
+
+    let mut restored = west.server(1, &home.folder.path().join("restored"));
+    let _replica =
+        Replica::spawn(restored.arg("--restore-from").arg(&backups).args(["--restore-until", &moment]));
+    assert_eq!(json(&until_success(|| in_west(&["get", "/x/f"])))["contents"], "old");
+    assert!(!in_west(&["set", "/x/f", "split"]).status.success());
+    until_success(|| in_west(&["cell", "resume"]));
+    assert!(look_until(|| json(&in_west(&["get", "/x/f"]))["contents"] == "later", |is_there| *is_there));
+    json(&in_west(&["mirror", "pause", "/x"]));
+    assert_eq!(json(&in_west(&["cell", "resume"]))["mirrors"], serde_json::json!([]));
+}

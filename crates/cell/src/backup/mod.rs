@@ -20,6 +20,7 @@ use std::io::{self, Read, Write};
 
 use bramah_machine::State;
 use bramah_machine::internal::CellMap;
+use bramah_machine::mirror::Mirror;
 
 pub use self::error::BackupError;
 pub use self::file::BackupFile;
@@ -70,10 +71,11 @@ impl Backup {
         &self.state
     }
 
-    /// For a restore: closes the directories that the cell has mounted later.
+    /// For a restore: protects what the cell has later left to other cells, as mounts or mirrors.
     #[doc(hidden)]
-    pub fn close_later_mounts(&mut self, later: &CellMap) {
-        self.state.close_later_mounts(later);
+    pub fn close_later_parts(&mut self, map: &CellMap, mirrors: &[Mirror]) {
+        self.state.close_later_mounts(map);
+        self.state.pause_later_mirrors(mirrors);
     }
 
     /// Writes the whole file, without session secrets. Blocks.

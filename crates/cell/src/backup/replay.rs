@@ -9,6 +9,9 @@ use super::Backup;
 use super::header::{BackupHeader, utc_text};
 use super::segment::{Entry, Segment, revisions};
 
+/// The clocks of two leaders may differ by this much.
+const CLOCK_NOISE_MS: u64 = 1_000;
+
 /// The target of a point-in-time restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -89,6 +92,15 @@ pub enum ReplayError {
         /// The revisions that the cell had.
         expected: (u64, i64),
     },
+    /// The clock went back before the chosen time and jumped ahead after it.
+    #[error(
+        "the leader's clock was set back before log entry {index}, so it is unknown which changes came before the chosen time; \
+         choose a revision or an entry instead"
+    )]
+    Clock {
+        /// The first entry after the jump ahead.
+        index: u64,
+    },
 }
 
 /// What one entry has changed.
@@ -111,6 +123,8 @@ pub struct Replay {
     /// The next change would be too late.
     has_stopped: bool,
     doubt: Option<Doubt>,
+    /// How far the wall clock has been set back. A jump ahead that is in doubt does not count.
+    behind_ms: u64,
 }
 
 /// The wall clock has passed the moment, but the cell's own time has not. Either the cell was down over the moment, or the
@@ -126,7 +140,7 @@ impl Replay {
     /// Begins with a backup that `until` [admits](Until::admits).
     pub fn new(backup: Backup, until: Until) -> Self {
         let has_stopped = until == Until::Entry(backup.header.index);
-        Self { backup, until, has_stopped, doubt: None }
+        Self { backup, until, has_stopped, doubt: None, behind_ms: 0 }
     }
 
     /// The index of the last entry that was applied.
@@ -169,6 +183,9 @@ impl Replay {
         }
         for entry in &segment.entries[(next - segment.first()) as usize..] {
             let index = self.index() + 1;
+            if !self.can_place(entry) {
+                return Err(ReplayError::Clock { index });
+            }
             self.apply_entry(entry, &mut seen).map_err(|source| ReplayError::Entry { index, source })?;
             if self.has_stopped {
                 return Ok(());
@@ -181,6 +198,23 @@ impl Replay {
             }
             _ => Ok(()),
         }
+    }
+
+    /// False if a clock that was set back is corrected to after the moment.
+    fn can_place(&mut self, entry: &Entry) -> bool {
+        let (Until::Time(until_ms), Some(wall_ms), None) =
+            (self.until, Batch::wall_time_ms(&entry.batch), &self.doubt)
+        else {
+            return true;
+        };
+        let passed_ms =
+            Batch::cell_time_ms(&entry.batch).unwrap_or(0).saturating_sub(self.backup.state.time_ms());
+        let (last_ms, expected_ms) = (self.time_ms(), self.time_ms().saturating_add(passed_ms));
+        let was_behind = self.behind_ms > CLOCK_NOISE_MS;
+        if wall_ms < last_ms || self.behind_ms > 0 {
+            self.behind_ms = expected_ms.saturating_add(self.behind_ms).saturating_sub(wall_ms);
+        }
+        !(was_behind && self.behind_ms <= CLOCK_NOISE_MS && (expected_ms..wall_ms).contains(&until_ms))
     }
 
     fn apply_entry(&mut self, entry: &Entry, seen: &mut impl FnMut(Changes)) -> Result<(), BatchError> {
@@ -302,19 +336,33 @@ mod tests {
             let header = BackupHeader::default();
             let mut replay = Replay::new(Backup::new(header, State::default()), Until::Time(until_ms));
             for (number, wall_s) in (1..).zip(seconds) {
-                let path = Path::parse(&format!("/{number}")).unwrap();
-                let command = Command::CreateDirectory(CreateDirectory { path, parents: false });
-                let mut batch = BatchBuilder::new();
-                batch
-                    .push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap())
-                    .unwrap();
-                let entry = Entry { term: 1, batch: batch.finish_at(number * 1_000, wall_s * 1_000) };
+                let entry = entry_at(number, wall_s);
                 if !replay.has_stopped() {
+                    assert!(replay.can_place(&entry));
                     replay.apply_entry(&entry, &mut drop).unwrap();
                 }
             }
             assert!(replay.has_arrived());
             assert_eq!(replay.into_backup().header().revision, applied, "{seconds:?} until {until_ms}");
         }
+    }
+
+    #[test]
+    fn a_time_at_which_the_clock_was_set_back_is_refused() {
+        let mut replay =
+            Replay::new(Backup::new(BackupHeader::default(), State::default()), Until::Time(9_001_500));
+        for entry in [entry_at(1, 9_001), entry_at(2, 2)] {
+            assert!(replay.can_place(&entry));
+            replay.apply_entry(&entry, &mut drop).unwrap();
+        }
+        assert!(!replay.can_place(&entry_at(3, 9_003)));
+    }
+
+    fn entry_at(number: u64, wall_s: u64) -> Entry {
+        let path = Path::parse(&format!("/{number}")).unwrap();
+        let command = Command::CreateDirectory(CreateDirectory { path, parents: false });
+        let mut batch = BatchBuilder::new();
+        batch.push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap()).unwrap();
+        Entry { term: 1, batch: batch.finish_at(number * 1_000, wall_s * 1_000) }
     }
 }

@@ -110,6 +110,10 @@ pub struct MirrorStatus {
     pub age_ms: u64,
     /// Why it is not being updated, or empty.
     pub trouble: String,
+    /// It is paused because this cell was restored.
+    pub restored: bool,
+    /// It is paused because it is the source of a switch that is not finished.
+    pub handed_over: bool,
     #[serde(skip)]
     pub(super) id: u64,
 }
@@ -123,10 +127,12 @@ impl MirrorStatus {
             State::Stopped if status.paused => MirrorState::Paused,
             State::Stopped => MirrorState::Stopped,
         };
-        let wire::MirrorStatus { target, source, revision, age_ms, trouble, id, .. } = status;
+        let wire::MirrorStatus {
+            target, source, revision, age_ms, trouble, restored, handed_over, id, ..
+        } = status;
         let wire::Source { cell, scope } = source.unwrap_or_default();
         let (target, source) = (Mirrored::from_wire(target), Mirrored::from_wire(scope));
-        Self { target, cell, source, state, revision, age_ms, trouble, id }
+        Self { target, cell, source, state, revision, age_ms, trouble, restored, handed_over, id }
     }
 }
 
@@ -241,9 +247,10 @@ impl Client {
     /// grants no locks for two minutes.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if there is none. [`Error::InvalidArgument`] if it has no copy yet.
+    /// [`Error::NotFound`] if there is none. [`Error::InvalidArgument`] if it has no copy yet, or if it is the source of a
+    /// switch that has made the other side writable. Any earlier switch is cancelled.
     pub async fn promote_mirror(&self, target: &Mirrored) -> Result<Promotion, Error> {
-        self.change_mirror(Verb::Promote, target, None).await
+        self.promote(target, None).await
     }
 
     /// The same, but a subtree grants no locks for this long.
@@ -255,8 +262,12 @@ impl Client {
         target: &Mirrored,
         lock_delay: Duration,
     ) -> Result<Promotion, Error> {
-        let lock_delay_ms = Some(lock_delay.as_millis().try_into().unwrap_or(u64::MAX));
-        let request = ChangeRequest { lock_delay_ms, ..change(Verb::Promote, target, None) };
+        self.promote(target, Some(lock_delay.as_millis().try_into().unwrap_or(u64::MAX))).await
+    }
+
+    async fn promote(&self, target: &Mirrored, lock_delay_ms: Option<u64>) -> Result<Promotion, Error> {
+        let id = self.cancel_switch(target).await?;
+        let request = ChangeRequest { id, lock_delay_ms, ..change(Verb::Promote, target, None) };
         self.send_change(request).await.map(Promotion::from_wire)
     }
 
@@ -338,7 +349,7 @@ impl Client {
     pub(super) async fn send_change(&self, request: ChangeRequest) -> Result<ChangeReply, Error> {
         let repeat = match request.verb() {
             Verb::PreviewPromotion | Verb::Compare | Verb::Identify => Repeat::Read,
-            Verb::Add | Verb::HandOver | Verb::Pause | Verb::Resume => Repeat::Always,
+            Verb::Add | Verb::HandOver | Verb::Confirm | Verb::Pause | Verb::Resume => Repeat::Always,
             Verb::Unspecified | Verb::Remove | Verb::Promote | Verb::Resync => Repeat::IfNotDone,
         };
         let request = |deadline_ms| ChangeRequest { deadline_ms, ..request.clone() };

@@ -17,6 +17,21 @@ use crate::{Command, CreateDirectory, Event, Kind, Path, Principal, Refusal, Rig
 /// No honest source comes near this revision, and counting on from it cannot overflow.
 const MAX_SOURCE_REVISION: u64 = 1 << 60;
 
+const RESTORED: &str = "it is paused, because this cell was restored";
+const HANDED_OVER: &str = "it is being switched";
+
+impl Mirror {
+    /// Whether a restore has paused it, and neither an operator nor a switch.
+    pub fn is_paused_by_restore(&self) -> bool {
+        self.is_paused && self.trouble.starts_with(RESTORED)
+    }
+
+    /// Whether it is the source of a switch that is not finished.
+    pub fn is_handed_over(&self) -> bool {
+        self.is_paused && self.trouble.starts_with(HANDED_OVER)
+    }
+}
+
 #[doc(hidden)]
 impl State {
     pub(crate) fn apply_to_mirror(
@@ -49,6 +64,9 @@ impl State {
                     return self.take_over(&mirror, now_ms, lock_delay_ms, events, effects);
                 }
                 Action::Pause => self.pause_mirror(mirror, "an operator has paused it"),
+                Action::Confirm if mirror.is_handed_over() => {
+                    self.save_mirror(Mirror { revision: Some(0), ..mirror });
+                }
                 Action::Resume if mirror.is_paused => {
                     self.save_mirror(Mirror {
                         trouble: String::new(),
@@ -103,7 +121,23 @@ impl State {
     /// For a restored cell.
     pub(crate) fn pause_mirrors(&mut self) {
         for mirror in self.mirrors().cloned().collect::<Vec<_>>() {
-            self.pause_mirror(mirror, "it is paused, because this cell was restored");
+            self.pause_mirror(mirror, RESTORED);
+        }
+    }
+
+    /// Makes data a paused mirror if it has become a mirror later than this state. After a switch, it would otherwise be writable
+    /// in two cells.
+    pub fn pause_later_mirrors(&mut self, later: &[Mirror]) {
+        for Mirror { id, target, cell, source, history, .. } in later.iter().cloned() {
+            let is_free = match &target {
+                Scope::Tree(top) => self.check_place(top).is_ok(),
+                Scope::Keys(_) => true,
+            };
+            let is_used = self.version >= LAPSE_VERSION && !self.items(&target).is_empty();
+            let mirror = Mirror::new(id, target, cell, source, history);
+            if is_free && is_used && matches!(self.check_new_mirror(&mirror), Ok(None)) {
+                self.pause_mirror(mirror, RESTORED);
+            }
         }
     }
 
@@ -141,7 +175,8 @@ impl State {
         Ok(reply)
     }
 
-    /// Makes data read-only, and takes its locks and leases from their holders. Repeating it pauses the mirror again.
+    /// Makes data read-only, and takes its locks and leases from their holders. Repeating it gives the mirror a new
+    /// id, so that an earlier cancellation fails.
     fn hand_over(
         &mut self,
         mirror: Mirror,
@@ -150,17 +185,24 @@ impl State {
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         let why = format!(
-            "it is being switched to the cell {}; repeat `bramah mirror switch` there if that has failed",
+            "{HANDED_OVER} to the cell {}; repeat `bramah mirror switch` there if that has failed",
             mirror.cell
         );
         if let Some(same) = self.check_new_mirror(&mirror)? {
-            if same.revision.is_some() {
+            if same.revision > Some(0) {
                 return Err(Refusal::invalid(format!(
                     "{} is already a mirror of {}",
                     mirror.target, mirror.cell
                 )));
             }
-            self.save_mirror(Mirror { trouble: why, is_stopped: true, is_paused: true, ..same });
+            self.forget_mirror(same.id);
+            self.save_mirror(Mirror {
+                id: mirror.id,
+                trouble: why,
+                is_stopped: true,
+                is_paused: true,
+                ..same
+            });
             return Ok(());
         }
         if summary.is_guarded {

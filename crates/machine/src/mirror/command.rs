@@ -56,6 +56,8 @@ pub enum Action {
     Resume,
     /// Records the timeline of the source that the next steps come from.
     Timeline { at: Position, id: u64 },
+    /// Records that the other cell has all the data that was handed over, which gives the mirror the revision 0.
+    Confirm,
 }
 
 impl Mirror {
@@ -137,6 +139,7 @@ impl MirrorCommand {
             | Action::TakeOver { .. }
             | Action::HandOver { .. }
             | Action::Pause
+            | Action::Confirm
             | Action::Resume => Some(&self.target),
             Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } | Action::Timeline { .. } => {
                 None
@@ -151,6 +154,7 @@ impl MirrorCommand {
             | Action::HandOver { .. }
             | Action::Pause
             | Action::Resume
+            | Action::Confirm
             | Action::Timeline { .. } => LAPSE_VERSION,
             Action::Add { .. }
             | Action::Remove
@@ -175,6 +179,7 @@ impl MirrorCommand {
             | Action::Report { .. }
             | Action::Pause
             | Action::Resume
+            | Action::Confirm
             | Action::Timeline { .. } => false,
         }
     }

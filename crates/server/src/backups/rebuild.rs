@@ -65,8 +65,8 @@ impl StoredHistory {
         Err(with_reasons(why, &passed_over))
     }
 
-    /// The same, but mounts that the cell has got later are closed, so that a cell which begins with the state grants none of
-    /// their locks.
+    /// The same, but mounts that the cell has got later are closed, and such mirrors are paused, so that a cell which
+    /// begins with the state grants none of their locks.
     ///
     /// # Errors
     /// As [`StoredHistory::rebuild`].
@@ -81,11 +81,12 @@ impl StoredHistory {
             if later.is_none()
                 && let Ok(rebuilt) = self.rebuild(moment).await
             {
-                later = Some(rebuilt.backup.state().cell_map().clone());
+                let state = rebuilt.backup.state();
+                later = Some((state.cell_map().clone(), Vec::from_iter(state.mirrors().cloned())));
             }
         }
         let mut rebuilt = self.rebuild(until).await?;
-        later.iter().for_each(|later| rebuilt.backup.close_later_mounts(later));
+        later.iter().for_each(|(map, mirrors)| rebuilt.backup.close_later_parts(map, mirrors));
         Ok(rebuilt)
     }
 

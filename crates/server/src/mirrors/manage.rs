@@ -63,6 +63,7 @@ impl Mirrors {
             Verb::Resync => ("resync_mirror", self.resync(&self.at(&target)?, deadline).await?),
             Verb::Remove => ("remove_mirror", self.at(&target)?.command(Action::Remove)),
             Verb::Pause => ("pause_mirror", self.at(&target)?.command(Action::Pause)),
+            Verb::Confirm => ("confirm_hand_over", self.at(&target)?.command(Action::Confirm)),
             Verb::Resume => match self.at(&target)? {
                 paused if paused.is_paused => ("resume_mirror", paused.command(Action::Resume)),
                 stopped if stopped.is_stopped => return Err(invalid(&stopped.trouble)),
@@ -116,7 +117,7 @@ impl Mirrors {
                 self.at(&target)?
             }
         };
-        if verb == Verb::HandOver {
+        if matches!(verb, Verb::HandOver | Verb::Confirm) {
             let last = move |state: &State| match &target {
                 Scope::Tree(top) => (state.revision(), state.lock_delay_within(top)),
                 keys => (state.revision_of(keys), 0),

@@ -55,6 +55,8 @@ pub(super) fn status(mirror: &Mirror, now_ms: u64) -> wire::MirrorStatus {
         trouble: mirror.trouble.clone(),
         paused: mirror.is_paused,
         id: mirror.id,
+        handed_over: mirror.is_handed_over(),
+        restored: mirror.is_paused_by_restore(),
     }
 }
 

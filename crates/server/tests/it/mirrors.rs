@@ -271,7 +271,7 @@ async fn a_switch_and_the_way_back_lose_no_increment() -> Result<(), Error> {
 
 /// Guarantee I-5.
 #[tokio::test]
-async fn neither_a_late_request_nor_a_removed_mirror_spoils_a_switch() -> Result<(), Error> {
+async fn neither_a_late_request_nor_a_promotion_spoils_a_switch() -> Result<(), Error> {
     let (east, in_east, west, in_west) = pair(1).await;
     let connect = |site: &Site| {
         MirrorsClient::new(
@@ -292,14 +292,26 @@ async fn neither_a_late_request_nor_a_removed_mirror_spoils_a_switch() -> Result
     assert!(to_west.change(late).await.is_err(), "both sides are writable");
 
     let (target, source) =
-        (first.source.unwrap().scope, Some(Source { cell: "west".into(), scope: first.target }));
-    to_east
-        .change(ChangeRequest { verb: Verb::HandOver.into(), target, source, ..Default::default() })
-        .await
-        .unwrap();
-    in_west.remove_mirror(&copy()).await?;
-    assert_fails(in_west.switch_mirror(&copy()).await, Code::InvalidArgument, "removed and not promoted");
-    in_east.get("/s/a").await.map(drop)
+        (first.source.unwrap().scope, Some(Source { cell: "west".into(), scope: first.target.clone() }));
+    let hand_over = ChangeRequest { verb: Verb::HandOver.into(), target, source, ..Default::default() };
+    let id = to_west.list(ListRequest::default()).await.unwrap().into_inner().mirrors[0].id;
+    to_east.change(hand_over.clone()).await.unwrap();
+    east.client().await.promote_mirror(&Mirrored::tree("/s")).await?;
+    let late = ChangeRequest { verb: Verb::Promote.into(), id, target: first.target, ..Default::default() };
+    assert!(to_west.change(late).await.is_err(), "a cancelled switch went on");
+
+    in_west.wait_for_mirror(&copy(), 0).await?;
+    in_west.pause_mirror(&copy()).await?;
+    in_east.set("/s/last", "x").await?;
+    to_east.change(hand_over).await.unwrap();
+    in_west.promote_mirror(&copy()).await?;
+    assert_fails(in_west.switch_mirror(&copy()).await, Code::InvalidArgument, "by hand");
+    assert_fails(
+        in_east.promote_mirror(&Mirrored::tree("/s")).await,
+        Code::InvalidArgument,
+        "already writable",
+    );
+    in_east.get("/s/last").await.map(drop)
 }
 
 #[tokio::test]

@@ -37,6 +37,12 @@ pub struct MirrorStatus {
     /// Tells it from earlier and later mirrors at the same target.
     #[prost(fixed64, tag = "8")]
     pub id: u64,
+    /// With `paused`: a restore of this cell has paused it.
+    #[prost(bool, tag = "9")]
+    pub restored: bool,
+    /// With `paused`: it is the source of a switch that is not finished.
+    #[prost(bool, tag = "10")]
+    pub handed_over: bool,
 }
 /// Nested message and enum types in `MirrorStatus`.
 pub mod mirror_status {
@@ -154,6 +160,8 @@ pub mod change_request {
         HandOver = 9,
         /// Asks the cell that `source` names for its history, at `addresses` and with this cell's own credentials.
         Identify = 10,
+        /// After HAND_OVER: the other cell has all the data. The mirror gets the revision 0.
+        Confirm = 11,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -173,6 +181,7 @@ pub mod change_request {
                 Self::Compare => "COMPARE",
                 Self::HandOver => "HAND_OVER",
                 Self::Identify => "IDENTIFY",
+                Self::Confirm => "CONFIRM",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -189,6 +198,7 @@ pub mod change_request {
                 "COMPARE" => Some(Self::Compare),
                 "HAND_OVER" => Some(Self::HandOver),
                 "IDENTIFY" => Some(Self::Identify),
+                "CONFIRM" => Some(Self::Confirm),
                 _ => None,
             }
         }
@@ -217,7 +227,7 @@ pub struct ChangeReply {
     /// For a promotion or a comparison: how many nodes or keys the target has.
     #[prost(uint64, tag = "8")]
     pub size: u64,
-    /// For HAND_OVER: the last revision of the data, and for how long a former holder may still rely on one of its locks.
+    /// For HAND_OVER and CONFIRM: the last revision of the data, and for how long a former holder may still rely on one of its locks.
     #[prost(uint64, tag = "9")]
     pub revision: u64,
     #[prost(uint64, tag = "10")]
