@@ -1,5 +1,7 @@
 //! `bramah cell` and `bramah mount`, and other commands across a mount.
 
+use std::path::PathBuf;
+
 use crate::support::{
     Layout, ProcessCell, Replica, assert_fails, json, look_until, run, stdout, until_success,
 };
@@ -72,18 +74,23 @@ fn data_is_copied_into_a_mount_and_deleted_from_it() {
     );
 }
 
-/// Guarantees M-1 and I-3.
-#[test]
-fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed() {
-    let home = ProcessCell::start(1);
+fn start_west_with_backups(home: &ProcessCell) -> (Layout, Replica, PathBuf) {
     let (backups, west) = (home.folder.path().join("backups"), Layout { cell: "west", ..Layout::new(1) });
     std::fs::create_dir(&backups).unwrap();
     let replica =
         Replica::spawn(west.server(1, &home.folder.path().join("west")).arg("--backup-to").arg(&backups));
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
     until_success(|| home.run(&["cell", "add", "west", &west.addresses()]));
     until_success(|| run(&["snapshot", "list", backups.to_str().unwrap()]));
+    (west, replica, backups)
+}
+
+/// Guarantees M-1 and I-3.
+#[test]
+fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed() {
+    let home = ProcessCell::start(1);
+    let (west, replica, backups) = start_west_with_backups(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
     home.json(&["set", "-p", "/config/a", "kept"]);
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["mirror", "add", "/ls/test/config"]));
@@ -116,14 +123,9 @@ fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed
 #[test]
 fn a_cell_that_is_restored_to_before_a_switch_leaves_the_writes_to_the_other() {
     let home = ProcessCell::start(1);
-    let (backups, west) = (home.folder.path().join("backups"), Layout { cell: "west", ..Layout::new(1) });
-    std::fs::create_dir(&backups).unwrap();
-    let replica =
-        Replica::spawn(west.server(1, &home.folder.path().join("west")).arg("--backup-to").arg(&backups));
+    let (west, replica, backups) = start_west_with_backups(&home);
     let in_west =
         |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
-    until_success(|| home.run(&["cell", "add", "west", &west.addresses()]));
-    until_success(|| run(&["snapshot", "list", backups.to_str().unwrap()]));
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     let moment = format!("revision:{}", json(&in_west(&["set", "-p", "/x/f", "old"]))["revision"]);
     json(&in_west(&["set", "/x/f", "later"]));
@@ -141,4 +143,15 @@ fn a_cell_that_is_restored_to_before_a_switch_leaves_the_writes_to_the_other() {
     assert!(look_until(|| json(&in_west(&["get", "/x/f"]))["contents"] == "later", |is_there| *is_there));
     json(&in_west(&["mirror", "pause", "/x"]));
     assert_eq!(json(&in_west(&["cell", "resume"]))["mirrors"], serde_json::json!([]));
+}
+
+/// Guarantee I-5: version 5 would promote without delaying locks.
+#[test]
+fn a_switch_to_a_cell_of_an_older_version_changes_nothing() {
+    let home = ProcessCell::spawn(tempfile::tempdir().unwrap(), 1, 1, &["--hold-version", "5"]);
+    let (_west, _replica) = start_west(&home);
+    home.json(&["set", "-p", "/ls/west/x/f", "one"]);
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    assert_fails(&home.run(&["mirror", "switch", "/x"]), 1, &["needs cell version 6"]);
+    home.json(&["set", "/ls/west/x/f", "two"]);
 }
