@@ -12,7 +12,7 @@ use crate::acl_text::{for_each_name, lists_anybody, text_lines};
 use crate::node::Kind;
 
 /// The file in `/acl` whose lines begin with the ids of revoked tokens.
-const REVOKED_TOKENS: &str = "revoked-tokens";
+pub(crate) const REVOKED_TOKENS: &str = "revoked-tokens";
 
 /// A file that lists principals.
 #[derive(Clone, Debug)]

@@ -11,6 +11,7 @@ pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountStat
 pub use crate::command::{
     RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
 };
+pub use crate::commitments::Commitments;
 pub use crate::conditions::{Conditions, SessionStep};
 pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
 pub use crate::failure::Failure;

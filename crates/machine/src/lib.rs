@@ -61,6 +61,7 @@ mod relocation;
 mod invariants;
 mod snapshot;
 mod apply;
+mod commitments;
 mod new_cell;
 mod secrets;
 #[doc(hidden)]

@@ -87,7 +87,7 @@ impl State {
 
     /// Takes over the mounts that this cell has got later than this state, as closed ones. Its clients would otherwise get nodes
     /// and locks that another cell owns.
-    pub fn close_later_mounts(&mut self, later: &CellMap) {
+    pub(crate) fn close_later_mounts(&mut self, later: &CellMap) {
         for mount in later.live_mounts() {
             let is_known = self.cell_map.live_mounts().any(|own| own.contains(&mount.path));
             if is_known || self.mirrors.at(&mount.path, true).is_some() {

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Path, Refusal};
 
+const UPSTREAM_MARGIN: u64 = 10_000;
+
 /// A part of a cell's data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "a cell has these two kinds of data")]
@@ -79,12 +81,47 @@ pub struct Mirror {
     pub trouble: String,
     /// Whether it takes no more steps, because the source has lost its history, or because it is paused.
     pub is_stopped: bool,
-    /// Whether it has stopped only until an operator resumes it. This and the next field follow the record, if either is set.
+    /// Why it has stopped only until it is resumed. This and the next field follow the record, if either is set.
     #[serde(skip)]
-    pub is_paused: bool,
-    /// A timeline of the source whose past has `revision`, or 0.
+    pub pause: Option<Pause>,
+    /// What is known of the source's past.
     #[serde(skip)]
+    pub past: SourcePast,
+}
+
+/// Who has paused a mirror. The order is part of the durable format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Pause {
+    /// An operator.
+    Operator,
+    /// The restore of this cell.
+    Restore,
+    /// A switch that is not finished, of which the data is the source.
+    Switch,
+}
+
+/// What a mirror knows of its source's past. The order of the fields is part of the durable format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SourcePast {
+    /// A timeline of the source that has the mirror's revision, or 0.
     pub timeline: u64,
+    /// At least the highest revision that the source has copied from other cells, directly or not.
+    pub upstream_revision: u64,
+}
+
+impl SourcePast {
+    /// What to record before a step with these values. The revision has a margin, so that this is seldom anything new.
+    #[must_use]
+    pub fn before_step(self, timeline: u64, upstream_revision: u64) -> SourcePast {
+        let is_covered = upstream_revision <= self.upstream_revision;
+        let with_margin = upstream_revision.saturating_add(UPSTREAM_MARGIN);
+        SourcePast {
+            timeline,
+            upstream_revision: if is_covered { self.upstream_revision } else { with_margin },
+        }
+    }
 }
 
 impl Mirror {
@@ -102,9 +139,19 @@ impl Mirror {
             upstream,
             trouble,
             is_stopped: false,
-            is_paused: false,
-            timeline: 0,
+            pause: None,
+            past: SourcePast::default(),
         }
+    }
+
+    /// Whether it is the source of a switch that is not finished.
+    pub fn is_handed_over(&self) -> bool {
+        self.pause == Some(Pause::Switch)
+    }
+
+    /// The highest revision that its data has had in any other cell.
+    pub(crate) fn highest_revision(&self) -> u64 {
+        self.revision.unwrap_or(0).max(self.past.upstream_revision)
     }
 }
 

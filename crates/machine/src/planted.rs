@@ -139,6 +139,12 @@ pub enum Bug {
     DeadCellBlocks,
     /// A switch promotes the mirror before it has the last writes of its source.
     SwitchEndsEarly,
+    /// A promoted mirror continues with the numbers of its own cell.
+    PromotionKeepsNumbers,
+    /// A promoted mirror grants locks at once.
+    PromotionGrantsLocks,
+    /// The mirrors of a restored cell go on.
+    RestoreResumesMirrors,
     /// A replica opens sessions for the clients of another cell.
     CellNameIgnored,
     /// A replica tells its clients no history.
@@ -148,7 +154,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 69] = [
+pub const ALL: [(Bug, &str); 72] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -215,6 +221,9 @@ pub const ALL: [(Bug, &str); 69] = [
     (Bug::MirrorStepTorn, "mirror-step-torn"),
     (Bug::DeadCellBlocks, "dead-cell-blocks"),
     (Bug::SwitchEndsEarly, "switch-ends-early"),
+    (Bug::PromotionKeepsNumbers, "promotion-keeps-numbers"),
+    (Bug::PromotionGrantsLocks, "promotion-grants-locks"),
+    (Bug::RestoreResumesMirrors, "restore-resumes-mirrors"),
     (Bug::CellNameIgnored, "cell-name-ignored"),
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),

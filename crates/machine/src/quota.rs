@@ -8,10 +8,10 @@ use crate::node::{Kind, Node};
 use crate::{Invalid, MAX_QUOTAS, Path, QuotaKind, Refusal};
 
 /// About how much memory a node takes besides its path and its contents.
-const NODE_BYTES: u64 = 320;
+pub(crate) const NODE_BYTES: u64 = 320;
 
 /// The memory for a key besides its versions: its place in the index, and a reserve for deleting all keys at once.
-const KEY_BYTES: u64 = 448;
+pub(crate) const KEY_BYTES: u64 = 448;
 
 /// The file in [`ACL_DIRECTORY`] that lists revoked tokens.
 const REVOKED_TOKENS: &str = "/revoked-tokens";

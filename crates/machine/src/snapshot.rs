@@ -180,6 +180,11 @@ struct ReadKeyRecord {
     outcome: Outcome,
 }
 
+/// The limit of the records before the keyspace. A piece of a mirror's step may be larger than a file.
+fn longest_record(version: u32) -> usize {
+    MAX_RECORD_BYTES + if version >= LAPSE_VERSION { crate::mirror::MAX_PIECE_BYTES } else { 0 }
+}
+
 impl State {
     /// Writes the whole state, record by record; use a buffered writer. It is an error if
     /// [`State::read_snapshot`] would refuse a record because of its length.
@@ -209,6 +214,7 @@ impl State {
             records.record(&self.rules())?;
         }
         records.record(&self.counts())?;
+        records.allow(longest_record(self.version));
         for (path, node) in &self.tree.nodes {
             records.record(&(path, &**node))?;
         }
@@ -330,6 +336,7 @@ impl State {
         let mut records = RecordReader::of(&mut input);
         let rules = read_start(&mut records)?;
         let counts: Counts = records.record("the counts", 0)?;
+        records.allow(longest_record(rules.version));
         let mut tree = read_tree(&mut records, &counts, &mut outdated)?;
         let mut sessions = read_sessions(&mut records, &counts)?;
         let handles = read_handles(&mut records, &counts, &tree, &mut sessions)?;

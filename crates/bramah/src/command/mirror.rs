@@ -135,16 +135,17 @@ async fn confirm_loss(
     let preview = client.preview_promotion(target).await?;
     let Promotion { mirror: MirrorStatus { cell, .. }, differences, size, only_here, .. } = &preview;
     let all = with_noun(*size, nouns(target).0);
+    // Replicas of earlier releases count nothing.
+    let has = if *size == 0 { format!("{target} may have data") } else { format!("{target} has {all}") };
     let text = match (differences, loss) {
-        (None, _) => {
-            format!("{target} has {all}, which may be the only copy, because {cell} could not be compared")
-        }
-        (Some(0), Loss::All) => format!("{target} has {all}, and {cell} has the same"),
-        (Some(0), Loss::Difference) => format!("{target} does not differ from {cell}"),
+        (None, _) => format!("{has}, which may be the only copy, because {cell} could not be compared"),
+        (Some(0), Loss::All) if *size > 0 => format!("{has}, and {cell} has the same"),
+        (Some(0), _) => format!("{target} does not differ from {cell}"),
         (Some(differences), _) => {
-            format!(
-                "{target} has {all}, of which {cell} lacks {only_here}; `bramah mirror diff` lists all {differences} differences"
-            )
+            let lacks =
+                if *only_here == 0 { String::new() } else { format!(", of which it lacks {only_here}") };
+            let differ = with_noun(*differences, nouns(target).0);
+            format!("{has}, and {cell} differs in {differ}{lacks}; see `bramah mirror diff`")
         }
     };
     if consent.dry_run {
@@ -281,9 +282,11 @@ fn promoted(Promotion { mirror, deleted, differences, differing, .. }: &Promotio
             "{cell} could not be compared: writes that it acknowledged in the last {} may be missing",
             since(mirror.age_ms.next_multiple_of(1_000))
         ),
-        Some(0) => format!("nothing is missing, but {cell} still accepts writes, which will not arrive here"),
+        Some(0) => {
+            format!("nothing is missing, but {cell} still runs, and writes there will not arrive here")
+        }
         Some(count) => {
-            format!("{cell} still accepts writes, and differs in {}:", with_noun(*count, nouns(target).0))
+            format!("{cell} still runs, and differs in {}:", with_noun(*count, nouns(target).0))
         }
     });
     lines.extend(differing.iter().map(|name| format!("  {}", name.escape_debug())));

@@ -19,8 +19,7 @@ mod tests;
 use std::io::{self, Read, Write};
 
 use bramah_machine::State;
-use bramah_machine::internal::CellMap;
-use bramah_machine::mirror::Mirror;
+use bramah_machine::internal::Commitments;
 
 pub use self::error::BackupError;
 pub use self::file::BackupFile;
@@ -71,11 +70,10 @@ impl Backup {
         &self.state
     }
 
-    /// For a restore: protects what the cell has later left to other cells, as mounts or mirrors.
+    /// For a restore: keeps what the cell has later given up.
     #[doc(hidden)]
-    pub fn close_later_parts(&mut self, map: &CellMap, mirrors: &[Mirror]) {
-        self.state.close_later_mounts(map);
-        self.state.pause_later_mirrors(mirrors);
+    pub fn keep_commitments(&mut self, later: &Commitments) {
+        self.state.keep_commitments(later);
     }
 
     /// Writes the whole file, without session secrets. Blocks.

@@ -1,36 +1,22 @@
 //! Adds, pauses, promotes and removes mirrors, and turns data into one.
 
 use super::command::{Action, MirrorCommand};
-use super::item::{Difference, Item, check_size, malformed, range_of};
+use super::item::{Difference, Item, malformed, range_of};
 use super::source::Summary;
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
 use crate::failure::Failure;
 use crate::handle::Place;
 use crate::keyspace::Effects;
-use crate::mirror_table::{Mirror, Scope};
+use crate::mirror_table::{Mirror, Pause, Scope};
 use crate::node::NewNode;
+use crate::planted::{self, Bug};
 use crate::reply::{MirrorEnd, Reply};
 use crate::version::LAPSE_VERSION;
 use crate::{Command, CreateDirectory, Event, Kind, Path, Principal, Refusal, Right, State, Usage};
 
 /// No honest source comes near this revision, and counting on from it cannot overflow.
 const MAX_SOURCE_REVISION: u64 = 1 << 60;
-
-const RESTORED: &str = "it is paused, because this cell was restored";
-const HANDED_OVER: &str = "it is being switched";
-
-impl Mirror {
-    /// Whether a restore has paused it, and neither an operator nor a switch.
-    pub fn is_paused_by_restore(&self) -> bool {
-        self.is_paused && self.trouble.starts_with(RESTORED)
-    }
-
-    /// Whether it is the source of a switch that is not finished.
-    pub fn is_handed_over(&self) -> bool {
-        self.is_paused && self.trouble.starts_with(HANDED_OVER)
-    }
-}
 
 #[doc(hidden)]
 impl State {
@@ -63,15 +49,15 @@ impl State {
                 Action::TakeOver { now_ms, lock_delay_ms } => {
                     return self.take_over(&mirror, now_ms, lock_delay_ms, events, effects);
                 }
-                Action::Pause => self.pause_mirror(mirror, "an operator has paused it"),
+                Action::Pause => self.pause_mirror(mirror, Pause::Operator),
                 Action::Confirm if mirror.is_handed_over() => {
                     self.save_mirror(Mirror { revision: Some(0), ..mirror });
                 }
-                Action::Resume if mirror.is_paused => {
+                Action::Resume if mirror.pause.is_some() => {
                     self.save_mirror(Mirror {
                         trouble: String::new(),
                         is_stopped: false,
-                        is_paused: false,
+                        pause: None,
                         ..mirror
                     });
                 }
@@ -120,14 +106,15 @@ impl State {
 
     /// For a restored cell.
     pub(crate) fn pause_mirrors(&mut self) {
-        for mirror in self.mirrors().cloned().collect::<Vec<_>>() {
-            self.pause_mirror(mirror, RESTORED);
+        let paused = self.mirrors().filter(|_| !planted::is(Bug::RestoreResumesMirrors));
+        for mirror in paused.cloned().collect::<Vec<_>>() {
+            self.pause_mirror(mirror, Pause::Restore);
         }
     }
 
     /// Makes data a paused mirror if it has become a mirror later than this state. After a switch, it would otherwise be writable
     /// in two cells.
-    pub fn pause_later_mirrors(&mut self, later: &[Mirror]) {
+    pub(crate) fn pause_later_mirrors(&mut self, later: &[Mirror]) {
         for Mirror { id, target, cell, source, history, .. } in later.iter().cloned() {
             let is_free = match &target {
                 Scope::Tree(top) => self.check_place(top).is_ok(),
@@ -136,16 +123,15 @@ impl State {
             let is_used = self.version >= LAPSE_VERSION && !self.items(&target).is_empty();
             let mirror = Mirror::new(id, target, cell, source, history);
             if is_free && is_used && matches!(self.check_new_mirror(&mirror), Ok(None)) {
-                self.pause_mirror(mirror, RESTORED);
+                self.pause_mirror(mirror, Pause::Restore);
             }
         }
     }
 
     /// A mirror that has stopped keeps its reason.
-    fn pause_mirror(&mut self, mirror: Mirror, why: &str) {
+    fn pause_mirror(&mut self, mirror: Mirror, pause: Pause) {
         if !mirror.is_stopped {
-            let trouble = format!("{why}; continue with `bramah mirror resume`");
-            self.save_mirror(Mirror { trouble, is_stopped: true, is_paused: true, ..mirror });
+            self.save_mirror(paused(mirror, pause));
         }
     }
 
@@ -160,8 +146,10 @@ impl State {
     ) -> Result<Reply, Failure> {
         let is_tree = matches!(mirror.target, Scope::Tree(_));
         let reply = self.end_mirror(mirror, |item| is_tree && item.is_ephemeral(), events, effects)?;
-        let seen = mirror.revision.unwrap_or(0).min(MAX_SOURCE_REVISION);
+        let seen = mirror.highest_revision().min(MAX_SOURCE_REVISION);
         let count = self.count_after(seen, now_ms.max(self.time_ms)).max(self.highest_count() + 2);
+        let count = if planted::is(Bug::PromotionKeepsNumbers) { self.highest_count() + 2 } else { count };
+        let lock_delay_ms = if planted::is(Bug::PromotionGrantsLocks) { Some(0) } else { lock_delay_ms };
         match &mirror.target {
             Scope::Tree(top) => {
                 self.continue_tree_at(top, count);
@@ -184,10 +172,12 @@ impl State {
         events: &mut Vec<Event>,
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
-        let why = format!(
-            "{HANDED_OVER} to the cell {}; repeat `bramah mirror switch` there if that has failed",
-            mirror.cell
-        );
+        let is_third = |it: &&Mirror| it.target.overlaps(&mirror.target) && it.cell != mirror.cell;
+        if let Some(Mirror { target, cell, .. }) = self.mirrors().find(is_third) {
+            return Err(Refusal::invalid(format!(
+                "{target} is itself a mirror of the cell {cell}, and only writable data can be switched"
+            )));
+        }
         if let Some(same) = self.check_new_mirror(&mirror)? {
             if same.revision > Some(0) {
                 return Err(Refusal::invalid(format!(
@@ -196,13 +186,7 @@ impl State {
                 )));
             }
             self.forget_mirror(same.id);
-            self.save_mirror(Mirror {
-                id: mirror.id,
-                trouble: why,
-                is_stopped: true,
-                is_paused: true,
-                ..same
-            });
+            self.save_mirror(paused(Mirror { id: mirror.id, ..same }, Pause::Switch));
             return Ok(());
         }
         if summary.is_guarded {
@@ -219,7 +203,7 @@ impl State {
             }
             _ => return Err(malformed()),
         }
-        self.save_mirror(Mirror { trouble: why, is_stopped: true, is_paused: true, ..mirror });
+        self.save_mirror(paused(mirror, Pause::Switch));
         Ok(())
     }
 
@@ -281,7 +265,7 @@ impl State {
             return Ok(());
         }
         let bytes = summary.name_bytes.saturating_add(summary.content_bytes);
-        check_size(summary.items, bytes)?;
+        self.check_step_size(summary.items, bytes)?;
         self.check_upstream(target, &summary.upstream)?;
         if summary.is_guarded {
             self.check_protected(target)?;
@@ -367,6 +351,20 @@ impl State {
         self.forget_mirror(mirror.id);
         Ok(Reply::MirrorEnded(end))
     }
+}
+
+fn paused(mirror: Mirror, pause: Pause) -> Mirror {
+    let trouble = match pause {
+        Pause::Operator => "an operator has paused it; continue with `bramah mirror resume`".to_owned(),
+        Pause::Restore => {
+            "it is paused, because this cell was restored; continue with `bramah mirror resume`".to_owned()
+        }
+        Pause::Switch => format!(
+            "it is being switched to the cell {}; repeat `bramah mirror switch` there if that has failed",
+            mirror.cell
+        ),
+    };
+    Mirror { trouble, is_stopped: true, pause: Some(pause), ..mirror }
 }
 
 fn refuse_place(top: &Path, why: &str) -> Result<(), Refusal> {

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use super::item::{Difference, append};
+use super::pieces::{self, PIECE_BYTES};
 use super::source::Summary;
-use crate::mirror_table::{Mirror, Scope};
+use crate::mirror_table::{Mirror, Scope, SourcePast};
 use crate::version::LAPSE_VERSION;
-use crate::{HISTORY_VERSION, MAX_CONTENTS_BYTES, Path};
+use crate::{HISTORY_VERSION, Path};
 
-pub(super) const PIECE_BYTES: usize = MAX_CONTENTS_BYTES;
 /// Larger steps are applied on another thread, and invalidate all that is cached of the mirror.
 const SMALL_STEP_BYTES: usize = 32 << 10;
 
@@ -54,8 +54,8 @@ pub enum Action {
     Pause,
     /// Continues a paused mirror.
     Resume,
-    /// Records the timeline of the source that the next steps come from.
-    Timeline { at: Position, id: u64 },
+    /// Records the past of the source that the next steps come from.
+    Past { at: Position, past: SourcePast },
     /// Records that the other cell has all the data that was handed over, which gives the mirror the revision 0.
     Confirm,
 }
@@ -141,9 +141,7 @@ impl MirrorCommand {
             | Action::Pause
             | Action::Confirm
             | Action::Resume => Some(&self.target),
-            Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } | Action::Timeline { .. } => {
-                None
-            }
+            Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } | Action::Past { .. } => None,
         }
     }
 
@@ -155,7 +153,7 @@ impl MirrorCommand {
             | Action::Pause
             | Action::Resume
             | Action::Confirm
-            | Action::Timeline { .. } => LAPSE_VERSION,
+            | Action::Past { .. } => LAPSE_VERSION,
             Action::Add { .. }
             | Action::Remove
             | Action::Promote
@@ -180,7 +178,7 @@ impl MirrorCommand {
             | Action::Pause
             | Action::Resume
             | Action::Confirm
-            | Action::Timeline { .. } => false,
+            | Action::Past { .. } => false,
         }
     }
 
@@ -191,7 +189,7 @@ impl MirrorCommand {
             (Scope::Tree(_), Action::TakeOver { .. }) => vec![Path::root()],
             (Scope::Tree(top), _) if self.may_take_long() => vec![top.clone()],
             (Scope::Tree(top), Action::Step { rest, .. }) => {
-                let items = Difference::decode(std::slice::from_ref(rest)).unwrap_or_default().items;
+                let items = pieces::decode(std::slice::from_ref(rest)).unwrap_or_default().items;
                 items.iter().filter_map(|item| item.path_in(top).ok()).collect()
             }
             _ => Vec::new(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::item::append;
-use crate::mirror_table::Mirror;
+use crate::mirror_table::{Mirror, SourcePast};
 use crate::node::NewNode;
 use crate::{Kind, Node, Path, State};
 
@@ -23,8 +23,8 @@ fn piece_path(id: u64, index: u32) -> Path {
 
 fn decode(record: &[u8]) -> Option<Mirror> {
     let (mirror, rest) = postcard::take_from_bytes(record).ok()?;
-    let (is_paused, timeline) = if rest.is_empty() { (false, 0) } else { postcard::from_bytes(rest).ok()? };
-    Some(Mirror { is_paused, timeline, ..mirror })
+    let (pause, past) = if rest.is_empty() { Default::default() } else { postcard::from_bytes(rest).ok()? };
+    Some(Mirror { pause, past, ..mirror })
 }
 
 impl State {
@@ -48,8 +48,8 @@ impl State {
     pub(super) fn save_mirror(&mut self, mirror: Mirror) {
         let mut encoded = Vec::new();
         append(&mirror, &mut encoded);
-        if mirror.is_paused || mirror.timeline != 0 {
-            append(&(mirror.is_paused, mirror.timeline), &mut encoded);
+        if mirror.pause.is_some() || mirror.past != SourcePast::default() {
+            append(&(mirror.pause, mirror.past), &mut encoded);
         }
         self.drop_pieces(mirror.id);
         self.write_internal(record_path(mirror.id), encoded.into());

@@ -8,7 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::{MAX_STEP_BYTES, MAX_STEP_ITEMS};
 use crate::keyspace::{KeyRange, Keyspace, Version};
 use crate::mirror_table::{Scope, Upstream};
+use crate::quota::{KEY_BYTES, NODE_BYTES};
+use crate::version::LAPSE_VERSION;
 use crate::{AclNames, Kind, Node, Path, Refusal, State};
+
+/// The memory that an item takes until its step is over, without its name and value.
+const PASSING_BYTES: u64 = 128;
 
 /// A node or key, or its deletion. The encoding is part of the durable format, and of the protocol between cells.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +93,13 @@ impl Item {
         self.content.is_none()
     }
 
+    fn value_mut(&mut self) -> Option<&mut Bytes> {
+        match &mut self.content.as_mut()?.value {
+            Value::Bytes(bytes) | Value::Leased(bytes, _) => Some(bytes),
+            Value::Directory | Value::Counter(_) => None,
+        }
+    }
+
     pub(super) fn has_ttl(&self) -> bool {
         matches!(self.content, Some(Content { value: Value::Leased(..), .. }))
     }
@@ -139,39 +151,36 @@ impl Difference {
     /// # Errors
     /// If they are malformed, out of order, or too many for one step.
     pub fn add_encoded(&mut self, encoded: &[u8]) -> Result<(), Refusal> {
-        if self.add_whole_items(encoded)? == encoded.len() { Ok(()) } else { Err(malformed()) }
+        self.add_items(encoded)?;
+        self.decoded_bytes += encoded.len();
+        check_size(self.items.len() as u64, self.decoded_bytes as u64)
     }
 
-    /// Returns how many bytes they take.
-    fn add_whole_items(&mut self, encoded: &[u8]) -> Result<usize, Refusal> {
+    fn add_items(&mut self, encoded: &[u8]) -> Result<(), Refusal> {
+        if self.add_whole_items(encoded, None)? == encoded.len() { Ok(()) } else { Err(malformed()) }
+    }
+
+    /// Returns how many bytes they take. If `encoded` has an `owner`, their values are slices of it.
+    pub(super) fn add_whole_items(
+        &mut self,
+        encoded: &[u8],
+        owner: Option<&Bytes>,
+    ) -> Result<usize, Refusal> {
         let mut left = encoded;
-        while let Ok((item, rest)) = postcard::take_from_bytes::<Item>(left) {
-            self.decoded_bytes += left.len() - rest.len();
-            check_size(self.items.len() as u64 + 1, self.decoded_bytes as u64)?;
+        while let Ok((mut item, rest)) = postcard::take_from_bytes::<Item>(left) {
             if self.items.last().is_some_and(|last| last.name >= item.name) {
                 return Err(malformed());
+            }
+            if let (Some(owner), Some(value)) = (owner, item.value_mut()) {
+                // The name, the tags of the content and of the value, and its bytes.
+                let (_, _, _, bytes): (&[u8], u8, u32, &[u8]) =
+                    postcard::from_bytes(left).map_err(|_| malformed())?;
+                *value = owner.slice_ref(bytes);
             }
             self.items.push(item);
             left = rest;
         }
         Ok(encoded.len() - left.len())
-    }
-
-    /// About how much memory the items take.
-    pub fn bytes(&self) -> u64 {
-        self.items.iter().map(|item| item.name.len() as u64 + item.content_bytes()).sum()
-    }
-
-    /// Decodes one piece at a time, because their concatenation would be a further copy. The first has all of the upstream.
-    pub(super) fn decode(pieces: &[Bytes]) -> Result<Difference, Refusal> {
-        let (first, later) = pieces.split_first().ok_or_else(malformed)?;
-        let (upstream, items) = postcard::take_from_bytes(first).map_err(|_| malformed())?;
-        let (mut difference, mut encoded) = (Difference::new(Vec::new(), upstream), items.to_vec());
-        for piece in later {
-            encoded.drain(..difference.add_whole_items(&encoded)?);
-            encoded.extend_from_slice(piece);
-        }
-        difference.add_encoded(&encoded).map(|()| difference)
     }
 }
 
@@ -186,6 +195,37 @@ impl State {
     /// The size of the key that an item stands for, if that exists.
     pub(super) fn key_bytes(&self, target: &Scope, item: &Item) -> Option<u64> {
         self.keyspace.store().get(&item.name_in(target)).map(|version| version.bytes())
+    }
+
+    /// Adds items from the source of a mirror, and returns how much more memory each replica needs for the step. A source also
+    /// sends values that have not changed, and these share the memory of the mirror.
+    #[doc(hidden)]
+    pub fn receive_items(
+        &self,
+        target: &Scope,
+        difference: &mut Difference,
+        encoded: &[u8],
+    ) -> Result<u64, Refusal> {
+        let (known, copies) = (difference.items.len(), if self.version < LAPSE_VERSION { 2 } else { 1 });
+        difference.add_items(encoded)?;
+        let stored = if matches!(target, Scope::Tree(_)) { NODE_BYTES } else { KEY_BYTES };
+        let memory_of = |item: &mut Item| {
+            let (own, passing) = (self.value_of(target, item), PASSING_BYTES + item.name.len() as u64);
+            if let Some((value, own)) = item.value_mut().zip(own).filter(|(value, own)| **value == *own) {
+                *value = own;
+                return passing;
+            }
+            let added = stored + item.name.len() as u64 + copies * item.content_bytes();
+            passing + if item.is_deletion() { 0 } else { added }
+        };
+        Ok(difference.items[known..].iter_mut().map(memory_of).sum())
+    }
+
+    fn value_of(&self, target: &Scope, item: &Item) -> Option<Bytes> {
+        match target {
+            Scope::Tree(top) => Some(self.tree.contents(&item.path_in(top).ok()?).ok()?.contents),
+            Scope::Keys(_) => Some(self.keyspace.store().get(&item.name_in(target))?.value.clone()),
+        }
     }
 
     /// Whether the node or key that an item stands for exists.

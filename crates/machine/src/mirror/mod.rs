@@ -7,6 +7,7 @@ mod item;
 mod checksums;
 mod source;
 mod internal_files;
+mod pieces;
 mod nodes;
 mod command;
 mod step;
@@ -14,11 +15,12 @@ mod administration;
 #[cfg(test)]
 mod tests;
 
-pub use crate::mirror_table::{Mirror, Scope, Upstream};
+pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
 pub(crate) use item::malformed;
 pub use item::{Difference, Item};
+pub(crate) use pieces::MAX_PIECE_BYTES;
 pub use source::{Cursor, SourceError, Summary};
 
 use crate::{Principal, State};
@@ -27,9 +29,9 @@ use crate::{Principal, State};
 pub const MAX_MIRRORS: usize = 64;
 /// Maximum length of the path or the prefix of a mirror and its source, in bytes.
 pub const MAX_SCOPE_BYTES: usize = 1024;
-/// Maximum number of nodes or keys that one step changes. All other commands wait for it.
+/// Maximum number of nodes or keys that one step changes before cell version 6.
 pub const MAX_STEP_ITEMS: usize = 1_000_000;
-/// Maximum size of the encoded items of one step.
+/// Maximum size of the encoded items of one step before cell version 6.
 pub const MAX_STEP_BYTES: usize = 512 << 20;
 
 /// Why a command is refused that was made for an earlier position of its mirror.

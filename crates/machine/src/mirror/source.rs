@@ -60,6 +60,7 @@ pub struct Cursor {
     principal: Principal,
     revision: u64,
     timeline: u64,
+    upstream_revision: u64,
     /// Whether the mirror understands the times to live of leases.
     sends_ttls: bool,
     /// That version of the tree. It is empty for keys, which have a history.
@@ -89,8 +90,9 @@ impl Cursor {
             return Err(SourceError::Checksums);
         }
         let mut items = state.readable_items(&principal, &scope)?;
+        let (revision, timeline, upstream_revision, nodes) = Default::default();
         let mut cursor =
-            Cursor { scope, principal, revision: 0, timeline: 0, sends_ttls, nodes: OrdMap::new() };
+            Cursor { scope, principal, revision, timeline, upstream_revision, sends_ttls, nodes };
         cursor.adapt(&mut items);
         let differing = keep_differing(&mut items, checksums);
         let difference = cursor.move_to(state, items);
@@ -107,9 +109,14 @@ impl Cursor {
         self.timeline
     }
 
+    /// The highest revision that the data has had in the cells from which the source mirrors it, or 0.
+    pub fn upstream_revision(&self) -> u64 {
+        self.upstream_revision
+    }
+
     /// Whether the data cannot change any more, so that a switch may be waiting for the last revision.
     pub fn is_frozen(&self, state: &State) -> bool {
-        state.mirrors().any(|mirror| mirror.is_paused && mirror.target.contains(&self.scope))
+        state.mirrors().any(|mirror| mirror.pause.is_some() && mirror.target.contains(&self.scope))
     }
 
     /// Whether anything may have changed in a later state.
@@ -136,6 +143,8 @@ impl Cursor {
 
     fn move_to(&mut self, state: &State, items: Vec<Item>) -> Difference {
         (self.revision, self.timeline) = (state.revision_of(&self.scope), state.timelines.current());
+        let copies = state.mirrors().filter(|mirror| mirror.target.overlaps(&self.scope));
+        self.upstream_revision = copies.map(Mirror::highest_revision).max().unwrap_or(0);
         if let Scope::Tree(_) = self.scope {
             self.nodes = state.tree.nodes.clone();
         }

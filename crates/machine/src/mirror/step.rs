@@ -1,11 +1,8 @@
 //! Takes a mirror from one state of its source to a later one, completely or not at all.
 
-use std::hash::Hasher;
-
 use bytes::Bytes;
-use twox_hash::XxHash3_64;
 
-use super::command::{Action, PIECE_BYTES};
+use super::command::Action;
 use super::item::{Content, Difference, Item, Value, check_size, malformed};
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::failure::Failure;
@@ -29,13 +26,7 @@ impl State {
     ) -> Result<(), Failure> {
         let is_at = |position| !mirror.is_stopped && mirror.position() == position;
         match action {
-            Action::Stage { at, index, bytes } if is_at(at) => {
-                check_size(0, u64::from(index) * PIECE_BYTES as u64)?;
-                if bytes.len() != PIECE_BYTES || (index > 0 && self.piece(mirror.id, index - 1).is_none()) {
-                    return Err(Failure::MirrorOvertaken);
-                }
-                self.save_piece(mirror.id, index, bytes);
-            }
+            Action::Stage { at, index, bytes } if is_at(at) => self.stage(mirror.id, index, bytes)?,
             Action::Step { at, revision, current_ms, pieces, rest, checksum }
                 if is_at(at) && Some(revision) >= mirror.revision =>
             {
@@ -49,30 +40,22 @@ impl State {
                 trouble.truncate(trouble.floor_char_boundary(MAX_TROUBLE_BYTES));
                 self.save_mirror(Mirror { trouble, is_stopped: stops, ..mirror });
             }
-            Action::Timeline { at, id } if is_at(at) => self.save_mirror(Mirror { timeline: id, ..mirror }),
+            Action::Past { at, past } if is_at(at) => self.save_mirror(Mirror { past, ..mirror }),
             _ => return Err(Failure::MirrorOvertaken),
         }
         Ok(())
     }
 
-    /// The checksum reveals pieces of another attempt.
-    fn assemble(&self, id: u64, pieces: u32, rest: Bytes, checksum: u64) -> Result<Difference, Failure> {
-        let pieces: Option<Vec<_>> =
-            (0..pieces).map(|index| self.piece(id, index)).chain([Some(rest)]).collect();
-        let (pieces, mut hasher) = (pieces.ok_or(Failure::MirrorOvertaken)?, XxHash3_64::new());
-        pieces.iter().for_each(|piece| hasher.write(piece));
-        if hasher.finish() == checksum {
-            Ok(Difference::decode(&pieces)?)
-        } else {
-            Err(Failure::MirrorOvertaken)
-        }
+    /// From cell version 6 on, only memory limits a step, and the leader checks that.
+    pub(super) fn check_step_size(&self, items: u64, bytes: u64) -> Result<(), Refusal> {
+        if self.version < LAPSE_VERSION { check_size(items, bytes) } else { Ok(()) }
     }
 
     /// Refuses a step that closes a cycle, exposes protected nodes, or does not fit. The leader asks before it puts a
     /// large difference into the log.
     pub fn check_mirror_step(&self, mirror: &Mirror, difference: &Difference) -> Result<(), Refusal> {
         let Difference { items, upstream, .. } = difference;
-        check_size(items.len() as u64, 0)?;
+        self.check_step_size(items.len() as u64, 0)?;
         if self.version < LAPSE_VERSION && items.iter().any(Item::has_ttl) {
             return Err(malformed());
         }

@@ -430,7 +430,7 @@ fn fuzz_differences() {
     let pairs = std::panic::AssertUnwindSafe(pairs);
     bramah_fuzz::fuzz!("mirror", |bytes: &[u8]| {
         let decoded = bramah_fuzz::within_bytes((2 << 20) + 200 * bytes.len(), || {
-            Difference::decode(&[Bytes::copy_from_slice(bytes)])
+            pieces::decode(&[Bytes::copy_from_slice(bytes)])
         });
         let Ok(difference) = decoded else { return };
         for (mirror, state) in &*pairs {
@@ -575,4 +575,62 @@ fn the_leases_of_keys_that_are_handed_over_cannot_be_renewed() {
     call(&mut pair.east, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
     pair.sync();
     assert_eq!([&pair.east, &pair.west].map(|cell| cell.state.keyspace().store().key_count()), [1, 1]);
+}
+
+#[test]
+fn the_values_of_a_large_step_take_the_memory_of_its_pieces() {
+    let mut pair = Pair::new(keys("app/"), keys("app/"));
+    let sizes = [100, 1_200_000, 3, 700_000, 200_000, 200_000, 0, 600_000, 600_000];
+    for (number, size) in (0_u8..).zip(sizes) {
+        let (key, value) = (format!("app/{number}").into(), Some(vec![number; size].into()));
+        let put = Put { key, value, lease: Some(0), returns_previous: false };
+        call(&mut pair.east, Operation::Step(Step::Put(put))).unwrap();
+    }
+    let mut steps = pair.steps();
+    let (last, count) = (steps.pop().unwrap(), steps.len() as u32);
+    steps.into_iter().for_each(|piece| drop(pair.west.run(piece.into()).unwrap()));
+    let mut snapshot = Vec::new();
+    pair.west.state.write_snapshot(&mut snapshot).unwrap();
+    pair.west.state = State::read_snapshot(&mut &snapshot[..]).unwrap();
+    let pieces: Vec<_> = (0..count).map(|index| pair.west.state.piece(ID, index).unwrap()).collect();
+    pair.west.run(last.into()).unwrap();
+    for key in ["app/0", "app/1", "app/3", "app/4", "app/5", "app/7"] {
+        let value = pair.west.state.keyspace().store().get(key.as_bytes()).unwrap().value.as_ptr();
+        assert!(pieces.iter().any(|piece| piece.as_ptr_range().contains(&value)), "{key}");
+    }
+    pair.sync();
+}
+
+#[test]
+fn unchanged_values_from_the_source_need_no_memory() {
+    let mut pair = Pair::of_trees();
+    pair.east.run(write("/s/same", vec![1; 100_000])).unwrap();
+    pair.sync();
+    pair.east.run(write("/s/new", vec![2; 30_000])).unwrap();
+    let mut encoded = Vec::new();
+    let all = Difference::new(pair.east.state.items(&tree("/s")), Vec::new());
+    all.items.iter().for_each(|item| item.encode(&mut encoded));
+    let mut received = Difference::default();
+    let needed = pair.west.state.receive_items(&tree("/in/m"), &mut received, &encoded).unwrap();
+    assert_eq!(received, all);
+    assert!((30_000..32_000).contains(&needed), "{needed}");
+}
+
+/// Guarantee I-4. The first cell has numbers from a clock that was ahead.
+#[test]
+fn a_promoted_mirror_of_a_mirror_passes_the_numbers_of_both_sources() {
+    const NOW_MS: u64 = 1_800_000_000_000;
+    let mut first = Pair::of_trees();
+    first.east.state.continue_tree_at(&path("/"), (NOW_MS + 86_400_000) * 1_000);
+    first.sync();
+    let (middle, mut last) = (first.west, cell(3));
+    last.run(addition(ID, &middle, tree("/in/m"), tree("/m"))).unwrap();
+    let mut second = Pair { east: middle, west: last, cursor: None };
+    second.sync();
+    let (mirror, seen) = (second.mirror(), second.cursor.as_ref().unwrap().upstream_revision());
+    let past = mirror.past.before_step(0, seen);
+    assert_eq!(past.before_step(0, seen + 1), past);
+    second.act(Action::Past { at: mirror.position(), past }).unwrap();
+    second.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None }).unwrap();
+    assert!(second.west.state.revision() > first.east.state.revision());
 }

@@ -92,7 +92,7 @@ impl<'a, R: Read> RecordReader<'a, R> {
 
     /// Allows the following records to have this length.
     pub(crate) fn allow(&mut self, longest: usize) {
-        self.longest = longest;
+        self.longest = self.longest.max(longest);
     }
 
     pub(crate) fn raw<const LENGTH: usize>(&mut self) -> io::Result<[u8; LENGTH]> {

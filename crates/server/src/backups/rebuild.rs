@@ -66,7 +66,7 @@ impl StoredHistory {
     }
 
     /// The same, but mounts that the cell has got later are closed, and such mirrors are paused, so that a cell which
-    /// begins with the state grants none of their locks.
+    /// begins with the state grants none of their locks. Tokens that were revoked later stay revoked.
     ///
     /// # Errors
     /// As [`StoredHistory::rebuild`].
@@ -81,12 +81,11 @@ impl StoredHistory {
             if later.is_none()
                 && let Ok(rebuilt) = self.rebuild(moment).await
             {
-                let state = rebuilt.backup.state();
-                later = Some((state.cell_map().clone(), Vec::from_iter(state.mirrors().cloned())));
+                later = Some(rebuilt.backup.state().commitments());
             }
         }
         let mut rebuilt = self.rebuild(until).await?;
-        later.iter().for_each(|(map, mirrors)| rebuilt.backup.close_later_parts(map, mirrors));
+        later.iter().for_each(|later| rebuilt.backup.keep_commitments(later));
         Ok(rebuilt)
     }
 

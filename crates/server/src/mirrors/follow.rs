@@ -6,14 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::Memory;
 use bramah_cell::internal::{Backoff, DUTY_LIMIT, Reminder, while_leading};
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
-use bramah_machine::mirror::{Action, Difference, Mirror, MirrorCommand};
+use bramah_machine::mirror::{Action, Mirror, MirrorCommand};
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::Failure;
-use bramah_wire::v1::failure::Code;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,7 +20,6 @@ use super::dialer::{addresses_of, at_source, more_telling};
 use super::messages::{is_transient, refused, unavailable};
 use super::pull::Step;
 use crate::front::LOOK_EVERY;
-use crate::front::translate::failure;
 use crate::identity::authenticator::Identity;
 
 /// The longest pause after a large difference that was fetched in vain.
@@ -160,10 +157,11 @@ impl Updater {
     }
 
     async fn take(&mut self, mirror: &mut Mirror, step: Step) -> Result<(), Failure> {
-        let Step { difference, revision, timeline, current_ms } = step;
-        if timeline != mirror.timeline && self.mirrors.front.cell.read(State::version) >= LAPSE_VERSION {
-            self.propose([mirror.command(Action::Timeline { at: mirror.position(), id: timeline })]).await?;
-            mirror.timeline = timeline;
+        let Step { difference, revision, timeline, upstream_revision, current_ms } = step;
+        let past = mirror.past.before_step(timeline, upstream_revision);
+        if past != mirror.past && self.mirrors.front.cell.read(State::version) >= LAPSE_VERSION {
+            self.propose([mirror.command(Action::Past { at: mirror.position(), past })]).await?;
+            mirror.past = past;
         }
         let (before, current_ms) = (mirror.clone(), current_ms.unwrap_or(mirror.current_ms));
         if let Some(old) =
@@ -175,8 +173,8 @@ impl Updater {
             sleep(Duration::from_millis(20)).await;
         }
         let commands = self.mirrors.compute(move |state| {
-            state.check_mirror_step(&before, &difference).map_err(|refusal| refused(&refusal))?;
-            check_memory(state, &difference).map(|()| before.into_step(difference, revision, current_ms))
+            let checked = state.check_mirror_step(&before, &difference).map_err(|refusal| refused(&refusal));
+            checked.map(|()| before.into_step(difference, revision, current_ms))
         });
         self.propose(commands.await??).await?;
         (mirror.revision, mirror.current_ms) = (Some(revision), current_ms);
@@ -202,19 +200,6 @@ impl Updater {
             .propose(vec![mirror.command(Action::Report { at: mirror.position(), trouble, stops })])
             .await;
     }
-}
-
-/// While a step is applied, each replica has the old data, the pieces and the new data.
-fn check_memory(state: &State, difference: &Difference) -> Result<(), Failure> {
-    let (bytes, most) = (difference.bytes(), state.capacity().map_or(u64::MAX, Memory::peak_within));
-    if state.memory_bytes() + 2 * bytes <= most {
-        return Ok(());
-    }
-    let why = format!(
-        "the next step has {} MiB, and needs twice that beside the data; give the replicas more memory, or mirror smaller parts",
-        bytes >> 20
-    );
-    Err(failure(Code::QuotaExceeded, why))
 }
 
 fn restored(mirror: &Mirror) -> String {

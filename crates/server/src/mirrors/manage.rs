@@ -65,7 +65,7 @@ impl Mirrors {
             Verb::Pause => ("pause_mirror", self.at(&target)?.command(Action::Pause)),
             Verb::Confirm => ("confirm_hand_over", self.at(&target)?.command(Action::Confirm)),
             Verb::Resume => match self.at(&target)? {
-                paused if paused.is_paused => ("resume_mirror", paused.command(Action::Resume)),
+                paused if paused.pause.is_some() => ("resume_mirror", paused.command(Action::Resume)),
                 stopped if stopped.is_stopped => return Err(invalid(&stopped.trouble)),
                 running => {
                     return Ok(ChangeReply { mirror: Some(self.front.mirror_status(&running)), ..reply });
@@ -91,7 +91,7 @@ impl Mirrors {
                 ("promote_mirror", self.at(&target)?.command(action))
             }
             Verb::Unspecified | Verb::Identify => {
-                return Err(invalid("this replica does not know the change"));
+                return Err(invalid("this replica is too old for the change; upgrade all replicas"));
             }
         };
         if version < command.since_version() {
@@ -102,7 +102,10 @@ impl Mirrors {
         }
         let before = self.at(&target);
         if request.id != 0 && !before.as_ref().is_ok_and(|mirror| mirror.id == request.id) {
-            return Err(no_mirror(&target));
+            let why = format!(
+                "another command has changed the mirror at {target} meanwhile; see `bramah mirror list`"
+            );
+            return Err(failure(Code::NotFound, why));
         }
         let answer = self.propose(by, command, deadline).await?;
         self.record(sender, operation, &target);

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, Scope, SourceError};
+use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError};
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
 use bramah_wire::v1::Failure;
@@ -53,10 +53,10 @@ pub(super) fn status(mirror: &Mirror, now_ms: u64) -> wire::MirrorStatus {
         revision: mirror.revision,
         age_ms: age_ms(mirror, now_ms),
         trouble: mirror.trouble.clone(),
-        paused: mirror.is_paused,
+        paused: mirror.pause.is_some(),
         id: mirror.id,
         handed_over: mirror.is_handed_over(),
-        restored: mirror.is_paused_by_restore(),
+        restored: mirror.pause == Some(Pause::Restore),
     }
 }
 

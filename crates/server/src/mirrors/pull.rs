@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use bramah_cell::{Cell, Memory};
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
-use bramah_machine::mirror::{Difference, Mirror};
+use bramah_machine::mirror::{Difference, Mirror, Scope};
 use bramah_wire::mirrors::{DifferenceEnd, FollowReply, FollowRequest};
 use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,13 +16,15 @@ use tonic::{Status, Streaming};
 
 use super::Mirrors;
 use super::messages::{decode, from_status, refused, unavailable, wire_source};
-use crate::front::translate::propose_failure;
+use crate::front::translate::{failure, propose_failure};
 
 /// How long a source may take for one message. A dead connection is noticed sooner, by its pings.
 const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 
 /// An open stream.
 pub(super) struct Pull {
+    cell: Cell,
+    target: Scope,
     requests: mpsc::Sender<FollowRequest>,
     replies: Streaming<FollowReply>,
 }
@@ -30,6 +34,7 @@ pub(super) struct Step {
     pub(super) difference: Difference,
     pub(super) revision: u64,
     pub(super) timeline: u64,
+    pub(super) upstream_revision: u64,
     /// See [`Mirror::current_ms`]. The source does not confirm every step.
     pub(super) current_ms: Option<u64>,
 }
@@ -38,7 +43,8 @@ impl Step {
     fn new(mut difference: Difference, end: &DifferenceEnd, asked_ms: u64) -> Step {
         difference.has_guarded_keys = end.has_guarded_keys;
         let current_ms = end.current_after_ms.map(|after| asked_ms.saturating_add(after));
-        Step { difference, revision: end.revision, timeline: end.timeline, current_ms }
+        let DifferenceEnd { revision, timeline, upstream_revision, .. } = *end;
+        Step { difference, revision, timeline, upstream_revision, current_ms }
     }
 }
 
@@ -56,14 +62,15 @@ impl Mirrors {
             source: Some(wire_source(&mirror.cell, &mirror.source)),
             history: mirror.history,
             revision: mirror.revision.unwrap_or(0),
-            timeline: mirror.timeline,
+            timeline: mirror.past.timeline,
             with_ttls: view.version() >= LAPSE_VERSION,
             checksums: self.compute(move |_| own.mirror_checksums(&target)).await?,
         };
         let ((requests, sent), asked_ms) = (mpsc::channel(1), self.now_ms());
         requests.try_send(first).map_err(|_| ended())?;
         let replies = in_time(client.follow(ReceiverStream::new(sent))).await?.into_inner();
-        let mut pull = Pull { requests, replies };
+        let mut pull =
+            Pull { cell: self.front.cell.clone(), target: mirror.target.clone(), requests, replies };
         let Some((answer, end)) = pull.receive().await? else { return Ok(None) };
         let target = mirror.target.clone();
         let step = move |_: &_| Step::new(view.mirror_changes(&target, &end.buckets, answer), &end, asked_ms);
@@ -89,11 +96,16 @@ impl Pull {
     }
 
     async fn receive(&mut self) -> Result<Option<(Difference, DifferenceEnd)>, Failure> {
-        let mut difference = Difference::default();
+        let (mut difference, mut needed) = (Difference::default(), 0);
         loop {
             let FollowReply { items, end, restored } =
                 in_time(self.replies.message()).await?.ok_or_else(ended)?;
-            difference.add_encoded(&items).map_err(|refusal| refused(&refusal))?;
+            if !items.is_empty() {
+                let view = self.cell.view();
+                needed +=
+                    view.receive_items(&self.target, &mut difference, &items).map_err(|it| refused(&it))?;
+                check_memory(&view, needed)?;
+            }
             match end {
                 _ if restored => return Ok(None),
                 Some(end) => {
@@ -105,6 +117,20 @@ impl Pull {
             }
         }
     }
+}
+
+/// A step is atomic, so each replica has the old data until it has all of the new.
+fn check_memory(state: &State, needed: u64) -> Result<(), Failure> {
+    let room = state.capacity().map_or(u64::MAX, Memory::peak_within).saturating_sub(state.memory_bytes());
+    if needed <= room {
+        return Ok(());
+    }
+    let why = format!(
+        "its changes need more than the {} MiB of memory that this cell has beside its data; give the replicas more memory, \
+         or remove the mirror and add it again",
+        room >> 20
+    );
+    Err(failure(Code::QuotaExceeded, why))
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Failure> {

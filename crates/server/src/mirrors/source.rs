@@ -219,6 +219,7 @@ impl Served<'_> {
             upstream: encode(&difference.upstream)?,
             has_guarded_keys: difference.has_guarded_keys,
             timeline: cursor.timeline(),
+            upstream_revision: cursor.upstream_revision(),
         };
         self.reply(FollowReply { items: items.into(), end: Some(end), restored: false }).await
     }

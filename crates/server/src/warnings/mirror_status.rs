@@ -28,8 +28,10 @@ pub(crate) fn state_of(mirror: &Mirror, now_ms: u64) -> MirrorState {
 
 /// Everybody may read warnings, so they contain no paths.
 pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
-    let warning = |Mirror { cell, is_stopped, is_paused, .. }: &Mirror| match is_stopped {
-        _ if *is_paused => format!("a mirror of the cell {cell} is paused: `bramah mirror list` says why"),
+    let warning = |Mirror { cell, is_stopped, pause, .. }: &Mirror| match is_stopped {
+        _ if pause.is_some() => {
+            format!("a mirror of the cell {cell} is paused: `bramah mirror list` says why")
+        }
         true => {
             format!("a mirror has stopped, because the cell {cell} was restored: see `bramah mirror list`")
         }

@@ -289,6 +289,9 @@ pub struct DifferenceEnd {
     pub has_guarded_keys: bool,
     #[prost(fixed64, tag = "6")]
     pub timeline: u64,
+    /// At least the highest revision that the items have had in the cells from which the source mirrors them.
+    #[prost(uint64, tag = "7")]
+    pub upstream_revision: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
