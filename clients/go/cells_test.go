@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -247,4 +249,39 @@ func TestCellsMayBeNamedAtAFence(t *testing.T) {
 	Is(t, do("/a#x5.1"), bramah.ErrStaleSequencer)
 	OK(t, do("/a#x5.3"))
 	Is(t, do("/ls/west/a#x9.1"), bramah.ErrInvalidArgument)
+}
+
+// relay forwards connections to an address until the returned function is called.
+func relay(t *testing.T, target string) (string, func()) {
+	listener := Must(net.Listen("tcp", "127.0.0.1:0"))
+	ctx, stop := context.WithCancel(t.Context())
+	context.AfterFunc(ctx, func() { _ = listener.Close() })
+	go func() {
+		for near, err := listener.Accept(); err == nil; near, err = listener.Accept() {
+			context.AfterFunc(ctx, func() { _ = near.Close() })
+			if far, err := net.Dial("tcp", target); err == nil {
+				go func() { _, _ = io.Copy(near, far) }()
+				go func() { _, _ = io.Copy(far, near); _ = far.Close() }()
+			}
+		}
+	}()
+	return listener.Addr().String(), stop
+}
+
+func TestALockSurvivesWhenAllReplicasOfItsCellMove(t *testing.T) {
+	ctx, p, _ := startPair(t)
+	old, stop := relay(t, p.west.Addresses()[0])
+	moved, _ := relay(t, p.west.Addresses()[0])
+	commandIn(t, p.east, "cell", "add", p.west.Name(), old)
+	config := p.east.Config()
+	config.FixedAddresses, config.Lease = true, time.Minute
+	client := Must(bramah.Connect(ctx, config))
+	t.Cleanup(func() { _ = client.Close() })
+	lock := Must(client.Lock(ctx, in(p.west, "/lock")))
+	stop()
+	commandIn(t, p.east, "cell", "add", p.west.Name(), moved)
+	soon, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	OK(t, lock.Unlock(soon))
+	Must(client.Lock(soon, in(p.west, "/lock")))
 }

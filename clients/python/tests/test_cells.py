@@ -13,7 +13,7 @@ from bramah._core.cell_map import hash_of, parse_map
 from bramah._core.router import merge_pages
 from bramah._proto import bramah_pb2 as pb
 from bramah.testing import Cell
-from support import PATIENCE, eventually
+from support import PATIENCE, Relay, eventually, serve
 
 
 def run(cell: Cell, *arguments: str) -> None:
@@ -252,3 +252,17 @@ def test_an_incomplete_page_ends_the_merged_one() -> None:
         return pb.DirectoryPage(entries=[pb.DirectoryEntry(name=name) for name in names], more=more)
 
     assert merge_pages([page("bz", False), page("ad", True), page("ce", True)]) == page("abcd", True)
+
+
+def test_a_lock_survives_when_all_replicas_of_its_cell_move(west: Cell) -> None:
+    old, new = Relay(west.addresses[0]), Relay(west.addresses[0])
+    with Cell() as home, serve(new.forward) as moved, contextlib.ExitStack() as before:
+        run(home, "cell", "add", west.name, before.enter_context(serve(old.forward)))
+        with bramah.connect(home.addresses, fixed_addresses=True, timeout=PATIENCE, lease=60) as client:
+            path = f"/ls/{west.name}/moving"
+            lock = client.lock(path)
+            before.close()
+            old.heal()
+            run(home, "cell", "add", west.name, moved)
+            lock.release()
+            assert client.lock(path, timeout=20).held

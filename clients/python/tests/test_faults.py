@@ -430,3 +430,18 @@ def test_watches_outlive_a_session_that_cannot_be_resumed(
     inner._runtime.post(inner._session._drop_stream)
     assert client.set(path, "a").revision == watch.next(timeout=PATIENCE).revision
     assert not lock.held
+
+
+def test_a_lock_that_a_rollback_has_brought_back_is_released_again() -> None:
+    with Cell() as cell, cell.connect() as client:
+        lock = client.lock("/lock")
+        cell.kill(1)
+        shutil.copytree(cell.folder / "data", cell.folder / "copy")
+        cell.restart(1)
+        lock.release()
+        client.set("/later", "")  # The handle is closed before this.
+        cell.kill(1)
+        shutil.rmtree(cell.folder / "data")
+        (cell.folder / "copy").rename(cell.folder / "data")
+        cell.restart(1)
+        eventually(lambda: holders(client, "/lock") == 0)

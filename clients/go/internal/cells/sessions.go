@@ -165,6 +165,9 @@ func (r *Router) monitor(l *link) {
 		current, _ := known.find(r.local.name, l.name)
 		switch {
 		case current != l.entry:
+			if moved, err := r.configure(strings.Split(current.addresses, ",")); err == nil && current.history == l.history {
+				l.keeper.AddAddresses(moved.Addresses)
+			}
 			l.keeper.EndWatches(refusal("the list of cells has changed"))
 			if wasReplaced && l.keeper.Idle() {
 				return

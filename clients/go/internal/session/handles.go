@@ -166,6 +166,16 @@ func worthRepeating(err error) bool {
 	return inconclusive(Code(err)) && Code(err) != pb.Failure_SESSION_EXPIRED
 }
 
+// closeAgain closes the listed handles that this client has closed. A cell that was rolled back has them again.
+func (k *Keeper) closeAgain(states []*pb.HandleState) {
+	for _, state := range states {
+		if k.session.handles[state.Handle] == nil && !k.closed {
+			h := &Handle{keeper: k, session: k.session, ID: state.Handle}
+			k.tasks.Go(func() { _, _ = k.insist(h, &pb.CloseHandles{Handles: []uint64{h.ID}}) })
+		}
+	}
+}
+
 // onHandles applies reports. A complete list replaces reports that were dropped, so whatever it omits is in doubt.
 func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 	listed := map[uint64]pb.HandleState_Place{}
@@ -182,7 +192,7 @@ func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 		case pb.HandleState_LOST:
 			h.revoke(errDeleted)
 		case pb.HandleState_CLOSED:
-			h.revoke(lostBecause("an ACL no longer allows this client to use the node"))
+			h.revoke(lostBecause("an ACL no longer allows this client to use the node, or it was switched to another cell"))
 		}
 	}
 	if complete {

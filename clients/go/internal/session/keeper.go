@@ -278,6 +278,9 @@ func (k *Keeper) onReply(reply *pb.SessionReply) {
 	for _, answer := range reply.Answers {
 		k.onAnswer(answer)
 	}
+	if reply.Opened != nil {
+		k.closeAgain(reply.Handles)
+	}
 	k.onHandles(reply.Handles, reply.AllHandles || reply.Opened != nil)
 	k.watches.onReply(reply)
 	switch r := &k.session.renewal; {

@@ -111,6 +111,13 @@ func TestALockThatANewStreamOmitsIsVerified(t *testing.T) {
 	})
 }
 
+func TestALockThatARollbackHasBroughtBackIsClosedAgain(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.reconnect("handles {handle: 5 place: HOLDING lock_generation: 3}")
+		Equal(t, s.answer("done {}").GetCloseHandles().Handles, []uint64{5})
+	})
+}
+
 func TestOnlyItsContextLimitsAWait(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		start := time.Now()

@@ -252,3 +252,15 @@ func (k *Keeper) onMembers(members []*pb.Member) {
 		}
 	}
 }
+
+// AddAddresses gives further places to look for the cell, whose replicas may all have moved. They count until the cell
+// names its members again.
+func (k *Keeper) AddAddresses(addresses []string) {
+	k.mu.Lock()
+	defer k.unlockAndStep()
+	for _, address := range addresses {
+		if !slices.Contains(k.router.addresses, address) {
+			k.router.addresses = append(slices.Clip(k.router.addresses), address)
+		}
+	}
+}

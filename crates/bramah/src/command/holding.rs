@@ -25,7 +25,7 @@ fn why(reason: &LostReason, expiry: Option<String>) -> String {
             return format!("the session expired: {}", expiry.as_deref().unwrap_or("its lease ran out"));
         }
         LostReason::NodeDeleted => "its node was deleted",
-        LostReason::HandleClosed => "an ACL no longer allows it",
+        LostReason::HandleClosed => "an ACL no longer allows it, or it was switched to another cell",
         _ => "the cell reports that it is not held",
     }
     .to_owned()

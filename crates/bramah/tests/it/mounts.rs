@@ -1,6 +1,7 @@
 //! `bramah cell` and `bramah mount`, and other commands across a mount.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::support::{
     Layout, ProcessCell, Replica, assert_fails, json, look_until, run, stdout, until_success,
@@ -99,6 +100,7 @@ fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed
     assert!(look_until(|| !in_west(&["get", "/config/a"]).status.success(), |is_gone| *is_gone));
     json(&in_west(&["mount", "add", "/jobs", "test"]));
     json(&in_west(&["set", "/jobs/leader", "x"]));
+    json(&in_west(&["token", "revoke", &"1".repeat(32)]));
     replica.signal(rustix::process::Signal::TERM);
     replica.wait();
 
@@ -107,6 +109,7 @@ fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed
         Replica::spawn(restored.arg("--restore-from").arg(&backups).args(["--restore-until", &moment]));
     let mounts = json(&until_success(|| in_west(&["mount", "list"])));
     assert_eq!(mounts["mounts"][0]["state"], "closed");
+    assert!(stdout(&in_west(&["get", "/acl/revoked-tokens"])).contains(&"1".repeat(32)));
     assert_eq!(json(&in_west(&["mirror", "list"]))["mirrors"][0]["state"], "paused");
     assert_eq!(json(&in_west(&["mirror", "diff", "/config"]))["only_here"], 1);
     assert_eq!(json(&in_west(&["mirror", "remove", "/config", "--dry-run"]))["size"], 2);
@@ -154,4 +157,21 @@ fn a_switch_to_a_cell_of_an_older_version_changes_nothing() {
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
     assert_fails(&home.run(&["mirror", "switch", "/x"]), 1, &["needs cell version 6"]);
     home.json(&["set", "/ls/west/x/f", "two"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_survives_when_all_replicas_of_its_cell_move() {
+    let (home, west) = (ProcessCell::start(1), Layout { cell: "west", ..Layout::new(1) });
+    let data = home.folder.path().join("west");
+    let replica = Replica::spawn(&mut west.server(1, &data));
+    until_success(|| home.run(&["cell", "add", "west", &west.addresses()]));
+    let builder = bramah_client::Client::builder().addresses(home.layout.addresses());
+    let client =
+        builder.lease(Duration::from_secs(60)).deadline(Duration::from_secs(60)).connect().await.unwrap();
+    let lock = client.lock("/ls/west/lock").await.unwrap();
+    drop(replica);
+    let moved = Layout { cell: "west", ..Layout::new(1) };
+    let _replica = Replica::spawn(&mut moved.server(1, &data));
+    until_success(|| home.run(&["cell", "add", "west", &moved.addresses()]));
+    lock.release().await.expect("the old session has found its cell");
 }

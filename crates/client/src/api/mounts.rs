@@ -244,7 +244,8 @@ impl Client {
             let found = self
                 .visit(&old.name, &old.addresses, self.until().min(Instant::now() + OLD_CELL_LIMIT))
                 .await;
-            if found.is_ok_and(|found| found.history == old.history) {
+            let found = found.ok().map(|found| found.history);
+            if found == Some(old.history) {
                 return invalid(format!(
                     "the old cell {} still runs at {}: stop it for good",
                     old.name,
@@ -252,7 +253,10 @@ impl Client {
                 ));
             }
             old.history = own.history;
-            old.addresses.clone_from(&own.addresses);
+            // The addresses of the members may work only within their own network.
+            if found != Some(own.history) {
+                old.addresses.clone_from(&own.addresses);
+            }
             other.write().await?;
         }
         for mount in &wanted {

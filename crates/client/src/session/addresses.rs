@@ -45,7 +45,7 @@ impl Addresses {
     }
 
     /// Adds an address unless it is known. `replica` is the replica that has it, or 0.
-    fn learn(&mut self, address: &str, replica: u64) {
+    pub(crate) fn learn(&mut self, address: &str, replica: u64) {
         if let Some(known) = self.known.iter_mut().find(|known| known.address == address) {
             known.replica = if replica == 0 { known.replica } else { replica };
         } else if !address.is_empty() && self.known.len() < MOST {

@@ -67,6 +67,12 @@ impl Handles {
         table.session == lock_state.session && table.open.remove(&lock_state.handle).is_some()
     }
 
+    /// The handles in the first report of a connection that this client has closed. A cell that was rolled back has them again.
+    pub(crate) fn closed_among(&self, states: &[v1::HandleState]) -> Vec<u64> {
+        let table = self.0.lock();
+        states.iter().map(|state| state.handle).filter(|handle| !table.open.contains_key(handle)).collect()
+    }
+
     /// Takes the lock states that the cell reports.
     pub(crate) fn reported(&self, states: Vec<v1::HandleState>) -> Vec<FollowUp> {
         let table = self.0.lock();

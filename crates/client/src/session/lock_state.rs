@@ -217,7 +217,7 @@ impl LockState {
             }
             Some(Ended::Revoked) => {
                 let message = format!(
-                    "the cell closed handle {handle} on {path}: the ACL of the node no longer allows it"
+                    "the cell closed handle {handle} on {path}: the ACL of the node no longer allows it, or the node was switched to another cell"
                 );
                 return Err(Error::UnknownHandle { message });
             }

@@ -17,6 +17,8 @@ pub(crate) struct SessionView {
     pub(crate) expiry_reason: Option<String>,
     /// For calls outside of the stream; none while there is no connection.
     pub(crate) channel: Option<Channel>,
+    /// Further addresses, which the list of another cell gives for this one.
+    pub(crate) listed: Vec<String>,
 }
 
 impl SessionView {

@@ -99,6 +99,10 @@ class Addresses:
     def learn_leader(self, leader: pb.Leader, now: float) -> None:
         self._leaderless_since = inf if leader.replica else min(self._leaderless_since, now)
 
+    def add(self, addresses: Sequence[str]) -> None:
+        """They count until the cell names its members again."""
+        self._order.extend(a for a in dict.fromkeys(addresses) if a not in self._order)
+
     def learn_members(self, members: Sequence[pb.Member]) -> None:
         if members and not self._fixed:
             known = self._given | {m.client_address for m in members[:_MAX_MEMBERS] if m.client_address}

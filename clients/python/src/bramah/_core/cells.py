@@ -126,7 +126,9 @@ class Cells:
         """Returns when the cell's line has changed, and the session has no more locks or calls."""
         while True:
             await asyncio.sleep(_CHECK_EVERY)
-            if self.find(cell.name) != cell:
+            if (listed := self.find(cell.name)) != cell:
+                if listed and listed.history == cell.history:
+                    session.add_addresses(parse_addresses(listed.addresses)[0])
                 session.end_watches(refusal("the list of cells has changed"))
                 if session.is_idle:
                     return

@@ -72,7 +72,8 @@ class Handle:
         elif state.place == pb.HandleState.LOST:
             self._lose(NodeDeleted(f"{self.path} was deleted"))
         elif state.place == pb.HandleState.CLOSED:
-            self._lose(UnknownHandle(f"the ACL of {self.path} no longer allows this client"))
+            why = "no longer allows this client, or it was switched to another cell"
+            self._lose(UnknownHandle(f"the ACL of {self.path} {why}"))
 
     def resync(self, listed: pb.HandleState | None) -> None:
         self.resyncs += 1

@@ -120,6 +120,10 @@ class Session:
     def knows_other_cells(self) -> bool:
         return self._watches.other_cells_announced
 
+    def add_addresses(self, addresses: list[str]) -> None:
+        """Further places to look for the cell, whose replicas may all have moved."""
+        self._addresses.add(addresses)
+
     def describe(self) -> str:
         return self._addresses.describe()
 
@@ -502,6 +506,9 @@ class Session:
         for state in reply.handles:
             if handle := self.handles.get(state.handle):
                 handle.reported(state)
+            elif reply.HasField("opened"):  # A cell that was rolled back has closed handles again.
+                close = pb.Operation(close_handles=pb.CloseHandles(handles=[state.handle]))
+                self._calls.submit(Call(close, lambda _: None, bound=True))
         if reply.all_handles or reply.HasField("opened"):
             listed = {state.handle: state for state in reply.handles}
             for number, handle in list(self.handles.items()):

@@ -10,7 +10,7 @@ use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Client, Shared};
 use crate::cell_map::{CellMap, KnownCell, MAP_PATH};
@@ -21,6 +21,9 @@ use crate::session::settings::{check_address, invalid};
 
 /// Stands for the cell to which the client connected, whose name it may not know yet.
 pub(crate) const LOCAL: &str = "local";
+
+/// How often a session without a connection looks whether its cell has moved.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The maps by the name of their cell, or by [`LOCAL`].
 pub(crate) type Maps = BTreeMap<String, Arc<CellMap>>;
@@ -162,6 +165,10 @@ impl Client {
         known.opened.push(Arc::downgrade(&shared));
         Arc::make_mut(&mut known.maps).insert(name.clone(), Arc::new(map));
         *slot.session.lock() = Some((cell.clone(), shared.clone()));
+        if shared.cache.is_some() {
+            let following = follow_moves(Arc::downgrade(&self.cells), Arc::downgrade(&shared), cell.clone());
+            self.runtime().spawn(async move { _ = following.await });
+        }
         Ok(shared)
     }
 
@@ -224,6 +231,23 @@ impl Client {
                 let _ = client.refresh_map(&cell, Instant::now() + client.deadline).await;
             }
         });
+    }
+}
+
+/// Tells a session without a connection where its cell is listed now, so that it keeps its locks when all replicas move.
+async fn follow_moves(cells: Weak<Cells>, session: Weak<Shared>, cell: KnownCell) -> Option<()> {
+    loop {
+        sleep(CHECK_EVERY).await;
+        if session.upgrade()?.view.lock().channel.is_some() {
+            continue;
+        }
+        let cells = cells.upgrade().filter(|cells| !cells.known.lock().is_closed)?;
+        let (fresh, maps) = (cells.local.read_map(CHECK_EVERY).await.ok(), cells.maps());
+        let listed = fresh.as_ref().and_then(|map| map.cell(&cell.name)).or(look_up(&maps, &cell.name));
+        if let Some(listed) = listed.filter(|listed| listed.history == cell.history) {
+            let addresses = listed.addresses.iter().map(|address| split_scheme(address).0.to_owned());
+            session.upgrade()?.view.lock().listed = addresses.collect();
+        }
     }
 }
 

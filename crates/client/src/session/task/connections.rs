@@ -248,6 +248,7 @@ impl Session {
     fn attempt_failed(&mut self, attempt: &Attempt, text: String, now: Instant) {
         tracing::debug!(address = %attempt.address, error = %text, "the replica opened no session");
         self.addresses.note_error(&attempt.address, text);
+        std::mem::take(&mut self.view.lock().listed).iter().for_each(|it| self.addresses.learn(it, 0));
         match attempt.purpose {
             Purpose::MoveToLeader => self.leader.move_failed(now),
             Purpose::Spread | Purpose::Hedged => {}
@@ -276,6 +277,7 @@ impl Session {
         self.identity.opened(&opened);
         self.calls.session_opened(opened.session);
         self.handles.session_opened(opened.session);
+        self.handles.closed_among(&handles).into_iter().for_each(|handle| self.own_calls.close(handle, None));
         self.own_calls.follow_up(self.handles.reported(handles));
         self.own_calls.connected(!self.handles.is_empty(), now);
         self.addresses.set_current(&link.address, link.replica);
@@ -295,6 +297,7 @@ impl Session {
             lease_until: self.lease.until(),
             expiry_reason,
             channel: Some(link.channel.clone()),
+            listed: Vec::new(),
         };
         self.doubt = Doubt::new(link.connected_in);
         self.reconnect.connected();
