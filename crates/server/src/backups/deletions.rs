@@ -93,8 +93,16 @@ impl StoredHistory {
 }
 
 impl Finder<'_> {
+    /// After one entry that is late enough, all are, even if the clock was set back.
+    fn has_begun(&mut self, time_ms: u64) -> bool {
+        if time_ms >= self.since_ms {
+            self.since_ms = 0;
+        }
+        self.since_ms == 0
+    }
+
     fn see(&mut self, changes: &Changes) {
-        if changes.time_ms < self.since_ms {
+        if !self.has_begun(changes.time_ms) {
             return;
         }
         let nodes = changes.nodes.iter().filter(|event| event.change == Change::Deleted);
@@ -164,5 +172,11 @@ mod tests {
             found,
             expected.map(|(count, prefix, before)| (count, prefix.into(), Until::KeyspaceRevision(before)))
         );
+    }
+
+    #[test]
+    fn a_clock_that_was_set_back_hides_no_deletion() {
+        let mut finder = Finder { since_ms: 50, prefix: b"", limit: 3, found: Vec::new(), small: Vec::new() };
+        assert_eq!([40, 60, 10].map(|time_ms| finder.has_begun(time_ms)), [false, true, true]);
     }
 }

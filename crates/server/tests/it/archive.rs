@@ -260,3 +260,24 @@ async fn a_backup_follows_when_a_repair_has_deleted_the_last_entries_before_they
     .await;
     assert!(has(&history, Until::End, "/unarchived").await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_cell_can_be_restored_to_a_time_after_its_last_change() {
+    if std::env::var_os("BRAMAH_FULL_TESTS").is_none() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (config, target) = (config_in(data.path()), BackupTarget::folder(folder.path()));
+    write_and_stop(&config, &target, "/last").await;
+    let _server = Server::start_with(config, daily(target.clone())).await.expect("it starts");
+    // By then the session of the writer has ended, too.
+    let (until, deadline) = (Until::Time(now_ms() + 45_000), now_ms() + 240_000);
+    loop {
+        let history = target.history(None, Until::End).await.unwrap();
+        match history.rebuild(until).await {
+            Ok(_) => return assert!(has(&history, until, "/last").await),
+            Err(error) => assert!(now_ms() < deadline, "{error}"),
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}

@@ -17,6 +17,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A request is not tried again after this time. This is shorter than a backup waits for its reader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(100);
 const MAX_RETRIES: usize = 4;
+/// An endpoint with this text is addressed in virtual-hosted style.
+const BUCKET_IN_HOST: &str = "{bucket}";
 
 /// The location of the backups in an object store, and the credentials to access it.
 #[derive(Clone)]
@@ -28,7 +30,8 @@ pub struct S3Bucket {
     pub prefix: String,
     /// The region, such as `eu-central-1`.
     pub region: String,
-    /// The URL of a store other than Amazon S3, such as `https://storage.example:9000`.
+    /// The URL of a store other than Amazon S3, such as `https://storage.example:9000`. With `{bucket}` in it, requests
+    /// name the bucket there, and not in their path.
     pub endpoint: Option<String>,
     /// The access key ID.
     pub access_key_id: String,
@@ -93,7 +96,11 @@ impl S3Bucket {
             // Not every store supports the deletion of several objects at once.
             .with_disable_bulk_delete(true);
         match &self.endpoint {
-            Some(endpoint) => check_endpoint(endpoint).map(|()| builder.with_endpoint(endpoint)),
+            Some(endpoint) => {
+                let url = endpoint.replace(BUCKET_IN_HOST, &self.name);
+                check_endpoint(&url)?;
+                Ok(builder.with_virtual_hosted_style_request(url != *endpoint).with_endpoint(url))
+            }
             None => Ok(builder),
         }
     }

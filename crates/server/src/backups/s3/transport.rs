@@ -138,4 +138,18 @@ mod tests {
         let bucket = Bucket::new(&bucket).unwrap();
         assert_eq!(tokio::try_join!(bucket.names(), serve).unwrap().0, ["ours"]);
     }
+
+    #[tokio::test]
+    async fn an_endpoint_can_have_the_bucket_in_its_host() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut bucket = S3Bucket::new("127", "id", "secret");
+        bucket.endpoint = Some(format!("http://{{bucket}}.0.0.1:{}", listener.local_addr().unwrap().port()));
+        let bucket = Bucket::new(&bucket).unwrap();
+        let mut beginning = [0; 6];
+        tokio::select! {
+            listed = bucket.names() => panic!("nothing has answered: {listed:?}"),
+            _ = async { listener.accept().await.unwrap().0.read_exact(&mut beginning).await } => {}
+        }
+        assert_eq!(&beginning, b"GET /?");
+    }
 }
