@@ -26,6 +26,9 @@ replicas: 3
 # Replicas with empty volumes found a cell if there is none, and are otherwise repaired by the others.
 bootstrap: true
 
+# The `leader_priority` of each replica, such as [2, 2, 0]. Empty: all have the same.
+leaderPriorities: []
+
 # Any other setting of docs/settings.md, such as [{name: BRAMAH_LOG_FORMAT, value: json}].
 extraEnv: []
 extraEnvFrom: []

@@ -10,3 +10,4 @@ restore:
   history: "0123456789012345"
 mirrorCredentials:
   east: east-access
+leaderPriorities: [2, 1, 0]

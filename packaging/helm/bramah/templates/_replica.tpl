@@ -26,6 +26,14 @@
 - name: BRAMAH_MIRROR_CREDENTIALS
   value: /etc/bramah/mirrors
 {{- end }}
+{{- if .Values.leaderPriorities }}
+{{- if ne (len .Values.leaderPriorities) (int .Values.replicas) }}
+{{- fail "leaderPriorities must have one number for each replica" }}
+{{- end }}
+# All pods have one template, so each reads its own settings from an annotation.
+- name: BRAMAH_CONFIG
+  value: /etc/bramah/replicas/$(BRAMAH_REPLICA).toml
+{{- end }}
 {{- with .Values.backup }}
 {{- if .to }}
 - name: BRAMAH_BACKUP_TO
@@ -64,6 +72,11 @@
   mountPath: {{ printf "/etc/bramah/mirrors/%s" $cell | quote }}
   readOnly: true
 {{- end }}
+{{- if .Values.leaderPriorities }}
+- name: replicas
+  mountPath: /etc/bramah/replicas
+  readOnly: true
+{{- end }}
 # For commands that `kubectl exec` runs.
 - name: tmp
   mountPath: /tmp
@@ -91,6 +104,16 @@
   secret:
     secretName: {{ get $.Values.mirrorCredentials $cell | quote }}
     defaultMode: 288 # 0440
+{{- end }}
+{{- with .Values.leaderPriorities }}
+- name: replicas
+  downwardAPI:
+    items:
+      {{- range $index, $_ := . }}
+      - path: {{ add1 $index }}.toml
+        fieldRef:
+          fieldPath: metadata.annotations['bramah-replica-{{ add1 $index }}']
+      {{- end }}
 {{- end }}
 - name: tmp
   emptyDir: {}

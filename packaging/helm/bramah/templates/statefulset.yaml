@@ -35,7 +35,11 @@ spec:
         {{- with merge (dict) .Values.podLabels .Values.commonLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- with .Values.podAnnotations }}
+      {{- $annotations := merge (dict) .Values.podAnnotations }}
+      {{- range $index, $priority := .Values.leaderPriorities }}
+      {{- $_ := set $annotations (printf "bramah-replica-%d" (add1 $index)) (printf "leader_priority = %d" (int $priority)) }}
+      {{- end }}
+      {{- with $annotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
