@@ -54,6 +54,7 @@ mod slow_syncs;
 mod stalled_watcher;
 mod suspended_cache;
 
+mod regions;
 mod selection;
 
 pub use crate::storm::Fault;
@@ -81,7 +82,7 @@ pub const BESIDES: [(&str, &str); 7] = [
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
     let of_one_cell = brief().into_iter().chain(lasting::all()).chain(disasters::all());
-    of_one_cell.chain([Box::new(dead_cell::DeadCell) as _]).collect()
+    of_one_cell.chain([Box::new(dead_cell::DeadCell) as _]).chain(regions::all()).collect()
 }
 
 /// The faults of a storm with several cells. The others need the clients or the membership of a single one.

@@ -6,11 +6,11 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Fault, all, brief, disasters, lasting, of_caches, of_cell, of_several_cells};
+use super::{Fault, all, brief, disasters, lasting, of_caches, of_cell, of_several_cells, regions};
 use crate::storm::{DEAD_CELL, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `disasters`, `lasting` or
+    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `regions`, `disasters`, `lasting` or
     /// `none`.
     ///
     /// # Errors
@@ -22,6 +22,7 @@ impl Plan {
             "all" => names_of(&brief()),
             "lasting" => names_of(&lasting::all()),
             "cells" => names_of(&of_several_cells()),
+            "regions" => of_regions(),
             "disasters" => names_of(&disasters::all()),
             "caches" => names_of(&of_caches()),
             _ => {
@@ -89,6 +90,8 @@ impl Plan {
             Bug::MirrorStepTorn | Bug::ForeignPathAccepted | Bug::DeadCellBlocks | Bug::SwitchEndsEarly => {
                 &[DEAD_CELL, "crash", "partition"]
             }
+            Bug::PromotionKeepsNumbers | Bug::PromotionGrantsLocks => &["planned switch", "lost region"],
+            Bug::RestoreResumesMirrors => &["restored standby"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
@@ -129,6 +132,7 @@ impl Plan {
             0 | 36 => chosen.push("frequent elections".to_owned()),
             38 | 42 | 44 => chosen.extend(ended_session),
             32 | 47 => chosen = names_of(&disasters::all()),
+            13 | 19 => chosen = of_regions(),
             45 => chosen.push("preferred leader".to_owned()),
             _ => {}
         }
@@ -149,13 +153,16 @@ impl Plan {
 impl Storm {
     /// Runs a storm from its beginning to its checks, with the faults that the plan names.
     pub fn run(plan: Plan) -> Report {
+        let chosen = |mut faults: Vec<Box<dyn Fault>>| {
+            faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
+            faults
+        };
         let [faults, cache_faults, lasting_faults, cell_faults, disasters] =
-            [of_cell(), of_caches(), lasting::all(), of_several_cells(), disasters::all()].map(
-                |mut faults| {
-                    faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
-                    faults
-                },
-            );
+            [of_cell(), of_caches(), lasting::all(), of_several_cells(), disasters::all()].map(chosen);
+        let [incidents, brief] = [regions::all(), regions::brief()].map(chosen);
+        if plan.leader_crashes == 0 && !incidents.is_empty() {
+            return Self::run_regions(plan, &incidents, brief);
+        }
         if plan.leader_crashes == 0 && plan.faults.iter().any(|name| name == DEAD_CELL) {
             return Self::run_cells(plan, &cell_faults);
         }
@@ -164,6 +171,10 @@ impl Storm {
         }
         Self::run_with(plan, &faults, &cache_faults, &lasting_faults)
     }
+}
+
+fn of_regions() -> Vec<String> {
+    [names_of(&regions::all()), names_of(&regions::brief())].concat()
 }
 
 fn names_of(faults: &[Box<dyn Fault>]) -> Vec<String> {

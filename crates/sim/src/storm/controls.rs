@@ -64,7 +64,7 @@ impl Storm {
 
     /// The leader in its own view, or another running replica: faults of the leader reveal most.
     pub fn leader_or_any(&mut self) -> Option<usize> {
-        let cell = if self.mirrors.is_empty() { ONLY_CELL } else { self.any_cell() };
+        let cell = if self.cells.len() == 1 { ONLY_CELL } else { self.any_cell() };
         let leader = self.leader_of(cell);
         if leader.is_some() && self.random.random_ratio(2, 3) { leader } else { self.any_up() }
     }
@@ -198,7 +198,8 @@ impl Storm {
             self.jump_wall_clock(replica, off);
         }
         let of_cell = self.replicas.iter().filter(|it| it.cell_name == self.replicas[replica].cell_name);
-        let initial_members = of_cell.clone().filter(|it| !it.joins).map(Replica::member).collect();
+        let initial_members =
+            of_cell.clone().filter(|it| !it.joins || it.is_listed).map(Replica::member).collect();
         let others = of_cell.filter(|it| it.number != self.replicas[replica].number && !it.retired);
         let peers = others.map(|it| it.member().1.peer_address).collect();
         let backups = self.restores.as_ref().map(Restores::schedule);

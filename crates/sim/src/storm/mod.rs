@@ -64,7 +64,7 @@ use crate::check::digests;
 use crate::engine::{Engine, HostId, Pace, network::Link};
 use crate::history::Recorder;
 use application::Application;
-pub(crate) use cells::DEAD_CELL;
+pub(crate) use cells::{DEAD_CELL, Incident};
 pub(crate) use disasters::Loss;
 pub use fault::Fault;
 use journal::Journal;
@@ -120,6 +120,8 @@ type Trial = fn(&mut Storm, &'static str);
 pub struct Storm {
     engine: Engine,
     plan: Plan,
+    /// The names of its cells.
+    cells: Vec<&'static str>,
     replicas: Vec<Replica>,
     watch: Watch,
     observations: Observations,
@@ -158,6 +160,8 @@ pub struct Storm {
     restores: Option<Restores>,
     /// Empty unless there are several cells.
     mirrors: Vec<cells::MirrorRecords>,
+    /// Unused unless the storm has two regions.
+    regions: cells::Regions,
     /// Empty unless the storm has disasters.
     subscribers: Vec<disasters::Subscriber>,
     key: Key,
@@ -200,6 +204,7 @@ impl Storm {
         let timeline = Timeline::default();
         let mut storm = Self {
             engine: Engine::new(plan.seed, if plan.far_apart { INTERCONTINENTAL_MS.0 } else { IDLE_STEP_MS }),
+            cells: cells.to_vec(),
             replicas: Vec::new(),
             watch: Watch::new(timeline.clone()),
             observations: Observations::default(),
@@ -227,6 +232,7 @@ impl Storm {
             next_sample_ms: 0,
             restores: Restores::of(&plan).filter(|_| plan.applications > 0),
             mirrors: Vec::new(),
+            regions: cells::Regions::default(),
             subscribers: Vec::new(),
             key: Key::make(plan.seed),
             plan,

@@ -80,6 +80,8 @@ pub struct Replica {
     pub(super) stops_for_damage: u32,
     /// Whether it joins the cell, and is not one of its initial members.
     pub(super) joins: bool,
+    /// Whether the settings of the others name it, although it joins. That is so after a restore.
+    pub(super) is_listed: bool,
     /// Whether the cell has removed it permanently.
     pub(super) retired: bool,
     /// The newest version of the rules that its program supports, from its next start on.
@@ -111,6 +113,7 @@ impl Replica {
             lost_at: None,
             stops_for_damage: 0,
             joins: false,
+            is_listed: false,
             retired: false,
             newest_version: NEWEST_VERSION,
             priority: Arc::new(DEFAULT_PRIORITY.into()),

@@ -175,6 +175,19 @@ fn several_cells_keep_mirrors_and_counters_exact() {
     assert!(report["faults"]["switches"].as_u64() > Some(0), "{report}");
 }
 
+/// Guarantees I-3 to I-5.
+#[test]
+fn clients_run_through_all_incidents_of_two_regions() {
+    let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "regions"]].concat());
+    // This seed also rolls back to a moment at which a client held a lock.
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+    for fault in
+        ["planned switch", "lost region", "restored source", "restored standby", "rolled-back source"]
+    {
+        assert_eq!(report["faults"][fault], 1, "{fault}: {report}");
+    }
+}
+
 #[test]
 fn bugs_between_cells_are_found() {
     if !is_full() {
@@ -185,6 +198,9 @@ fn bugs_between_cells_are_found() {
         ("foreign-path-accepted", "exists in several cells"),
         ("dead-cell-blocks", "did not reach revision"),
         ("switch-ends-early", "went back"),
+        ("promotion-keeps-numbers", "went back"),
+        ("promotion-grants-locks", "two holders"),
+        ("restore-resumes-mirrors", "did not stop"),
     ] {
         let found = (5..25).any(|seed| {
             let report = storm(seed, &[&SHORT_AND_NEAR[..], &["--bug", bug]].concat());

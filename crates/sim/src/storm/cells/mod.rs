@@ -6,6 +6,7 @@ mod mirror_clients;
 mod mount_clients;
 mod switches;
 mod outage;
+mod regions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +20,13 @@ use tokio::time::sleep;
 
 pub(super) use self::mirrored::MirrorRecords;
 use self::mount_clients::{COUNTERS, Caller, MOUNTED, Rounds, counter, directory};
+pub(crate) use self::regions::Incident;
+pub(super) use self::regions::Regions;
 use self::switches::Switches;
 use super::application::Application;
 use super::timeline::Kind;
 use super::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, Storm, report};
-use crate::check::{digests, exactly_once};
+use crate::check::{self, digests, exactly_once};
 use crate::engine::HostId;
 use crate::history::Outcome;
 
@@ -171,7 +174,7 @@ impl Storm {
 
     /// Whether the clients of the keyspace write to this replica's cell.
     pub(super) fn has_journal(&self, replica: &Replica) -> bool {
-        self.mirrors.is_empty() || replica.cell_name == NORTH
+        self.cells.len() == 1 || replica.cell_name == NORTH
     }
 
     /// For each node in a mounted directory, the cells that have it, and its value if it is a counter.
@@ -194,6 +197,12 @@ impl Storm {
         owners
     }
 
+    /// Checks and forgets the digests of a cell so far.
+    fn take_digests(&mut self, cell: &str) -> check::Report {
+        let is_of_cell = |it: &mut digests::Record| self.replicas[it.replica as usize - 1].cell_name == cell;
+        digests::check(&self.digests.extract_if(.., is_of_cell).collect::<Vec<_>>())
+    }
+
     fn check_cells(mut self, mount_changes: u64) -> Report {
         let (history, owners) = (self.recorder.history(), self.owners());
         for (path, (cells, _)) in owners.iter().filter(|(_, (cells, _))| cells.len() > 1) {
@@ -203,11 +212,7 @@ impl Storm {
             owners.into_iter().filter_map(|(path, (_, value))| Some((path.into(), value?))).collect();
         let mut checks = vec![exactly_once::check(&history, &finals)];
         checks.extend(self.mirrors.iter().map(MirrorRecords::check));
-        for cell in CELLS {
-            let is_of_cell =
-                |record: &&digests::Record| self.replicas[record.replica as usize - 1].cell_name == cell;
-            checks.push(digests::check(&self.digests.iter().filter(is_of_cell).cloned().collect::<Vec<_>>()));
-        }
+        checks.extend(CELLS.map(|cell| self.take_digests(cell)));
         for check in checks.iter().filter(|check| check.checked == 0) {
             self.watch.report(format!("there was nothing to check for \"{}\"", check.what));
         }

@@ -24,7 +24,7 @@ const SHORTEST_MS: u64 = 12_000;
 impl Storm {
     /// The name of a random cell.
     pub fn any_cell(&mut self) -> &'static str {
-        CELLS[self.random.random_range(0..CELLS.len())]
+        self.cells[self.random.random_range(0..self.cells.len())]
     }
 
     /// Kills all replicas of a cell, cuts their power, or cuts them off, for some time. Returns a description.

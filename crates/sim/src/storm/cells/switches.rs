@@ -62,7 +62,7 @@ pub(super) async fn switch_back_and_forth(
     let mut sides = [&application, &other];
     while pause(&application, &mut random).await {
         sleep(random.random_range(Duration::ZERO..=Duration::from_secs(1))).await;
-        if let Err(error) = switch(sides, &mut random).await {
+        if let Err(error) = switch(&Mirrored::tree(SWITCHED), sides, &mut random).await {
             return application.watch.report(format!("{SWITCHED} cannot be switched: {error}"));
         }
         switches.finished.fetch_add(1, Ordering::Relaxed);
@@ -71,14 +71,16 @@ pub(super) async fn switch_back_and_forth(
 }
 
 /// Like the command line, each attempt has a session of its own. The first one is often interrupted.
-async fn switch([to, from]: [&Application; 2], random: &mut StdRng) -> Result<(), Error> {
-    let top = Mirrored::tree(SWITCHED);
+pub(super) async fn switch(
+    top: &Mirrored,
+    [to, from]: [&Application; 2],
+    random: &mut StdRng,
+) -> Result<(), Error> {
     let mut limit =
         random.random_bool(0.5).then(|| random.random_range(Duration::ZERO..=Duration::from_millis(100)));
     loop {
         let client = to.connect(Route::Any, random).await;
-        let Ok(done) = timeout(limit.take().unwrap_or(Duration::MAX), client.switch_mirror(&top)).await
-        else {
+        let Ok(done) = timeout(limit.take().unwrap_or(Duration::MAX), client.switch_mirror(top)).await else {
             continue;
         };
         let Err(error) = done else { return Ok(()) };
@@ -86,7 +88,7 @@ async fn switch([to, from]: [&Application; 2], random: &mut StdRng) -> Result<()
         let says = |text| error.to_string().contains(text);
         if says("being switched") {
             // A late request of an interrupted attempt has paused the mirror.
-            let _ = from.connect(Route::Any, random).await.switch_mirror(&top).await;
+            let _ = from.connect(Route::Any, random).await.switch_mirror(top).await;
         } else if !is_transient(&error) && !says("is not following") {
             return Err(error);
         }

@@ -5,6 +5,7 @@ mod subscriber;
 mod restore;
 mod foreign_cell;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -87,7 +88,7 @@ impl Storm {
         subscribers.iter().for_each(Subscriber::forget_gaps);
         let down_ms = self.stop_cell();
         match loss {
-            Loss::Restored => self.restore_cell(backup),
+            Loss::Restored => self.restore_cell(0..self.replicas.len(), backup, None),
             Loss::Wiped | Loss::Refilled => self.replicas.iter_mut().for_each(Replica::install_again),
             Loss::RolledBack | Loss::RolledBackAndRefilled => {
                 self.replicas.iter_mut().zip(disks).for_each(|(replica, disk)| replica.disk = disk)
@@ -175,11 +176,18 @@ impl Storm {
     }
 
     /// Does what the setting `restore.from` does: the first replica gets the backup, and the others are repaired from it.
-    fn restore_cell(&mut self, backup: Option<Backup>) {
+    pub(super) fn restore_cell(
+        &mut self,
+        replicas: Range<usize>,
+        backup: Option<Backup>,
+        lock_delay_ms: Option<u64>,
+    ) {
         let Some(backup) = backup else { return self.watch.report("no replica made a backup".to_owned()) };
-        self.replicas.iter_mut().for_each(Replica::install_again);
-        let first = &self.replicas[0];
-        let (host, restoring) = (first.host, restore::restore(backup, first.disk.begin(), first.member()));
+        self.replicas[replicas.clone()].iter_mut().for_each(Replica::install_again);
+        self.replicas[replicas.clone()].iter_mut().for_each(|replica| replica.is_listed = true);
+        let first = &self.replicas[replicas.start];
+        let (host, restoring) =
+            (first.host, restore::restore(backup, lock_delay_ms, first.disk.begin(), first.member()));
         let (done, is_done) = tokio::sync::oneshot::channel();
         self.engine.start(host, async move {
             drop(done.send(restoring.await.map_err(|error| format!("{error:#}"))));
@@ -187,9 +195,9 @@ impl Storm {
         if let Err(why) = self.wait_for_verdict(is_done) {
             self.watch.report(format!("the backup was not restored: {why}"));
         }
-        self.kill(0);
-        self.start(0, StartMode::Again);
-        (1..self.replicas.len()).for_each(|replica| self.start(replica, StartMode::Replace));
+        self.kill(replicas.start);
+        self.start(replicas.start, StartMode::Again);
+        replicas.skip(1).for_each(|replica| self.start(replica, StartMode::Replace));
     }
 
     fn change_files(&mut self, when: &str) {

@@ -23,12 +23,13 @@ use crate::storm::replica::{DATA_FOLDER, tuning};
 /// The new cell has this replica as its only member.
 pub(super) async fn restore(
     backup: Backup,
+    lock_delay_ms: Option<u64>,
     disk: Arc<dyn Disk>,
     (replica, member): (ReplicaId, Member),
 ) -> Result<()> {
     let (header, mut state) = (backup.header(), backup.state().clone());
     let now_ms = system_clocks().wall_ns / 1_000_000;
-    state.delay_all_locks(None, now_ms);
+    state.delay_all_locks(lock_delay_ms, now_ms);
     state.begin_history(rand::random_range(1..=u64::MAX), now_ms)?;
     let mut folder = DataFolder::open(disk, Path::new(DATA_FOLDER), &header.cell, rand::random(), replica)?;
     let mut log = folder.open_log(tuning(false).log)?;

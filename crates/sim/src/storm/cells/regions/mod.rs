@@ -1,0 +1,293 @@
+//! A storm with two regions: a cell with the data, one with its mirrors, and a mount over both. Clients run in both cells while
+//! these are switched, lost, restored and rolled back (guarantees I-3 to I-5, and M-2).
+
+mod record;
+mod clients;
+mod operator;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bramah_cell::Cell;
+use bramah_machine::mirror::Mirror;
+use bramah_machine::{Kind, Path, State};
+use rand::RngExt;
+use rand::seq::SliceRandom;
+use tokio::sync::oneshot;
+
+use self::clients::{COUNTER, LOCKS};
+use self::operator::{LOCK_DELAY_MS, Task};
+use self::record::{Activity, Number, Record};
+use super::{CATCH_UP_MS, EAST, WEST};
+use crate::engine::HostId;
+use crate::storm::application::Application;
+use crate::storm::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, Storm, report};
+
+/// Each incident happens once for this many of the plan's seconds.
+const SECONDS_A_ROUND: u64 = 30;
+/// How long clients work between a backup and the disaster, or while a mirror must not change.
+const WORK_MS: u64 = 3_000;
+
+/// What happens to two regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Incident {
+    Switch,
+    /// The mirrors are promoted, and the former source returns as their mirror.
+    LostSource,
+    RestoredSource,
+    /// In half of the cases, to a moment at which it still was the source.
+    RestoredStandby,
+    RolledBackSource,
+    RolledBackStandby,
+}
+
+pub(in crate::storm) struct Regions {
+    /// The cell that takes the writes, and the one with the mirrors.
+    roles: [&'static str; 2],
+    record: Record,
+    /// The machine of the application in each cell.
+    hosts: BTreeMap<&'static str, HostId>,
+    /// One of them strikes during most of the operator's tasks.
+    brief_faults: Vec<Box<dyn Fault>>,
+}
+
+impl Default for Regions {
+    fn default() -> Self {
+        Self {
+            roles: [EAST, WEST],
+            record: Record::default(),
+            hosts: BTreeMap::new(),
+            brief_faults: Vec::new(),
+        }
+    }
+}
+
+impl Storm {
+    /// Runs a storm with two regions from its beginning to its checks.
+    pub(crate) fn run_regions(
+        plan: Plan,
+        incidents: &[Box<dyn Fault>],
+        brief: Vec<Box<dyn Fault>>,
+    ) -> Report {
+        let mut storm = Storm::begin(Plan { replicas: 3, applications: 0, ..plan }, &[EAST, WEST]);
+        storm.operate(EAST, Task::SetUp);
+        storm.operate(WEST, Task::Follow);
+        storm.regions.brief_faults = brief;
+        [EAST, WEST].into_iter().for_each(|cell| storm.start_region_clients(cell));
+        storm.expect_work("before any fault");
+        let mut incidents: Vec<&dyn Fault> = incidents.iter().map(AsRef::as_ref).collect();
+        for _ in 0..storm.plan.seconds.div_ceil(SECONDS_A_ROUND) {
+            incidents.shuffle(&mut storm.random);
+            // What follows an anomaly would only repeat it.
+            for incident in &incidents {
+                if storm.watch.anomalies().is_empty() {
+                    storm.strike(*incident);
+                    storm.expect_work(&format!("after the fault \"{}\"", incident.name()));
+                }
+            }
+        }
+        [EAST, WEST].into_iter().for_each(|cell| storm.check_digests_of(cell));
+        report::of_history(&storm, storm.recorder.history(), storm.watch.anomalies())
+    }
+
+    /// Lets an incident happen, and has the operator deal with it. Returns a description.
+    pub(crate) fn suffer(&mut self, fault: &'static str, incident: Incident) -> String {
+        let [source, standby] = self.regions.roles;
+        match incident {
+            Incident::Switch => self.switch_regions(),
+            Incident::LostSource => self.fail_over(),
+            Incident::RestoredSource => {
+                let copied = self.restore_region(source, false);
+                self.operate(source, Task::Resume);
+                self.expect_stopped_mirrors(copied);
+                self.operate(standby, Task::Resync);
+            }
+            Incident::RestoredStandby => {
+                let was_source = self.random.random_bool(0.5);
+                let cell = if was_source { source } else { standby };
+                let restored = self.restore_region(cell, was_source);
+                self.expect_stopped_mirrors(restored);
+                self.operate(cell, Task::Resume);
+            }
+            Incident::RolledBackSource => {
+                let copied = self.roll_back(source);
+                self.expect_stopped_mirrors(copied);
+                self.fail_over();
+            }
+            Incident::RolledBackStandby => {
+                self.roll_back(standby);
+                self.run_for(LOCK_DELAY_MS);
+            }
+        }
+        self.regions.record.excuse(false);
+        self.regions.record.set_disaster(false);
+        self.fired(fault);
+        format!("{source} was the source, and now {} is", self.regions.roles[0])
+    }
+
+    fn switch_regions(&mut self) {
+        self.operate(self.regions.roles[1], Task::Switch);
+        self.regions.roles.reverse();
+    }
+
+    /// The clients of the lost cell go on trusting their locks, but are stopped before it returns.
+    fn fail_over(&mut self) {
+        let [source, standby] = self.regions.roles;
+        self.stop_region(source);
+        self.run_for(1_000);
+        self.regions.record.lose_all_after(self.counter_in(standby));
+        self.regions.record.excuse(false);
+        // A brief fault would end with a restart of all replicas.
+        let brief_faults = std::mem::take(&mut self.regions.brief_faults);
+        self.operate(standby, Task::Promote);
+        self.regions.brief_faults = brief_faults;
+        self.regions.roles.reverse();
+        let away_ms = if self.random.random_bool(0.5) { WORK_MS } else { LOCK_DELAY_MS + WORK_MS };
+        self.run_for(away_ms);
+        self.engine.kill(self.regions.hosts[source]);
+        self.heal();
+        self.operate(source, Task::Follow);
+        self.start_region_clients(source);
+    }
+
+    /// Restores a cell as its archive would. Returns the counter that the standby has now.
+    fn restore_region(&mut self, cell: &'static str, switches_meanwhile: bool) -> u64 {
+        let mut backup = self.newest_of(cell).map(|newest| newest.backup());
+        if switches_meanwhile {
+            self.switch_regions();
+        }
+        self.run_for(WORK_MS);
+        if let Some((backup, newest)) = backup.as_mut().zip(self.newest_of(cell)) {
+            backup.keep_commitments(&newest.read(State::commitments));
+        }
+        let restored = backup.as_ref().map_or(0, |backup| counter(backup.state()));
+        self.stop_region(cell);
+        self.run_for(1_000);
+        let [source, standby] = self.regions.roles;
+        if cell == source {
+            self.regions.record.lose_all_after(restored);
+        }
+        let copied = if cell == source { self.counter_in(standby) } else { restored };
+        self.restore_cell(self.indexes_of(cell), backup, Some(LOCK_DELAY_MS));
+        copied
+    }
+
+    /// Puts the disks of a cell back. Returns the counter that the standby has now.
+    fn roll_back(&mut self, cell: &'static str) -> u64 {
+        let disks: Vec<_> = self.replicas_of(cell).map(|replica| replica.disk.copy()).collect();
+        self.expect_work("before a rollback");
+        self.stop_region(cell);
+        self.run_for(1_000);
+        let copied = self.counter_in(self.regions.roles[1]);
+        self.regions.record.excuse(true);
+        self.indexes_of(cell).zip(disks).for_each(|(replica, disk)| self.replicas[replica].disk = disk);
+        self.heal();
+        copied
+    }
+
+    fn stop_region(&mut self, cell: &str) {
+        self.regions.record.set_disaster(true);
+        let end = if self.random.random_bool(0.5) { Storm::kill } else { Storm::cut_power };
+        self.indexes_of(cell).for_each(|replica| end(self, replica));
+        self.check_digests_of(cell);
+    }
+
+    /// Has the operator carry out a task in a cell, and waits for that.
+    fn operate(&mut self, cell: &'static str, task: Task) {
+        let name = if cell == EAST { WEST } else { EAST };
+        let (addresses, (done, mut is_done)) = (self.addresses_of(name), oneshot::channel());
+        let (host, _) = self.start_in(cell, move |own| async move {
+            let other = Application { addresses, ..own.clone() };
+            drop(done.send(operator::carry_out(task, own, (name, other)).await));
+        });
+        let faults = std::mem::take(&mut self.regions.brief_faults);
+        if !faults.is_empty() && self.random.random_ratio(2, 3) {
+            let (after_ms, which) =
+                (self.random.random_range(0..100), self.random.random_range(0..faults.len()));
+            self.run_for(after_ms);
+            self.strike(faults[which].as_ref());
+        }
+        self.wait_until(2 * CONVERGENCE_LIMIT_MS, |_| !is_done.is_empty());
+        match is_done.try_recv() {
+            Ok(Ok(())) => {}
+            failed => self.watch.report(format!("{task:?} in {cell} has failed: {failed:?}")),
+        }
+        self.engine.kill(host);
+        if !faults.is_empty() {
+            self.heal();
+        }
+        self.regions.brief_faults = faults;
+    }
+
+    fn start_region_clients(&mut self, cell: &'static str) {
+        let record = self.regions.record.clone();
+        let (host, _) = self.start_in(cell, |application| clients::run(application, cell, record));
+        self.regions.hosts.insert(cell, host);
+    }
+
+    /// Demands that both cells are whole, that all clients get on, and that the mirrors then get what was written.
+    fn expect_work(&mut self, when: &str) {
+        let is_well = |replica: &Replica| {
+            let status = replica.cell().map(|cell| cell.status());
+            status.is_some_and(|it| it.trouble.is_empty() && it.members.iter().filter(|it| it.2).count() == 3)
+        };
+        let failure = format!("the cells did not recover {when}");
+        self.demand(CONVERGENCE_LIMIT_MS, &failure, |storm| storm.replicas.iter().all(is_well));
+        let numbers = [Number::Counter, Number::TreeRevision, Number::KeyRevision, Number::LockGeneration];
+        let activities = numbers.map(Activity::Rising).into_iter().chain(LOCKS.map(Activity::Holding));
+        let since_ms = self.now_ms();
+        for activity in activities.chain([EAST, WEST].map(Activity::WatchingIn)) {
+            let failure = format!("no client was {activity:?} {when}");
+            self.demand(2 * CONVERGENCE_LIMIT_MS, &failure, |it| {
+                it.regions.record.has_seen(activity, since_ms)
+            });
+        }
+        let [source, standby] = self.regions.roles;
+        let Some(written) = self.newest_of(source).map(|cell| cell.view()) else { return };
+        let is_current = |mirror: &Mirror| mirror.revision >= Some(written.revision_of(&mirror.source));
+        let failure = format!("the mirrors in {standby} did not catch up {when}");
+        self.demand(CATCH_UP_MS, &failure, |storm| storm.mirrors_are(is_current));
+    }
+
+    /// The standby must keep this counter until the operator decides, although the source goes on.
+    fn expect_stopped_mirrors(&mut self, kept: u64) {
+        let standby = self.regions.roles[1];
+        let failure = format!("the mirrors in {standby} did not stop");
+        self.demand(CONVERGENCE_LIMIT_MS, &failure, |storm| storm.mirrors_are(|mirror| mirror.is_stopped));
+        self.run_for(WORK_MS);
+        let found = self.counter_in(standby);
+        if found != kept {
+            self.watch.report(format!("the stopped mirror in {standby} went from {kept} to {found}"));
+        }
+    }
+
+    /// Whether the standby has both mirrors, and they meet a condition.
+    fn mirrors_are(&self, holds: impl Fn(&Mirror) -> bool) -> bool {
+        let newest = self.newest_of(self.regions.roles[1]);
+        newest.is_some_and(|cell| cell.read(|state| state.mirrors().filter(|it| holds(it)).count() == 2))
+    }
+
+    fn indexes_of(&self, cell: &str) -> Range<usize> {
+        let first = self.replicas.iter().take_while(|replica| replica.cell_name != cell).count();
+        first..first + self.replicas_of(cell).count()
+    }
+
+    fn newest_of(&self, cell: &str) -> Option<Cell> {
+        self.replicas_of(cell).filter_map(Replica::cell).max_by_key(|it| it.status().applied_index)
+    }
+
+    fn counter_in(&self, cell: &str) -> u64 {
+        self.newest_of(cell).map_or(0, |newest| newest.read(counter))
+    }
+
+    fn check_digests_of(&mut self, cell: &str) {
+        self.take_digests(cell).anomalies.into_iter().for_each(|anomaly| self.watch.report(anomaly));
+    }
+}
+
+fn counter(state: &State) -> u64 {
+    match Path::parse(COUNTER).ok().and_then(|path| state.node(&path)).map(|node| &node.kind) {
+        Some(Kind::Counter(value)) => value.unsigned_abs(),
+        _ => 0,
+    }
+}
