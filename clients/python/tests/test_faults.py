@@ -10,6 +10,7 @@ import pytest
 
 import bramah
 from bramah import Client, EphemeralState, Instance, LockStatus, SessionState
+from bramah._core.handle import Handle
 from bramah._core.session import Session
 from bramah._core.stream import Stream
 from bramah._options import Options
@@ -445,3 +446,13 @@ def test_a_lock_that_a_rollback_has_brought_back_is_released_again() -> None:
         (cell.folder / "copy").rename(cell.folder / "data")
         cell.restart(1)
         eventually(lambda: holders(client, "/lock") == 0)
+
+
+def test_a_lock_is_lost_when_its_number_is_given_out_again() -> None:
+    with Cell() as cell, cell.connect() as client:
+        lock, session = client.lock("/lock"), client._inner._session
+        [(number, earlier)] = session.handles.items()
+        opened = pb.NodeOpened(handle=number)
+        client._inner._runtime.post(lambda: Handle(session, "/other", opened, earlier.changes))
+        eventually(lambda: not lock.held)
+        eventually(lambda: session.handles.get(number, earlier) is not earlier)

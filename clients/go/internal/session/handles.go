@@ -55,6 +55,11 @@ func (k *Keeper) newHandle(path string, opened *pb.NodeOpened) *Handle {
 		ID: opened.Handle, Instance: opened.Instance, Created: opened.Created,
 		path: path, keeper: k, session: k.session, changed: make(chan struct{}), gone: make(chan struct{}),
 	}
+	// A cell that was rolled back gives a number out again, and the earlier handle would never hear of its loss.
+	if earlier := k.session.handles[h.ID]; earlier != nil {
+		earlier.lose(lostBecause("the cell was rolled back"))
+		earlier.closed = earlier.gone // Its number now means the new handle.
+	}
 	k.session.handles[h.ID] = h
 	if k.session.ended != nil {
 		h.lose(k.session.ended)

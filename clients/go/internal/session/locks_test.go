@@ -118,6 +118,14 @@ func TestALockThatARollbackHasBroughtBackIsClosedAgain(t *testing.T) {
 	})
 }
 
+func TestALockIsLostWhenItsNumberIsGivenOutAgain(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		trusted := s.hold()
+		s.request()
+		Is(t, context.Cause(trusted), ErrLost)
+	})
+}
+
 func TestOnlyItsContextLimitsAWait(t *testing.T) {
 	play(t, func(t *testing.T, s *script) {
 		start := time.Now()

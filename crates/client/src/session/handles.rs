@@ -53,7 +53,11 @@ impl Handles {
     pub(crate) fn open(&self, lock_state: &Arc<LockState>) {
         let mut table = self.0.lock();
         if table.session == lock_state.session {
-            table.open.insert(lock_state.handle, lock_state.clone());
+            // A cell that was rolled back gives a number out again, and the earlier handle would never hear of its loss.
+            if let Some(earlier) = table.open.insert(lock_state.handle, lock_state.clone()) {
+                earlier
+                    .end(Ended::SessionExpired("the cell was rolled back".to_owned()), LostReason::NotHeld);
+            }
             return;
         }
         let over = || Ended::SessionExpired(format!("session {} has ended", lock_state.session));
@@ -64,7 +68,9 @@ impl Handles {
     /// Removes a handle that is being closed. Returns `false` if it was closed before, or if its session is over.
     pub(crate) fn close(&self, lock_state: &LockState) -> bool {
         let mut table = self.0.lock();
-        table.session == lock_state.session && table.open.remove(&lock_state.handle).is_some()
+        let is_open =
+            table.open.get(&lock_state.handle).is_some_and(|open| std::ptr::eq(&**open, lock_state));
+        is_open && table.open.remove(&lock_state.handle).is_some()
     }
 
     /// The handles in the first report of a connection that this client has closed. A cell that was rolled back has them again.

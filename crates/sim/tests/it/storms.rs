@@ -189,6 +189,15 @@ fn clients_run_through_all_incidents_of_two_regions() {
 }
 
 #[test]
+fn a_handle_whose_number_a_rollback_gives_out_again_loses_its_lock() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    let report = storm(27, &["--faults", "regions"]);
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+}
+
+#[test]
 fn bugs_between_cells_are_found() {
     if !is_full() {
         return println!("LEFT OUT: it is slow, and needs --full");

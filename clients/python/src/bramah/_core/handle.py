@@ -32,6 +32,9 @@ class Handle:
         self.close_result: Result | None = None
         # What the application is doing under the lock. Any thread may add to it, and must then read `error`.
         self.work: set[object] = set()
+        # A cell that was rolled back gives a number out again, and the earlier handle would never hear of it.
+        if earlier := session.handles.pop(self.number, None):
+            earlier.end(UnknownHandle("the cell was rolled back"))
         session.handles[self.number] = self
 
     @property
