@@ -13,7 +13,7 @@ use super::lock::since;
 use super::table;
 use crate::cli::{Consent, DiscardArgs, MirrorCommand, MirrorName, Shared};
 use crate::input;
-use crate::numbers::with_noun;
+use crate::numbers::{with_noun, with_separators};
 use crate::output::{Failure, Printer};
 
 /// How long `bramah status` waits for the mirrors.
@@ -142,8 +142,10 @@ async fn confirm_loss(
         (Some(0), Loss::All) if *size > 0 => format!("{has}, and {cell} has the same"),
         (Some(0), _) => format!("{target} does not differ from {cell}"),
         (Some(differences), _) => {
-            let lacks =
-                if *only_here == 0 { String::new() } else { format!(", of which it lacks {only_here}") };
+            let lacks = match *only_here {
+                0 => String::new(),
+                count => format!(", of which it lacks {}", with_separators(count)),
+            };
             let differ = with_noun(*differences, nouns(target).0);
             format!("{has}, and {cell} differs in {differ}{lacks}; see `bramah mirror diff`")
         }

@@ -181,9 +181,14 @@ fn clients_run_through_all_incidents_of_two_regions() {
     let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "regions"]].concat());
     // This seed also rolls back to a moment at which a client held a lock.
     assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
-    for fault in
-        ["planned switch", "lost region", "restored source", "restored standby", "rolled-back source"]
-    {
+    for fault in [
+        "planned switch",
+        "lost region",
+        "restored source",
+        "restored standby",
+        "rolled-back source",
+        "rolled-back standby",
+    ] {
         assert_eq!(report["faults"][fault], 1, "{fault}: {report}");
     }
 }
