@@ -116,6 +116,7 @@ pub use api::session_events::SessionEvents;
 pub use api::status::{ElectionTimes, KeyspaceStatus, Member, ReplicaStatus, ScheduledBackups, Warning};
 pub use api::traffic::{Latencies, Traffic};
 pub use api::txn::{Comparison, Guard, Txn, TxnOp, TxnOutcome, TxnResult};
+pub use api::undone_switches::UndoneSwitch;
 pub use api::watch::{Watch, WatchRequest};
 pub use cell_map::{CellMap, KnownCell, Mount, MountState};
 pub use error::{Code, Error, with_causes};

@@ -9,7 +9,7 @@ use crate::acl::ACL_DIRECTORY;
 use crate::acl_files::REVOKED_TOKENS;
 use crate::acl_text::text_lines;
 use crate::mirror_table::Mirror;
-use crate::{CellMap, MAX_CONTENTS_BYTES, Path, SetContents, State};
+use crate::{CellMap, MAX_CONTENTS_BYTES, Path, Quota, SetContents, State};
 
 /// What a cell has left to other cells, as mounts or mirrors, and the tokens that it has revoked.
 #[derive(Debug)]
@@ -56,8 +56,15 @@ impl State {
         let contents = if both.len() <= MAX_CONTENTS_BYTES { both } else { later.clone() };
         let write = SetContents { path: revoked_tokens(), contents, if_generation: None, parents: true };
         // The later state had room for it.
-        let capacity = self.tree.quotas.capacity.take();
+        let (capacity, acl) = (self.tree.quotas.capacity.take(), Path::internal(ACL_DIRECTORY));
+        let quota = self.quota(&acl).ok().filter(|quota| *quota != Quota::default());
+        if quota.is_some() {
+            let _ = self.tree.set_quota(acl.clone(), Quota::default());
+        }
         let _ = write.apply(self, &mut Vec::new());
+        if let Some(quota) = quota {
+            let _ = self.tree.set_quota(acl, quota);
+        }
         self.set_capacity(capacity);
     }
 }
@@ -75,11 +82,14 @@ mod tests {
         restored.keep_commitments(&cell.state.commitments());
         assert_eq!(restored.digest(), cell.state.digest());
 
+        let full = crate::Quota { nodes: None, bytes: Some(32) };
+        restored.tree.set_quota(path("/acl"), full).unwrap();
         cell.run(set("/acl/revoked-tokens", "22222222222222222222222222222222")).unwrap();
         restored.keep_commitments(&cell.state.commitments());
         without_list.keep_commitments(&cell.state.commitments());
         restored.check_invariants().unwrap();
         assert!(restored.is_revoked(&[0x11; 16]) && restored.is_revoked(&[0x22; 16]));
+        assert_eq!(restored.quota(&path("/acl")), Ok(full));
         assert!(without_list.is_revoked(&[0x22; 16]));
     }
 }

@@ -31,7 +31,8 @@ impl Scope {
         }
     }
 
-    pub(crate) fn overlaps(&self, other: &Scope) -> bool {
+    /// Whether the scopes have anything in common.
+    pub fn overlaps(&self, other: &Scope) -> bool {
         self.contains(other) || other.contains(self)
     }
 

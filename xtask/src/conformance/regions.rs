@@ -37,8 +37,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let mut record = Record::default();
     tally.step("set up", || {
         for (one, other) in [(&east, &west), (&west, &east)] {
-            within(60, || one.etcdctl("root")?.run("del nothing"))?;
-            ENABLE_AUTH.iter().try_for_each(|line| one.etcdctl("root")?.run(line).map(drop))?;
+            one.enable_auth()?;
             within(60, || one.bramah(&format!("cell add {} {}", other.name, other.urls())))?;
         }
         record.write_during(&[&east], || west.bramah("mirror add --keys --from east app/"))?;
@@ -62,7 +61,19 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         record.write_during(&[&west], || east.bramah("mirror add --keys --from west app/"))?;
         switch(&mut record, &west, &east)
     })?;
-    tally.step("undo a deletion", || undo_deletion(&mut record, &east, &west))
+    tally.step("undo a deletion", || undo_deletion(&mut record, &east, &west))?;
+    tally.step("lose the data of a region, and fail back", || {
+        east.replicas.clear();
+        record.write_during(&[&west], || west.bramah("mirror promote --keys app/"))?;
+        east.data = "new-east";
+        east.start_replicas()?;
+        east.enable_auth()?;
+        for (one, other) in [(&east, &west), (&west, &east)] {
+            within(60, || one.bramah(&format!("cell add {} {}", other.name, other.urls())))?;
+        }
+        record.write_during(&[&west], || east.bramah("mirror add --keys --from west app/"))?;
+        switch(&mut record, &west, &east)
+    })
 }
 
 fn switch(record: &mut Record, from: &Region<'_>, to: &Region<'_>) -> Result<()> {
@@ -148,6 +159,8 @@ impl<'a> Site<'a> {
 struct Region<'a> {
     site: &'a Site<'a>,
     name: &'static str,
+    /// Names its data folders, and its folder of backups.
+    data: &'static str,
     members: Vec<Member>,
     replicas: Vec<Process>,
 }
@@ -155,22 +168,27 @@ struct Region<'a> {
 impl<'a> Region<'a> {
     fn start(site: &'a Site<'a>, name: &'static str) -> Result<Self> {
         let members = free_addresses(6)?.chunks(2).map(|two| Member::new(&two[0], &two[1])).collect();
-        let mut region = Region { site, name, members, replicas: Vec::new() };
+        let mut region = Region { site, name, data: name, members, replicas: Vec::new() };
         region.start_replicas()?;
         Ok(region)
     }
 
     fn start_replicas(&mut self) -> Result<()> {
-        let name = self.name;
+        let (name, data) = (self.name, self.data);
         for index in 0..self.members.len() {
             let server = self.site.setting.store.arguments_in(name, &self.members, index);
             let line = format!(
-                "{} --tls-cert {name}.pem --tls-ca ca.pem --mirror-credentials mirrors --backup-to s3://backups/{name}",
-                server.replace("--data data", &format!("--data {name}"))
+                "{} --tls-cert {name}.pem --tls-ca ca.pem --mirror-credentials mirrors --backup-to s3://backups/{data}",
+                server.replace("--data data", &format!("--data {data}"))
             );
             self.replicas.push(self.site.start(&format!("{name}-{}", index + 1), &line)?);
         }
         Ok(())
+    }
+
+    fn enable_auth(&self) -> Result<()> {
+        within(60, || self.etcdctl("root")?.run("del nothing"))?;
+        ENABLE_AUTH.iter().try_for_each(|line| self.etcdctl("root")?.run(line).map(drop))
     }
 
     fn urls(&self) -> String {

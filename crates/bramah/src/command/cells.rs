@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bramah_client::diagnosis::{Problem, Severity};
-use bramah_client::{CellMap, Client, Error, Mount, MountState};
+use bramah_client::{CellMap, Client, Error, Mount, MountState, UndoneSwitch};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::connect::{client, status_builder};
+use super::mirror::confirm_resuming;
 use super::table;
 use crate::cli::{CellCommand, Consent, MountCommand, Shared};
 use crate::input;
@@ -39,9 +40,18 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
 }
 
 async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Failure> {
+    // This needs no consent, because it keeps the data.
+    let (undone, mut lines) = redo_switches(client, consent.dry_run).await?;
+    let (mut paused, mut mirrors) = (client.mirrors().await?, Vec::new());
+    paused.retain(|mirror| mirror.restored);
+    for mirror in &paused {
+        if let Some((line, preview)) = confirm_resuming(client, &mirror.target, consent).await? {
+            lines.push(line);
+            mirrors.push(preview);
+        }
+    }
     let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
-    let mut lines: Vec<String> =
-        opened.iter().map(|mount| format!("reopened the mount {}", mount.path)).collect();
+    lines.extend(opened.iter().map(|mount| format!("reopened the mount {}", mount.path)));
     let mut closed = client.cell_map().await?.mounts;
     closed.retain(|mount| mount.state == MountState::Closed);
     lines.extend(closed.iter().map(|Mount { path, .. }| match consent.dry_run {
@@ -50,9 +60,8 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
             format!("the mount {path} stays closed, because another cell no longer has it; see docs/cells.md")
         }
     }));
-    let mut mirrors = Vec::new();
-    for mirror in client.mirrors().await?.iter().filter(|mirror| mirror.restored) {
-        let (line, status) = super::mirror::resume(client, &mirror.target, consent).await?;
+    for mirror in paused.iter().filter(|_| !consent.dry_run) {
+        let (line, status) = super::mirror::resume(client, &mirror.target).await?;
         lines.push(line);
         mirrors.push(status);
     }
@@ -61,7 +70,26 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
     } else {
         lines.join("\n")
     };
-    Ok((text, json!({ "opened": opened, "closed": closed, "mirrors": mirrors })))
+    Ok((text, json!({ "opened": opened, "closed": closed, "mirrors": mirrors, "undone_switches": undone })))
+}
+
+/// Makes data read-only that another cell had taken over. Returns it, and a line about each.
+async fn redo_switches(client: &Client, dry_run: bool) -> Result<(Vec<UndoneSwitch>, Vec<String>), Failure> {
+    let (undone, silent) = client.undone_switches().await?;
+    for (cell, error) in silent {
+        eprintln!(
+            "warning: cannot ask {cell} whether it has taken over data of this cell, so repeat this later: {error}"
+        );
+    }
+    for switch in undone.iter().filter(|_| !dry_run) {
+        client.redo_switch(switch).await?;
+    }
+    let becomes = if dry_run { "would become" } else { "is now" };
+    let line = |UndoneSwitch { target, cell, .. }: &UndoneSwitch| {
+        format!("{target} was switched to {cell}, and {becomes} a mirror of it again")
+    };
+    let lines = undone.iter().map(line).collect();
+    Ok((undone, lines))
 }
 
 /// Runs `bramah mount`.
@@ -136,15 +164,22 @@ fn list_mounts(mounts: &[Mount]) -> (String, Value) {
     (table.trim_fmt(), json!({ "mounts": mounts }))
 }
 
-/// The mounts for `bramah status`, and why some cannot be used; `None` if the leader does not tell them.
+/// The mounts for `bramah status`, and the problems with other cells; `None` if the leader does not tell them.
 pub(super) async fn live_mounts(shared: &Shared, leader: Option<&str>) -> Option<(Vec<Mount>, Vec<Problem>)> {
     let builder = status_builder(shared).addresses(leader?).deadline(shared.timeout.min(STATUS_LIMIT));
     let client = builder.without_session().await.ok()?;
-    let mut mounts = client.cell_map().await.ok()?.mounts;
+    let CellMap { mut mounts, cells, .. } = client.cell_map().await.ok()?;
     mounts.retain(|mount| mount.state != MountState::Removed);
-    let client = client.with_deadline(shared.timeout.min(MOUNT_LIMIT)).ok()?;
-    let problems = join_all(mounts.iter().map(|mount| problem_of(&client, mount))).await;
-    Some((mounts, problems.into_iter().flatten().collect()))
+    let patient = client.with_deadline(shared.timeout.min(MOUNT_LIMIT)).ok()?;
+    let undone = async { if cells.is_empty() { None } else { patient.undone_switches().await.ok() } };
+    let (problems, undone) =
+        tokio::join!(join_all(mounts.iter().map(|mount| problem_of(&patient, mount))), undone);
+    let writable_twice =
+        undone.unwrap_or_default().0.into_iter().map(|UndoneSwitch { target, cell, .. }| {
+            let what = format!("{target} was switched to the cell {cell}, but is writable here too");
+            Problem::new(Severity::Degraded, what, "run `bramah cell resume` in this cell")
+        });
+    Some((mounts, problems.into_iter().flatten().chain(writable_twice).collect()))
 }
 
 /// A listing needs all cells of a mount.

@@ -62,7 +62,11 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
             first_copy(client, client.resync_mirror(&target).await?).await?
         }
         MirrorCommand::Resume(DiscardArgs { mirror, consent }) => {
-            return resume(client, &named(mirror)?, consent).await;
+            let target = named(mirror)?;
+            return match confirm_resuming(client, &target, consent).await? {
+                Some(preview) => Ok(preview),
+                None => resume(client, &target).await,
+            };
         }
         MirrorCommand::Pause(mirror) => {
             let status = client.pause_mirror(&named(mirror)?).await?;
@@ -122,7 +126,10 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
     All,
+    /// What differs from the source, by `resync`.
     Difference,
+    /// The same by `resume`.
+    Arrears,
 }
 
 /// Says how much only the mirror has, and asks on a terminal. For a dry run, it returns the answer of the command.
@@ -133,12 +140,24 @@ async fn confirm_loss(
     consent: Consent,
 ) -> Result<Option<(String, Value)>, Failure> {
     let preview = client.preview_promotion(target).await?;
-    let Promotion { mirror: MirrorStatus { cell, .. }, differences, size, only_here, .. } = &preview;
+    let Promotion {
+        mirror: MirrorStatus { cell, state, trouble, .. },
+        differences,
+        size,
+        only_here,
+        cycle,
+        ..
+    } = &preview;
+    match loss {
+        Loss::Difference | Loss::Arrears if !cycle.is_empty() => return Err(Failure::refused(cycle.clone())),
+        Loss::Arrears if *state == MirrorState::Stopped => return Err(Failure::refused(trouble.clone())),
+        _ => {}
+    }
     let all = with_noun(*size, nouns(target).0);
     // Replicas of earlier releases count nothing.
     let has = if *size == 0 { format!("{target} may have data") } else { format!("{target} has {all}") };
     let text = match (differences, loss) {
-        (None, _) => format!("{has}, which may be the only copy, because {cell} could not be compared"),
+        (None, _) => format!("{has}, which may be the only copy, because {}", not_compared(&preview)),
         (Some(0), Loss::All) if *size > 0 => format!("{has}, and {cell} has the same"),
         (Some(0), _) => format!("{target} does not differ from {cell}"),
         (Some(differences), _) => {
@@ -168,14 +187,22 @@ async fn confirm_loss(
     Ok(None)
 }
 
-pub(super) async fn resume(
+fn not_compared(Promotion { mirror: MirrorStatus { cell, .. }, not_compared, .. }: &Promotion) -> String {
+    // Replicas of earlier releases give no reason.
+    let why = if not_compared.is_empty() { String::new() } else { format!(" ({not_compared})") };
+    format!("{cell} could not be compared{why}")
+}
+
+/// Asks before [`resume`]. For a dry run, it returns the answer of the command.
+pub(super) async fn confirm_resuming(
     client: &Client,
     target: &Mirrored,
     consent: Consent,
-) -> Result<(String, Value), Failure> {
-    if let Some(preview) = confirm_loss(client, target, Loss::Difference, consent).await? {
-        return Ok(preview);
-    }
+) -> Result<Option<(String, Value)>, Failure> {
+    confirm_loss(client, target, Loss::Arrears, consent).await
+}
+
+pub(super) async fn resume(client: &Client, target: &Mirrored) -> Result<(String, Value), Failure> {
     let status = client.resume_mirror(target).await?;
     Ok((format!("{target} follows {} again", source(&status)), json!(status)))
 }
@@ -273,7 +300,8 @@ fn nouns(target: &Mirrored) -> (&'static str, &'static str) {
     if matches!(target, Mirrored::Tree(_)) { ("node", "ephemeral node") } else { ("key", "leased key") }
 }
 
-fn promoted(Promotion { mirror, deleted, differences, differing, .. }: &Promotion, dry_run: bool) -> String {
+fn promoted(promotion: &Promotion, dry_run: bool) -> String {
+    let Promotion { mirror, deleted, differences, differing, source_mirrors, .. } = promotion;
     let MirrorStatus { target, cell, .. } = mirror;
     let (is, deletes) = if dry_run { ("would become", "would delete") } else { ("is now", "deleted") };
     let revision =
@@ -281,9 +309,11 @@ fn promoted(Promotion { mirror, deleted, differences, differing, .. }: &Promotio
     let mut lines = vec![format!("{target} {is} writable, with {revision} of {}", source(mirror))];
     lines.push(match differences {
         None => format!(
-            "{cell} could not be compared: writes that it acknowledged in the last {} may be missing",
+            "{}: writes that it acknowledged in the last {} may be missing",
+            not_compared(promotion),
             since(mirror.age_ms.next_multiple_of(1_000))
         ),
+        Some(0) if !source_mirrors.is_empty() => format!("{cell} has the same data"),
         Some(0) => {
             format!("nothing is missing, but {cell} still runs, and writes there will not arrive here")
         }
@@ -293,6 +323,13 @@ fn promoted(Promotion { mirror, deleted, differences, differing, .. }: &Promotio
     });
     lines.extend(differing.iter().map(|name| format!("  {}", name.escape_debug())));
     lines.extend((*differences > Some(differing.len() as u64)).then(|| "  and more".to_owned()));
+    lines.extend(source_mirrors.iter().map(|upstream| {
+        format!(
+            "{cell} itself mirrors {}: writes of the last {} there may be missing",
+            source(upstream),
+            since(upstream.age_ms.next_multiple_of(1_000))
+        )
+    }));
     lines.extend(
         (*deleted > 0).then(|| format!("{deletes} {} of {cell}", with_noun(*deleted, nouns(target).1))),
     );

@@ -116,6 +116,13 @@ fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed
     assert!(!in_west(&["status", "--check"]).status.success());
     json(&in_west(&["get", "/config/a"]));
 
+    let mut terminal = crate::terminal::Terminal::open(&home);
+    terminal.types(&format!("bramah --addresses {} cell resume\n", west.addresses()));
+    terminal.shows("[y/N]");
+    terminal.types("n\n");
+    terminal.shows("was not changed");
+    assert_eq!(json(&in_west(&["mount", "list"]))["mounts"][0]["state"], "closed");
+
     assert_eq!(json(&until_success(|| in_west(&["cell", "resume"])))["closed"], serde_json::json!([]));
     json(&in_west(&["get", "/jobs/leader"]));
     assert!(look_until(|| !in_west(&["get", "/config/a"]).status.success(), |is_gone| *is_gone));
@@ -142,10 +149,51 @@ fn a_cell_that_is_restored_to_before_a_switch_leaves_the_writes_to_the_other() {
         Replica::spawn(restored.arg("--restore-from").arg(&backups).args(["--restore-until", &moment]));
     assert_eq!(json(&until_success(|| in_west(&["get", "/x/f"])))["contents"], "old");
     assert!(!in_west(&["set", "/x/f", "split"]).status.success());
+    assert!(json(&in_west(&["mirror", "list"]))["mirrors"][0]["age_ms"].as_u64() < Some(86_400_000));
     until_success(|| in_west(&["cell", "resume"]));
     assert!(look_until(|| json(&in_west(&["get", "/x/f"]))["contents"] == "later", |is_there| *is_there));
     json(&in_west(&["mirror", "pause", "/x"]));
     assert_eq!(json(&in_west(&["cell", "resume"]))["mirrors"], serde_json::json!([]));
+}
+
+/// Guarantee I-5. A single file knows nothing of later switches.
+#[test]
+fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
+    let home = ProcessCell::start(1);
+    let (west, mut replica) = start_west(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["set", "-p", "/x/f", "old"]));
+    let [as_source, as_mirror] = ["source", "mirror"].map(|name| home.folder.path().join(name));
+    let restore = |old: Replica, file: &PathBuf| {
+        drop(old);
+        Replica::spawn(west.server(1, &file.with_extension("data")).arg("--restore-from").arg(file))
+    };
+    json(&in_west(&["snapshot", "save", as_source.to_str().unwrap()]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    until_success(|| home.run(&["mirror", "switch", "/x"]));
+    home.json(&["set", "/x/f", "later"]);
+
+    replica = restore(replica, &as_source);
+    let complains = || stdout(&in_west(&["status"])).contains("is writable here too");
+    assert!(look_until(complains, |does| *does));
+    assert_eq!(json(&in_west(&["cell", "resume", "--dry-run"]))["undone_switches"][0]["cell"], "test");
+    json(&in_west(&["cell", "resume"]));
+    assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
+    assert!(look_until(|| json(&in_west(&["get", "/x/f"]))["contents"] == "later", |is_there| *is_there));
+    assert!(!complains());
+
+    // Restored to before the way back, each cell is the mirror of the other.
+    json(&in_west(&["snapshot", "save", as_mirror.to_str().unwrap()]));
+    until_success(|| in_west(&["mirror", "switch", "/x"]));
+    let _replica = restore(replica, &as_mirror);
+    until_success(|| in_west(&["mirror", "diff", "/x"]));
+    assert_fails(&in_west(&["cell", "resume"]), 1, &["nobody can write", "bramah mirror promote"]);
+    json(&in_west(&["mirror", "promote", "/x"]));
+    assert_eq!(json(&in_west(&["cell", "resume"]))["undone_switches"], serde_json::json!([]));
+    until_success(|| home.run(&["mirror", "resync", "/x"]));
+    json(&in_west(&["set", "/x/f", "last"]));
 }
 
 /// Guarantee I-5: version 5 would promote without delaying locks.

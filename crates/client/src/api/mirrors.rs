@@ -24,6 +24,8 @@ use crate::session::link::{self, TIMEOUTS};
 
 /// How much longer than the replica the client waits, so that the answer can arrive.
 const ANSWER_MARGIN: Duration = Duration::from_millis(500);
+/// What replicas at cell version 5 say to later verbs.
+const UNKNOWN_CHANGE: &str = "this replica does not know the change";
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a mirror copies, or where it keeps the copy.
@@ -53,6 +55,17 @@ impl Mirrored {
         Self::Keys(prefix.into())
     }
 
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let is_within = |path: &str, top: &str| {
+            format!("{path}/").starts_with(&format!("{}/", top.trim_end_matches('/')))
+        };
+        match (self, other) {
+            (Self::Tree(one), Self::Tree(other)) => is_within(one, other) || is_within(other, one),
+            (Self::Keys(one), Self::Keys(other)) => one.starts_with(other) || other.starts_with(one),
+            _ => false,
+        }
+    }
+
     fn to_wire(&self) -> wire::Scope {
         match self {
             Self::Tree(path) => wire::Scope { name: path.clone().into(), keys: false },
@@ -60,7 +73,7 @@ impl Mirrored {
         }
     }
 
-    fn from_wire(scope: Option<wire::Scope>) -> Self {
+    pub(super) fn from_wire(scope: Option<wire::Scope>) -> Self {
         let wire::Scope { name, keys } = scope.unwrap_or_default();
         if keys { Self::Keys(name) } else { Self::tree(String::from_utf8_lossy(&name)) }
     }
@@ -152,11 +165,28 @@ pub struct Promotion {
     pub size: u64,
     /// How many of them the source lacked.
     pub only_here: u64,
+    /// Why the source could not be compared, or empty.
+    pub not_compared: String,
+    /// The mirrors by which the source itself copies the data. What they lack is missing too.
+    pub source_mirrors: Vec<MirrorStatus>,
+    /// If one of them copies this mirror, so that it cannot follow its source: what to do. Otherwise it is empty.
+    pub cycle: String,
 }
 
 impl Promotion {
     fn from_wire(reply: ChangeReply) -> Self {
-        let ChangeReply { mirror, deleted, differences, differing, size, only_here, .. } = reply;
+        let ChangeReply {
+            mirror,
+            deleted,
+            differences,
+            differing,
+            size,
+            only_here,
+            not_compared,
+            source_mirrors,
+            cycle,
+            ..
+        } = reply;
         let differing = differing.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
         Self {
             mirror: MirrorStatus::from_wire(mirror.unwrap_or_default()),
@@ -165,6 +195,9 @@ impl Promotion {
             differing,
             size,
             only_here,
+            not_compared,
+            source_mirrors: source_mirrors.into_iter().map(MirrorStatus::from_wire).collect(),
+            cycle,
         }
     }
 }
@@ -224,10 +257,12 @@ impl Client {
     /// # Errors
     /// If no replica answers before the deadline.
     pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
+        Ok(self.list_mirrors().await?.mirrors.into_iter().map(MirrorStatus::from_wire).collect())
+    }
+
+    pub(super) async fn list_mirrors(&self) -> Result<wire::MirrorList, Error> {
         let request = |deadline_ms| ListRequest { deadline_ms };
-        let list =
-            self.ask_mirrors(Repeat::Read, request, |mut to, request| async move { to.list(request).await });
-        Ok(list.await?.mirrors.into_iter().map(MirrorStatus::from_wire).collect())
+        self.ask_mirrors(Repeat::Read, request, |mut to, request| async move { to.list(request).await }).await
     }
 
     /// Waits until the mirror that contains `target` has this revision of its source, or with 0, its first copy. Later
@@ -350,7 +385,12 @@ impl Client {
         let repeat = match request.verb() {
             Verb::PreviewPromotion | Verb::Compare | Verb::Identify => Repeat::Read,
             Verb::Add | Verb::HandOver | Verb::Confirm | Verb::Pause | Verb::Resume => Repeat::Always,
-            Verb::Unspecified | Verb::Remove | Verb::Promote | Verb::Resync => Repeat::IfNotDone,
+            Verb::Unspecified
+            | Verb::Remove
+            | Verb::Promote
+            | Verb::TakeOver
+            | Verb::Rejoin
+            | Verb::Resync => Repeat::IfNotDone,
         };
         let request = |deadline_ms| ChangeRequest { deadline_ms, ..request.clone() };
         self.ask_mirrors(repeat, request, |mut to, request| async move { to.change(request).await }).await
@@ -424,6 +464,10 @@ fn failure(code: Code, message: String) -> v1::Failure {
 
 fn failure_of(status: &Status, repeat: Repeat) -> v1::Failure {
     match v1::Failure::decode(status.details()) {
+        Ok(unknown) if unknown.message == UNKNOWN_CHANGE => failure(
+            Code::InvalidArgument,
+            "this replica is too old for the change; upgrade all replicas".to_owned(),
+        ),
         Ok(failure) if !status.details().is_empty() => failure,
         _ if status.code() == tonic::Code::Unimplemented => {
             let why = "this address does not know mirrors; connect to a replica with a current binary, and not to a proxy";

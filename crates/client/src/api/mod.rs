@@ -23,6 +23,7 @@ pub(crate) mod status;
 pub(crate) mod mirrors;
 mod mounts;
 mod switch;
+pub(crate) mod undone_switches;
 
 pub(crate) mod admin;
 pub(crate) mod backup;

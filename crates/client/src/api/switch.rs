@@ -60,9 +60,18 @@ impl Client {
             }
             // The revision of a mirror that has stopped may be from another past.
             check_following(&self.wait_for_mirror(target, last.revision).await?)?;
-            let lock_delay_ms =
-                Some(source.send_change(naming(Verb::Confirm, &reversed)).await?.lock_delay_ms);
-            self.send_change(ChangeRequest { lock_delay_ms, ..naming(Verb::Promote, &mirror) }).await?;
+            let delay_ms = source.send_change(naming(Verb::Confirm, &reversed)).await?.lock_delay_ms;
+            self.send_change(ChangeRequest {
+                lock_delay_ms: Some(delay_ms),
+                ..naming(Verb::TakeOver, &mirror)
+            })
+            .await?;
+            if delay_ms > 0 {
+                let seconds = delay_ms.div_ceil(1_000);
+                tracing::warn!(
+                    "{target} grants no locks for {seconds} s, because a holder has not confirmed its loss"
+                );
+            }
             source.resume_reversed(&reversed).await
         };
         take_over.await.map_err(|error| Error::Unavailable {
@@ -147,7 +156,7 @@ impl Client {
         Ok(MirrorStatus::from_wire(reply.mirror.unwrap_or_default()))
     }
 
-    async fn client_of(&self, cell: &str) -> Result<Client, Error> {
+    pub(super) async fn client_of(&self, cell: &str) -> Result<Client, Error> {
         Ok(self.with_session(self.session_in(cell, self.until()).await?))
     }
 }

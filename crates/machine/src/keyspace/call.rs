@@ -16,6 +16,7 @@ use crate::HISTORY_VERSION;
 use crate::acl::Principal;
 use crate::mirror_table::Mirrors;
 use crate::planted::{self, Bug};
+use crate::version::LAPSE_VERSION;
 
 /// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
 const SWEPT_AT_ONCE: usize = 2_000;
@@ -220,7 +221,7 @@ impl Keyspace {
         match operation {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
             _ if around.is_revoked => Err(Error::InvalidToken),
-            _ if self.changes_mirror(operation, around.mirrors) => Err(Error::PermissionDenied),
+            _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),
@@ -234,11 +235,16 @@ impl Keyspace {
         }
     }
 
-    fn changes_mirror(&self, operation: &Operation, mirrors: &Mirrors) -> bool {
+    fn changes_mirror(&self, operation: &Operation, around: &Surroundings<'_>) -> bool {
+        let mirrors = around.mirrors;
+        // A key with a placeholder lease would never expire.
+        let borrows_lease = |step: &Step| matches!(step, Step::Put(Put { lease: Some(id), .. }) if self.has_mirrored_keys(*id, mirrors));
+        let changes =
+            |step: &Step| step.writes_to(mirrors) || (around.version >= LAPSE_VERSION && borrows_lease(step));
         match operation {
             _ if mirrors.is_empty() => false,
-            Operation::Step(step) => step.writes_to(mirrors),
-            Operation::Txn(txn) => txn.steps().any(|step| step.writes_to(mirrors)),
+            Operation::Step(step) => changes(step),
+            Operation::Txn(txn) => txn.steps().any(changes),
             Operation::Revoke(id) => self.has_mirrored_keys(*id, mirrors),
             Operation::Import(..) => prefixes(mirrors).next().is_some(),
             _ => false,

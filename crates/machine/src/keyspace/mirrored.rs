@@ -114,6 +114,16 @@ impl Keyspace {
         self.write_mirrored(mirrored, now_ms, events);
     }
 
+    /// Cancels all watches, if keys that were handed over had leases. A client that waits for a lock or in an election would
+    /// take the deletion of the key before its own, which the new source is about to send, for its turn.
+    pub(crate) fn dismiss_waiters(&mut self, range: &KeyRange) {
+        if self.store.scan(range, self.store.revision).flatten().any(|version| version.lease != 0) {
+            // A watch that is up to date wants the next revision, so that one must be compacted too.
+            self.store.revision += 2;
+            self.store.drop_history(self.store.revision);
+        }
+    }
+
     /// A lease that nobody renews, with the time to live of this one.
     fn grant_successor(&mut self, lease: i64, now_ms: u64) -> i64 {
         let id =

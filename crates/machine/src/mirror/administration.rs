@@ -34,10 +34,10 @@ impl State {
                 let mirror = Mirror { current_ms: now_ms, upstream, ..new };
                 self.add_mirror(mirror, &summary, principal, events)?;
             }
-            (None, Action::HandOver { cell, source, summary, now_ms }) => {
+            (None, Action::HandOver { cell, source, summary, now_ms, pause }) => {
                 let mirror =
                     Mirror { current_ms: now_ms, ..Mirror::new(id, target, cell, source, summary.history) };
-                self.hand_over(mirror, &summary, events, effects)?;
+                self.hand_over(paused(mirror, pause), &summary, events, effects)?;
             }
             (Some(mirror), action) if mirror.target == target => match action {
                 Action::Promote | Action::TakeOver { .. }
@@ -46,14 +46,20 @@ impl State {
                     return Err(Refusal::invalid("the mirror has no copy yet; remove it instead").into());
                 }
                 Action::Promote => return self.end_mirror(&mirror, Item::is_ephemeral, events, effects),
-                Action::TakeOver { now_ms, lock_delay_ms } => {
-                    return self.take_over(&mirror, now_ms, lock_delay_ms, events, effects);
+                Action::TakeOver { now_ms, lock_delay_ms, is_switch } => {
+                    let reply = self.take_over(&mirror, now_ms, lock_delay_ms, events, effects)?;
+                    self.record_end(mirror, is_switch);
+                    return Ok(reply);
                 }
                 Action::Pause => self.pause_mirror(mirror, Pause::Operator),
                 Action::Confirm if mirror.is_handed_over() => {
                     self.save_mirror(Mirror { revision: Some(0), ..mirror });
                 }
                 Action::Resume if mirror.pause.is_some() => {
+                    if let (Scope::Keys(prefix), None | Some(0)) = (&target, mirror.revision) {
+                        self.keyspace.dismiss_waiters(&range_of(prefix));
+                        self.count_keyspace();
+                    }
                     self.save_mirror(Mirror {
                         trouble: String::new(),
                         is_stopped: false,
@@ -61,7 +67,11 @@ impl State {
                         ..mirror
                     });
                 }
-                Action::Remove => return self.end_mirror(&mirror, |_| true, events, effects),
+                Action::Remove => {
+                    let reply = self.end_mirror(&mirror, |_| true, events, effects)?;
+                    self.record_end(mirror, false);
+                    return Ok(reply);
+                }
                 Action::Resync { id, history } if mirror.is_stopped && self.mirror(id).is_none() => {
                     self.forget_mirror(mirror.id);
                     let Mirror { cell, source, current_ms, upstream, .. } = mirror;
@@ -121,7 +131,8 @@ impl State {
                 Scope::Keys(_) => true,
             };
             let is_used = self.version >= LAPSE_VERSION && !self.items(&target).is_empty();
-            let mirror = Mirror::new(id, target, cell, source, history);
+            let mirror =
+                Mirror { current_ms: self.time_ms, ..Mirror::new(id, target, cell, source, history) };
             if is_free && is_used && matches!(self.check_new_mirror(&mirror), Ok(None)) {
                 self.pause_mirror(mirror, Pause::Restore);
             }
@@ -179,7 +190,7 @@ impl State {
             )));
         }
         if let Some(same) = self.check_new_mirror(&mirror)? {
-            if same.revision > Some(0) {
+            if same.revision > Some(0) || !mirror.is_handed_over() {
                 return Err(Refusal::invalid(format!(
                     "{} is already a mirror of {}",
                     mirror.target, mirror.cell
@@ -203,7 +214,7 @@ impl State {
             }
             _ => return Err(malformed()),
         }
-        self.save_mirror(paused(mirror, Pause::Switch));
+        self.save_mirror(mirror);
         Ok(())
     }
 

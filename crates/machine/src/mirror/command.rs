@@ -9,7 +9,7 @@ use twox_hash::XxHash3_64;
 use super::item::{Difference, append};
 use super::pieces::{self, PIECE_BYTES};
 use super::source::Summary;
-use crate::mirror_table::{Mirror, Scope, SourcePast};
+use crate::mirror_table::{Mirror, Pause, Scope, SourcePast};
 use crate::version::LAPSE_VERSION;
 use crate::{HISTORY_VERSION, Path};
 
@@ -47,9 +47,9 @@ pub enum Action {
     /// Records why the mirror does not advance.
     Report { at: Position, trouble: String, stops: bool },
     /// Makes the data writable, as a new history. This and the following actions need cell version 6.
-    TakeOver { now_ms: u64, lock_delay_ms: Option<u64> },
-    /// Makes data of this cell the paused mirror of the cell that is about to take it over.
-    HandOver { cell: String, source: Scope, summary: Summary, now_ms: u64 },
+    TakeOver { now_ms: u64, lock_delay_ms: Option<u64>, is_switch: bool },
+    /// Makes data of this cell the paused mirror of the cell that is about to take it over, or that did so before a restore.
+    HandOver { cell: String, source: Scope, summary: Summary, now_ms: u64, pause: Pause },
     /// Stops the steps until the mirror is resumed.
     Pause,
     /// Continues a paused mirror.
@@ -172,11 +172,11 @@ impl MirrorCommand {
             | Action::TakeOver { .. }
             | Action::HandOver { .. } => true,
             Action::Step { pieces, rest, .. } => *pieces > 0 || rest.len() > SMALL_STEP_BYTES,
+            Action::Resume => matches!(self.target, Scope::Keys(_)),
             Action::Resync { .. }
             | Action::Stage { .. }
             | Action::Report { .. }
             | Action::Pause
-            | Action::Resume
             | Action::Confirm
             | Action::Past { .. } => false,
         }

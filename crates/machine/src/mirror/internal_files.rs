@@ -39,7 +39,7 @@ impl State {
         Ok(())
     }
 
-    fn write_internal(&mut self, path: Path, contents: Bytes) {
+    pub(super) fn write_internal(&mut self, path: Path, contents: Bytes) {
         let node = Node::new(Kind::File(contents.into()), 1, 0, NewNode::default());
         self.tree.nodes.insert(path, Arc::new(node));
     }

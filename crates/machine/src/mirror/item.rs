@@ -140,10 +140,25 @@ pub struct Difference {
     decoded_bytes: usize,
 }
 
+/// What a difference is received for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// It is applied.
+    Step,
+    /// It only tells which items differ, so their values take no memory.
+    Comparison,
+}
+
 impl Difference {
     pub(super) fn new(mut items: Vec<Item>, upstream: Upstream) -> Difference {
         items.sort_by(|one, other| one.name.cmp(&other.name));
         Difference { items, upstream, ..Difference::default() }
+    }
+
+    /// The size of all values.
+    pub fn value_bytes(&self) -> u64 {
+        self.items.iter().map(Item::content_bytes).sum()
     }
 
     /// Decodes and adds items.
@@ -205,18 +220,26 @@ impl State {
         target: &Scope,
         difference: &mut Difference,
         encoded: &[u8],
+        purpose: Purpose,
     ) -> Result<u64, Refusal> {
         let (known, copies) = (difference.items.len(), if self.version < LAPSE_VERSION { 2 } else { 1 });
         difference.add_items(encoded)?;
         let stored = if matches!(target, Scope::Tree(_)) { NODE_BYTES } else { KEY_BYTES };
         let memory_of = |item: &mut Item| {
             let (own, passing) = (self.value_of(target, item), PASSING_BYTES + item.name.len() as u64);
-            if let Some((value, own)) = item.value_mut().zip(own).filter(|(value, own)| **value == *own) {
-                *value = own;
-                return passing;
-            }
             let added = stored + item.name.len() as u64 + copies * item.content_bytes();
-            passing + if item.is_deletion() { 0 } else { added }
+            let is_kept = purpose == Purpose::Step && !item.is_deletion();
+            match (item.value_mut(), own) {
+                (Some(value), Some(own)) if *value == own => *value = own,
+                // Any value that differs from this cell's will do.
+                (Some(value), own) if purpose == Purpose::Comparison => {
+                    *value =
+                        Bytes::from_static(if own.is_some_and(|own| own.is_empty()) { b"?" } else { b"" });
+                }
+                _ if is_kept => return passing + added,
+                _ => {}
+            }
+            passing
         };
         Ok(difference.items[known..].iter_mut().map(memory_of).sum())
     }

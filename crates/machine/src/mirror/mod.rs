@@ -7,6 +7,7 @@ mod item;
 mod checksums;
 mod source;
 mod internal_files;
+mod ended;
 mod pieces;
 mod nodes;
 mod command;
@@ -18,8 +19,9 @@ mod tests;
 pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
+pub use ended::EndedMirror;
 pub(crate) use item::malformed;
-pub use item::{Difference, Item};
+pub use item::{Difference, Item, Purpose};
 pub(crate) use pieces::MAX_PIECE_BYTES;
 pub use source::{Cursor, SourceError, Summary};
 
@@ -57,6 +59,12 @@ impl State {
     /// The mirror that contains a scope, if the principal may know of it.
     pub fn mirror_around(&self, principal: &Principal, scope: &Scope) -> Option<&Mirror> {
         self.mirrors().find(|mirror| mirror.target.contains(scope) && self.may_know_mirror(principal, scope))
+    }
+
+    /// The mirrors that hold a scope or a part of it. Data that was handed over is still this cell's own, until the other cell
+    /// has all of it.
+    pub fn mirrors_behind<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = &'a Mirror> {
+        self.mirrors().filter(|it| it.target.overlaps(scope) && !it.is_handed_over())
     }
 
     fn may_know_mirror(&self, principal: &Principal, scope: &Scope) -> bool {

@@ -258,9 +258,7 @@ impl State {
 
     fn upstream_of(&self, scope: &Scope) -> Upstream {
         let mut all = BTreeSet::new();
-        // Data that was handed over is still this cell's own, until the other cell has all of it.
-        let copies = |it: &&Mirror| it.target.overlaps(scope) && !it.is_handed_over();
-        for Mirror { history, source, upstream, .. } in self.mirrors().filter(copies) {
+        for Mirror { history, source, upstream, .. } in self.mirrors_behind(scope) {
             all.insert((*history, source.clone()));
             all.extend(upstream.iter().cloned());
         }

@@ -445,13 +445,14 @@ fn fuzz_differences() {
 const NOW_MS: u64 = 1_800_000_000_000;
 
 fn take_over(lock_delay_ms: Option<u64>) -> Action {
-    Action::TakeOver { now_ms: NOW_MS, lock_delay_ms }
+    Action::TakeOver { now_ms: NOW_MS, lock_delay_ms, is_switch: false }
 }
 
 fn hand_over(pair: &mut Pair) {
     let Mirror { source, target, .. } = pair.mirror();
     let summary = pair.west.state.mirror_summary(&Principal::superuser(), &target).unwrap();
-    let action = Action::HandOver { cell: "west".into(), source: target, summary, now_ms: 0 };
+    let action =
+        Action::HandOver { cell: "west".into(), source: target, summary, now_ms: 0, pause: Pause::Switch };
     pair.east.run(MirrorCommand::new(unused_id(&pair.east), source, action).into()).unwrap();
 }
 
@@ -611,9 +612,16 @@ fn unchanged_values_from_the_source_need_no_memory() {
     let all = Difference::new(pair.east.state.items(&tree("/s")), Vec::new());
     all.items.iter().for_each(|item| item.encode(&mut encoded));
     let mut received = Difference::default();
-    let needed = pair.west.state.receive_items(&tree("/in/m"), &mut received, &encoded).unwrap();
+    let needed =
+        pair.west.state.receive_items(&tree("/in/m"), &mut received, &encoded, Purpose::Step).unwrap();
     assert_eq!(received, all);
     assert!((30_000..32_000).contains(&needed), "{needed}");
+
+    let (west, mut received) = (&pair.west.state, Difference::default());
+    let needed = west.receive_items(&tree("/in/m"), &mut received, &encoded, Purpose::Comparison).unwrap();
+    let differing = west.mirror_changes(&tree("/in/m"), &[0], received);
+    assert!(needed < 1_000 && differing.value_bytes() == 0, "a comparison keeps no values");
+    assert_eq!(Vec::from_iter(differing.items.iter().map(|item| &item.name)), ["/new"]);
 }
 
 /// Guarantee I-4. The first cell has numbers from a clock that was ahead.
@@ -631,6 +639,17 @@ fn a_promoted_mirror_of_a_mirror_passes_the_numbers_of_both_sources() {
     let past = mirror.past.before_step(0, seen);
     assert_eq!(past.before_step(0, seen + 1), past);
     second.act(Action::Past { at: mirror.position(), past }).unwrap();
-    second.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None }).unwrap();
+    second.act(take_over(None)).unwrap();
     assert!(second.west.state.revision() > first.east.state.revision());
+}
+
+#[test]
+fn no_other_key_can_have_the_lease_of_a_mirrored_one() {
+    let mut pair = Pair::new(keys("s/"), keys("m/"));
+    for operation in [Operation::Grant { id: 5, ttl: 10 }, put("s/lock", 5)] {
+        call(&mut pair.east, operation).unwrap();
+    }
+    pair.sync();
+    let placeholder = pair.west.state.keyspace().store().get(b"m/lock").unwrap().lease;
+    assert_eq!(call(&mut pair.west, put("own", placeholder)), Err(keyspace::Error::PermissionDenied));
 }

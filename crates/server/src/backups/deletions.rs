@@ -1,5 +1,8 @@
 //! Finds the largest deletions in the archive, and so the moment before a mistake.
 
+use std::collections::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use bramah_cell::backup::{Changes, Replay, Until};
 use bramah_machine::Change;
 
@@ -58,8 +61,21 @@ struct Finder<'a> {
     prefix: &'a [u8],
     limit: usize,
     found: Vec<Deletion>,
-    /// The small deletions that may go on, at most one for each store, with the time of the last one.
-    small: Vec<(Deletion, u64)>,
+    /// At most two for each store.
+    runs: Vec<Run>,
+}
+
+/// Small deletions that may go on.
+struct Run {
+    sum: Deletion,
+    last_ms: u64,
+    /// The hashes of the names that were written since it began. The state before it lacks their values, so their deletion
+    /// belongs to a second run. Only the first run has them: otherwise each short-lived key would get its own.
+    written: Option<HashSet<u64>>,
+}
+
+fn hash(name: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
 }
 
 impl StoredHistory {
@@ -71,7 +87,7 @@ impl StoredHistory {
         prefix: &[u8],
         limit: usize,
     ) -> (Vec<Deletion>, Vec<String>) {
-        let mut finder = Finder { since_ms, prefix, limit, found: Vec::new(), small: Vec::new() };
+        let mut finder = Finder { since_ms, prefix, limit, found: Vec::new(), runs: Vec::new() };
         let mut problems = Vec::new();
         let mut searched = None;
         for stored in self.backups_since(since_ms) {
@@ -105,37 +121,72 @@ impl Finder<'_> {
         if !self.has_begun(changes.time_ms) {
             return;
         }
-        let nodes = changes.nodes.iter().filter(|event| event.change == Change::Deleted);
-        let nodes = nodes.map(|event| (Until::Revision(event.revision - 1), event.path.as_str().as_bytes()));
+        let nodes = changes.nodes.iter().filter(|event| {
+            matches!(
+                event.change,
+                Change::Created { .. }
+                    | Change::ContentsModified { .. }
+                    | Change::CounterChanged { .. }
+                    | Change::Deleted
+            )
+        });
+        let nodes = nodes.map(|event| {
+            (
+                Until::Revision(event.revision - 1),
+                event.path.as_str().as_bytes(),
+                event.change == Change::Deleted,
+            )
+        });
         self.see_in(Store::Tree, changes.time_ms, nodes);
-        let keys = changes.keys.iter().map(|event| &event.version).filter(|version| version.is_deletion());
-        let keys = keys.map(|version| (Until::KeyspaceRevision(version.revision - 1), &*version.key));
+        let keys = changes.keys.iter().map(|event| &event.version);
+        let keys = keys.map(|it| (Until::KeyspaceRevision(it.revision - 1), &*it.key, it.is_deletion()));
         self.see_in(Store::Keyspace, changes.time_ms, keys);
     }
 
-    fn see_in<'a>(&mut self, store: Store, time_ms: u64, deleted: impl Iterator<Item = (Until, &'a [u8])>) {
-        let deleted: Vec<_> = deleted.filter(|(_, name)| name.starts_with(self.prefix)).collect();
-        for of_command in deleted.chunk_by(|one, other| one.0 == other.0) {
-            let (before, first) = of_command[0];
-            let mut deletion = Deletion { time_ms, store, count: 0, prefix: first.to_vec(), before };
-            of_command.iter().for_each(|(_, name)| deletion.add(1, name));
-            self.note(deletion);
+    /// Each change has the moment before it, a name, and whether it is a deletion.
+    fn see_in<'a>(
+        &mut self,
+        store: Store,
+        time_ms: u64,
+        changes: impl Iterator<Item = (Until, &'a [u8], bool)>,
+    ) {
+        let is_over = |run: &mut Run| {
+            time_ms.abs_diff(run.last_ms) > RUN_MS.0 || time_ms.abs_diff(run.sum.time_ms) > RUN_MS.1
+        };
+        self.found.extend(self.runs.extract_if(.., is_over).map(|run| run.sum));
+        let changes: Vec<_> = changes.filter(|(_, name, _)| name.starts_with(self.prefix)).collect();
+        for of_command in changes.chunk_by(|one, other| one.0 == other.0) {
+            let names =
+                |deleted| of_command.iter().filter(move |it| it.2 == deleted).map(|(_, name, _)| *name);
+            if let Some(first) = names(true).next() {
+                let before = of_command[0].0;
+                let mut deletion = Deletion { time_ms, store, count: 0, prefix: first.to_vec(), before };
+                names(true).for_each(|name| deletion.add(1, name));
+                self.note(deletion, |written| names(true).any(|name| written.contains(&hash(name))));
+            }
+            let runs = self.runs.iter_mut().filter(|run| run.sum.store == store);
+            runs.filter_map(|run| run.written.as_mut())
+                .for_each(|written| written.extend(names(false).map(hash)));
         }
     }
 
-    fn note(&mut self, deletion: Deletion) {
-        let now_ms = deletion.time_ms;
-        let is_over = |(small, last_ms): &mut (Deletion, u64)| {
-            now_ms.abs_diff(*last_ms) > RUN_MS.0 || now_ms.abs_diff(small.time_ms) > RUN_MS.1
-        };
-        self.found.extend(self.small.extract_if(.., is_over).map(|(small, _)| small));
-        match self.small.iter_mut().find(|(small, _)| small.store == deletion.store) {
+    fn note(&mut self, deletion: Deletion, is_among: impl Fn(&HashSet<u64>) -> bool) {
+        let is_first = self.runs.iter().all(|run| run.sum.store != deletion.store);
+        let takes =
+            |run: &&mut Run| run.sum.store == deletion.store && !run.written.as_ref().is_some_and(&is_among);
+        match self.runs.iter_mut().find(takes) {
             _ if deletion.count >= MANY => self.found.push(deletion),
-            Some((small, last_ms)) => {
-                small.add(deletion.count, &deletion.prefix);
-                *last_ms = now_ms;
+            Some(run) => {
+                run.sum.add(deletion.count, &deletion.prefix);
+                run.last_ms = deletion.time_ms;
             }
-            None => self.small.push((deletion, now_ms)),
+            None => {
+                self.runs.push(Run {
+                    last_ms: deletion.time_ms,
+                    sum: deletion,
+                    written: is_first.then(HashSet::new),
+                });
+            }
         }
         if self.found.len() > self.limit.saturating_mul(2) {
             Deletion::keep_largest(&mut self.found, self.limit);
@@ -143,7 +194,7 @@ impl Finder<'_> {
     }
 
     fn finish(mut self) -> Vec<Deletion> {
-        self.found.extend(self.small.into_iter().map(|(small, _)| small));
+        self.found.extend(self.runs.into_iter().map(|run| run.sum));
         Deletion::keep_largest(&mut self.found, self.limit);
         self.found
     }
@@ -156,9 +207,9 @@ mod tests {
     #[test]
     fn a_large_deletion_stands_alone_and_small_ones_add_up() {
         let mut finder =
-            Finder { since_ms: 0, prefix: b"/r/", limit: 3, found: Vec::new(), small: Vec::new() };
+            Finder { since_ms: 0, prefix: b"/r/", limit: 3, found: Vec::new(), runs: Vec::new() };
         let mut delete = |time_ms, revision, names: &[&'static str]| {
-            let deleted = names.iter().map(|name| (Until::KeyspaceRevision(revision), name.as_bytes()));
+            let deleted = names.iter().map(|name| (Until::KeyspaceRevision(revision), name.as_bytes(), true));
             finder.see_in(Store::Keyspace, time_ms, deleted);
         };
         delete(0, 0, &["/r/alone"]);
@@ -176,7 +227,19 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_set_back_hides_no_deletion() {
-        let mut finder = Finder { since_ms: 50, prefix: b"", limit: 3, found: Vec::new(), small: Vec::new() };
+        let mut finder = Finder { since_ms: 50, prefix: b"", limit: 3, found: Vec::new(), runs: Vec::new() };
         assert_eq!([40, 60, 10].map(|time_ms| finder.has_begun(time_ms)), [false, true, true]);
+    }
+
+    #[test]
+    fn what_was_written_after_a_run_began_gets_a_later_moment() {
+        let mut finder = Finder { since_ms: 0, prefix: b"", limit: 9, found: Vec::new(), runs: Vec::new() };
+        let changes = [("a", true), ("a", false), ("a", true), ("b", true), ("c", false), ("c", true)];
+        for (revision, (name, is_deletion)) in (0..).zip(changes) {
+            let change = (Until::KeyspaceRevision(revision), name.as_bytes(), is_deletion);
+            finder.see_in(Store::Keyspace, revision as u64, [change].into_iter());
+        }
+        let found: Vec<_> = finder.finish().into_iter().map(|it| (it.count, it.before)).collect();
+        assert_eq!(found, [(2, Until::KeyspaceRevision(0)), (2, Until::KeyspaceRevision(2))]);
     }
 }

@@ -37,8 +37,12 @@ impl mirrors_server::Mirrors for MirrorService {
 
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<MirrorList>, Status> {
         let (identity, _, ListRequest { deadline_ms }) = self.admit(request).await?;
-        let mirrors = self.0.front.list_mirrors(&identity, deadline(deadline_ms)).await.map_err(to_status)?;
-        Ok(Response::new(MirrorList { mirrors }))
+        self.0
+            .front
+            .list_mirrors(&identity, deadline(deadline_ms))
+            .await
+            .map(Response::new)
+            .map_err(to_status)
     }
 
     async fn wait(&self, request: Request<WaitRequest>) -> Result<Response<MirrorStatus>, Status> {

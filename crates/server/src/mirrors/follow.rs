@@ -9,15 +9,16 @@ use std::time::Duration;
 use bramah_cell::internal::{Backoff, DUTY_LIMIT, Reminder, while_leading};
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
-use bramah_machine::mirror::{Action, Mirror, MirrorCommand};
+use bramah_machine::mirror::{Action, Mirror, MirrorCommand, Purpose};
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Mirrors;
 use super::dialer::{addresses_of, at_source, more_telling};
-use super::messages::{is_transient, refused, unavailable};
+use super::messages::{is_transient, refused, unavailable, wire_source};
 use super::pull::Step;
 use crate::front::LOOK_EVERY;
 use crate::identity::authenticator::Identity;
@@ -126,6 +127,10 @@ impl Updater {
             let Err(interruption) = self.follow_at(address).await;
             match interruption {
                 Interruption::Restored => is_restored = true,
+                // No other replica has less data.
+                Interruption::AtSource(failure) if failure.code() == Code::QuotaExceeded => {
+                    return Interruption::Here(failure);
+                }
                 Interruption::AtSource(failure) if self.last_step == step_before => {
                     failed = Some(more_telling(failed, at_source(&mirror.cell, address, failure)));
                 }
@@ -140,9 +145,16 @@ impl Updater {
         let changed =
             || Interruption::Here(unavailable("the mirror or the addresses of its source were changed"));
         let mut mirror = view.mirror(self.id).cloned().ok_or_else(changed)?;
-        let caught_up = self.mirrors.keeping_view(self.mirrors.catch_up(view, &mirror, address)).await;
+        let caught_up =
+            self.mirrors.keeping_view(self.mirrors.catch_up(view, &mirror, address, Purpose::Step)).await;
         let caught_up = caught_up.map_err(Interruption::Here)?.map_err(Interruption::AtSource)?;
         let (mut pull, first) = caught_up.ok_or(Interruption::Restored)?;
+        if !first.difference.upstream.is_empty() {
+            let survey = self.mirrors.survey_at(wire_source(&mirror.cell, &mirror.source), address).await;
+            self.mirrors
+                .check_no_cycle(&mirror, &survey.map_err(Interruption::AtSource)?)
+                .map_err(Interruption::Here)?;
+        }
         let changes = first.difference.items.len();
         self.take(&mut mirror, first).await.map_err(Interruption::Here)?;
         tracing::info!(mirror = %mirror.target, source = mirror.cell, address, changes, "a mirror has caught up");

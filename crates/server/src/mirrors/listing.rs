@@ -3,7 +3,7 @@
 use bramah_cell::internal::AwaitedEntries;
 use bramah_machine::Principal;
 use bramah_machine::mirror::{Mirror, Scope};
-use bramah_wire::mirrors::{self as wire, MirrorStatus};
+use bramah_wire::mirrors::{self as wire, EndedMirrors, MirrorList, MirrorStatus};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use tokio::time::{Instant, sleep_until};
@@ -18,12 +18,16 @@ impl Front {
         &self,
         caller: &Identity,
         deadline: Instant,
-    ) -> Result<Vec<MirrorStatus>, Failure> {
+    ) -> Result<MirrorList, Failure> {
         self.read_barrier_for(caller, deadline).await?;
         let view = self.cell.view();
         let mut visible: Vec<_> = view.mirrors_for(&caller.principal).collect();
         visible.sort_by_key(|mirror| &mirror.target);
-        Ok(visible.into_iter().map(|mirror| self.mirror_status(mirror)).collect())
+        let ended = view.ended_mirrors(&caller.principal);
+        Ok(MirrorList {
+            mirrors: visible.into_iter().map(|mirror| self.mirror_status(mirror)).collect(),
+            ended: ended.map(|all| EndedMirrors { mirrors: all.iter().map(messages::ended).collect() }),
+        })
     }
 
     /// Waits until the mirror that contains `within` has a revision of its source.

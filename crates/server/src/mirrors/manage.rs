@@ -1,36 +1,29 @@
-//! Changes and compares mirrors for operators.
+//! Changes mirrors for operators.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::internal::{LAPSE_VERSION, MirrorEnd};
 use bramah_machine::keyspace::KeyRange;
-use bramah_machine::mirror::{Action, Difference, Mirror, MirrorCommand, Scope, Summary};
+use bramah_machine::mirror::{Action, Mirror, MirrorCommand, Pause, Scope, Summary};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Path, State};
 use bramah_wire::mirrors::change_request::Verb;
-use bramah_wire::mirrors::{ChangeReply, ChangeRequest, Side, Source};
+use bramah_wire::mirrors::{ChangeReply, ChangeRequest, Source};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
 use super::Mirrors;
-use super::dialer::{addresses_of, at_source, more_telling};
+use super::comparison::Limits;
 use super::listing::no_mirror;
-use super::messages::{self, decode, from_status, refused, unavailable, wire_source};
+use super::messages::{self, refused};
 use crate::audit::{Change, KeyspaceChange, Sender};
 use crate::front::translate::{self, failure, invalid};
 use crate::identity::authenticator::Identity;
 
 /// How long a promotion waits for the source, which has usually failed.
 const COMPARISON_LIMIT: Duration = Duration::from_secs(2);
-/// How long one replica of a source may be silent before the next one is asked, too.
-const ASK_NEXT_AFTER: Duration = Duration::from_millis(200);
-/// No cell has more replicas.
-const MAX_ASKED: u32 = 32;
-const SHOWN_DIFFERENCES: usize = 100;
 
 impl Mirrors {
     pub(crate) async fn change(
@@ -44,7 +37,9 @@ impl Mirrors {
         self.check_version()?;
         if verb == Verb::Identify {
             self.permit(by, &Scope::Tree(Path::root()))?;
-            return self.identify(request.source.unwrap_or_default().cell, request.addresses, deadline).await;
+            let source = Source { cell: request.source.unwrap_or_default().cell, scope: None };
+            let history = self.survey_among(source, request.addresses, deadline).await?.summary.history;
+            return Ok(ChangeReply { history, ..ChangeReply::default() });
         }
         let target = messages::scope(request.target, self.front.cell.name())?;
         self.permit(by, &target)?;
@@ -55,9 +50,10 @@ impl Mirrors {
                 let action = Action::Add { cell, source, summary, now_ms: self.now_ms() };
                 ("add_mirror", MirrorCommand::new(rand::random(), target.clone(), action))
             }
-            Verb::HandOver => {
+            Verb::HandOver | Verb::Rejoin => {
                 let (cell, source, summary) = self.describe(request.source, deadline).await?;
-                let action = Action::HandOver { cell, source, summary, now_ms: self.now_ms() };
+                let pause = if verb == Verb::Rejoin { Pause::Restore } else { Pause::Switch };
+                let action = Action::HandOver { cell, source, summary, now_ms: self.now_ms(), pause };
                 ("hand_over_to_mirror", MirrorCommand::new(rand::random(), target.clone(), action))
             }
             Verb::Resync => ("resync_mirror", self.resync(&self.at(&target)?, deadline).await?),
@@ -76,16 +72,22 @@ impl Mirrors {
                     Some((cell, source)) => Mirror::new(0, target, cell, source, 0),
                     None => self.at(&target)?,
                 };
-                let (view, difference) = self.difference(&mirror, deadline).await;
-                return self.comparison(view, mirror, Some(difference?)).await;
+                let (reply, failure) =
+                    self.compare(mirror, Limits { answer: deadline, end: deadline }).await?;
+                return failure.map_or(Ok(reply), Err);
             }
-            Verb::PreviewPromotion => return self.preview_promotion(&target, deadline).await,
-            Verb::Promote => {
-                reply = self.preview_promotion(&target, deadline).await?;
+            Verb::PreviewPromotion => return self.preview(&target, deadline, Duration::MAX).await,
+            Verb::Promote | Verb::TakeOver => {
+                let is_switch = verb == Verb::TakeOver;
+                if !is_switch {
+                    reply = self.preview(&target, deadline, COMPARISON_LIMIT).await?;
+                }
                 let action = match version {
-                    LAPSE_VERSION.. => {
-                        Action::TakeOver { now_ms: self.now_ms(), lock_delay_ms: request.lock_delay_ms }
-                    }
+                    LAPSE_VERSION.. => Action::TakeOver {
+                        now_ms: self.now_ms(),
+                        lock_delay_ms: request.lock_delay_ms,
+                        is_switch,
+                    },
                     _ => Action::Promote,
                 };
                 ("promote_mirror", self.at(&target)?.command(action))
@@ -148,22 +150,6 @@ impl Mirrors {
         })
     }
 
-    async fn identify(
-        &self,
-        cell: String,
-        addresses: Vec<String>,
-        deadline: Instant,
-    ) -> Result<ChangeReply, Failure> {
-        let cell = &cell;
-        let ask = |address: String| async move { self.history_at(cell, &address).await };
-        let history = first_answer(cell, addresses, deadline, ask).await?;
-        Ok(ChangeReply { history, ..ChangeReply::default() })
-    }
-
-    async fn history_at(&self, cell: &str, address: &str) -> Result<u64, Failure> {
-        Ok(self.summary_at(Source { cell: cell.to_owned(), scope: None }, address).await?.history)
-    }
-
     fn at(&self, target: &Scope) -> Result<Mirror, Failure> {
         let found = self.front.cell.read(|state| state.mirrors().find(|it| it.target == *target).cloned());
         found.ok_or_else(|| no_mirror(target))
@@ -179,7 +165,7 @@ impl Mirrors {
         if cell == self.front.cell.name() || cell == "local" {
             return Err(invalid("a cell cannot mirror itself; connect to the cell that is to hold the copy"));
         }
-        let summary = self.summary(&cell, &source, deadline).await?;
+        let summary = self.survey(&cell, &source, deadline).await?.summary;
         if summary.items == 0 && matches!(source, Scope::Tree(_)) {
             return Err(failure(Code::NotFound, format!("{source} does not exist in the cell {cell}")));
         }
@@ -190,74 +176,20 @@ impl Mirrors {
         if !mirror.is_stopped {
             return Err(invalid("the mirror has not stopped, and catches up by itself"));
         }
-        let history = self.summary(&mirror.cell, &mirror.source, deadline).await?.history;
+        let history = self.survey(&mirror.cell, &mirror.source, deadline).await?.summary.history;
         Ok(mirror.command(Action::Resync { id: rand::random(), history }))
     }
 
-    async fn summary(&self, cell: &str, source: &Scope, deadline: Instant) -> Result<Summary, Failure> {
-        let ask = |address: String| async move { self.summary_at(wire_source(cell, source), &address).await };
-        first_answer(cell, self.front.cell.read(|state| addresses_of(state, cell))?, deadline, ask).await
-    }
-
-    async fn summary_at(&self, source: Source, address: &str) -> Result<Summary, Failure> {
-        let mut client = self.dialer.connect(&source.cell, address).await?;
-        decode(&client.summarize(source).await.map_err(from_status)?.into_inner().summary)
-    }
-
-    async fn preview_promotion(&self, target: &Scope, deadline: Instant) -> Result<ChangeReply, Failure> {
-        let (mirror, until) =
-            (self.at(target)?, Instant::now() + COMPARISON_LIMIT.min((deadline - Instant::now()) / 2));
-        let (view, difference) = self.difference(&mirror, until).await;
-        self.comparison(view, mirror, difference.ok()).await
-    }
-
-    /// The present state, and what leads from it to that of the source, whatever history the source has.
-    async fn difference(&self, mirror: &Mirror, deadline: Instant) -> (State, Result<Difference, Failure>) {
-        let (view, Mirror { target, cell, source, .. }) = (self.front.cell.view(), mirror);
-        let compare = |address: String| {
-            let view = view.clone();
-            async move {
-                let mut fresh = Mirror::new(0, target.clone(), cell.clone(), source.clone(), mirror.history);
-                let mut found = self.catch_up(view.clone(), &fresh, &address).await?;
-                if found.is_none() {
-                    fresh.history = self.summary_at(wire_source(cell, source), &address).await?.history;
-                    found = self.catch_up(view, &fresh, &address).await?;
-                }
-                found.map(|(_, step)| step.difference).ok_or_else(|| unavailable("it was restored just now"))
-            }
-        };
-        let difference =
-            async { first_answer(cell, addresses_of(&view, cell)?, deadline, compare).await }.await;
-        (view, difference)
-    }
-
-    async fn comparison(
+    /// Compares a mirror for at most `limit`, and leaves time for a change.
+    async fn preview(
         &self,
-        view: State,
-        mirror: Mirror,
-        difference: Option<Difference>,
+        target: &Scope,
+        deadline: Instant,
+        limit: Duration,
     ) -> Result<ChangeReply, Failure> {
-        let mut reply =
-            ChangeReply { mirror: Some(self.front.mirror_status(&mirror)), ..ChangeReply::default() };
-        let count = move |_: &State| {
-            (reply.size, reply.deleted) = view.count_mirror(&mirror.target);
-            reply.differences = difference.as_ref().map(|difference| difference.items.len() as u64);
-            for item in difference.iter().flat_map(|difference| &difference.items) {
-                let side = match (item.is_deletion(), view.has_item(&mirror.target, item)) {
-                    (true, _) => Side::Here,
-                    (false, true) => Side::Both,
-                    (false, false) => Side::AtSource,
-                };
-                reply.only_here += u64::from(side == Side::Here);
-                reply.only_at_source += u64::from(side == Side::AtSource);
-                if reply.differing.len() < SHOWN_DIFFERENCES {
-                    reply.differing.push(item.name_in(&mirror.target));
-                    reply.push_sides(side);
-                }
-            }
-            reply
-        };
-        self.compute(count).await
+        let within = |limit: Duration| Instant::now() + limit.min((deadline - Instant::now()) / 2);
+        let limits = Limits { answer: within(COMPARISON_LIMIT), end: within(limit) };
+        Ok(self.compare(self.at(target)?, limits).await?.0)
     }
 
     fn record(&self, sender: Sender, operation: &'static str, target: &Scope) {
@@ -274,28 +206,4 @@ impl Mirrors {
         }
         self.front.observer.done(&Arc::new(sender), change);
     }
-}
-
-/// The first answer of any replica of a cell.
-async fn first_answer<T, F: Future<Output = Result<T, Failure>>>(
-    cell: &str,
-    addresses: Vec<String>,
-    deadline: Instant,
-    ask: impl Fn(String) -> F,
-) -> Result<T, Failure> {
-    let (mut asked, mut failed) = (FuturesUnordered::new(), None);
-    for (turn, address) in (0..MAX_ASKED).zip(addresses) {
-        let asking = ask(address.clone());
-        asked.push(async move {
-            sleep(ASK_NEXT_AFTER * turn).await;
-            asking.await.map_err(|failure| at_source(cell, &address, failure))
-        });
-    }
-    while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
-        match answer {
-            Ok(answer) => return Ok(answer),
-            Err(failure) => failed = Some(more_telling(failed, failure)),
-        }
-    }
-    Err(failed.unwrap_or_else(|| unavailable(format!("the cell {cell} did not answer in time"))))
 }

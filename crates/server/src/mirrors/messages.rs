@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use bramah_machine::mirror::{MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError};
+use bramah_machine::mirror::{EndedMirror, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError};
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
 use bramah_wire::v1::Failure;
@@ -57,6 +57,17 @@ pub(super) fn status(mirror: &Mirror, now_ms: u64) -> wire::MirrorStatus {
         id: mirror.id,
         handed_over: mirror.is_handed_over(),
         restored: mirror.pause == Some(Pause::Restore),
+    }
+}
+
+pub(super) fn ended(
+    EndedMirror { target, cell, source, revision, is_switched, .. }: &EndedMirror,
+) -> wire::EndedMirror {
+    wire::EndedMirror {
+        target: Some(wire_scope(target)),
+        source: Some(wire_source(cell, source)),
+        revision: *revision,
+        switched: *is_switched,
     }
 }
 

@@ -2,13 +2,16 @@
 
 mod messages;
 mod dialer;
+mod survey;
 mod pull;
 mod follow;
 mod source;
 mod listing;
+mod comparison;
 mod manage;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bramah_cell::Requests;
 use bramah_machine::mirror::MirrorCommand;
@@ -36,12 +39,14 @@ pub(crate) struct Mirrors {
     dialer: Dialer,
     streams: Arc<Semaphore>,
     catching_up: Semaphore,
+    /// The memory of the differences that this replica has received and not yet applied.
+    received_bytes: Arc<AtomicU64>,
 }
 
 impl Mirrors {
     pub(crate) fn new(front: Arc<Front>, dialer: Dialer) -> Mirrors {
         let (streams, catching_up) = (Arc::new(Semaphore::new(MAX_STREAMS)), Semaphore::new(MAX_CATCHING_UP));
-        Mirrors { front, dialer, streams, catching_up }
+        Mirrors { front, dialer, streams, catching_up, received_bytes: Arc::default() }
     }
 
     fn now_ms(&self) -> u64 {

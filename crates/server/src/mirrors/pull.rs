@@ -1,11 +1,13 @@
 //! Receives differences from one replica of a source.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bramah_cell::{Cell, Memory};
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
-use bramah_machine::mirror::{Difference, Mirror, Scope};
+use bramah_machine::mirror::{Difference, Mirror, Purpose, Scope};
 use bramah_wire::mirrors::{DifferenceEnd, FollowReply, FollowRequest};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
@@ -25,6 +27,9 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 pub(super) struct Pull {
     cell: Cell,
     target: Scope,
+    purpose: Purpose,
+    /// For the last difference, until the next one is asked for.
+    memory: Claim,
     requests: mpsc::Sender<FollowRequest>,
     replies: Streaming<FollowReply>,
 }
@@ -55,6 +60,7 @@ impl Mirrors {
         view: State,
         mirror: &Mirror,
         address: &str,
+        purpose: Purpose,
     ) -> Result<Option<(Pull, Step)>, Failure> {
         let mut client = self.dialer.connect(&mirror.cell, address).await?;
         let (own, target) = (view.clone(), mirror.target.clone());
@@ -69,8 +75,9 @@ impl Mirrors {
         let ((requests, sent), asked_ms) = (mpsc::channel(1), self.now_ms());
         requests.try_send(first).map_err(|_| ended())?;
         let replies = in_time(client.follow(ReceiverStream::new(sent))).await?.into_inner();
-        let mut pull =
-            Pull { cell: self.front.cell.clone(), target: mirror.target.clone(), requests, replies };
+        let (cell, memory) =
+            (self.front.cell.clone(), Claim { all: Arc::clone(&self.received_bytes), own: 0 });
+        let mut pull = Pull { cell, target: mirror.target.clone(), purpose, memory, requests, replies };
         let Some((answer, end)) = pull.receive().await? else { return Ok(None) };
         let target = mirror.target.clone();
         let step = move |_: &_| Step::new(view.mirror_changes(&target, &end.buckets, answer), &end, asked_ms);
@@ -96,15 +103,18 @@ impl Pull {
     }
 
     async fn receive(&mut self) -> Result<Option<(Difference, DifferenceEnd)>, Failure> {
-        let (mut difference, mut needed) = (Difference::default(), 0);
+        let mut difference = Difference::default();
+        self.memory.release();
         loop {
-            let FollowReply { items, end, restored } =
+            let FollowReply { items, end, restored, value_bytes } =
                 in_time(self.replies.message()).await?.ok_or_else(ended)?;
             if !items.is_empty() {
                 let view = self.cell.view();
-                needed +=
-                    view.receive_items(&self.target, &mut difference, &items).map_err(|it| refused(&it))?;
-                check_memory(&view, needed)?;
+                if self.purpose == Purpose::Step {
+                    check_capacity(&view, value_bytes)?;
+                }
+                let needed = view.receive_items(&self.target, &mut difference, &items, self.purpose);
+                self.memory.grow(&view, needed.map_err(|refusal| refused(&refusal))?)?;
             }
             match end {
                 _ if restored => return Ok(None),
@@ -119,18 +129,53 @@ impl Pull {
     }
 }
 
-/// A step is atomic, so each replica has the old data until it has all of the new.
-fn check_memory(state: &State, needed: u64) -> Result<(), Failure> {
-    let room = state.capacity().map_or(u64::MAX, Memory::peak_within).saturating_sub(state.memory_bytes());
-    if needed <= room {
-        return Ok(());
-    }
+/// Refuses data that cannot fit before it is transferred.
+fn check_capacity(state: &State, value_bytes: u64) -> Result<(), Failure> {
+    let Some(capacity) = state.capacity().filter(|capacity| value_bytes > *capacity) else { return Ok(()) };
     let why = format!(
-        "its changes need more than the {} MiB of memory that this cell has beside its data; give the replicas more memory, \
-         or remove the mirror and add it again",
-        room >> 20
+        "its data is larger than the capacity of this cell, {} MiB; give the replicas more memory, or mirror less",
+        capacity >> 20
     );
     Err(failure(Code::QuotaExceeded, why))
+}
+
+/// One difference's part of the memory that all differences at this replica share.
+struct Claim {
+    all: Arc<AtomicU64>,
+    own: u64,
+}
+
+impl Claim {
+    /// A step is atomic, so each replica has the old data until it has all of the new.
+    fn grow(&mut self, state: &State, bytes: u64) -> Result<(), Failure> {
+        let room =
+            state.capacity().map_or(u64::MAX, Memory::peak_within).saturating_sub(state.memory_bytes());
+        let all = self.all.fetch_add(bytes, Relaxed) + bytes;
+        self.own += bytes;
+        if self.own > room {
+            let why = format!(
+                "its changes need more than the {} MiB of memory that this cell has beside its data; give the replicas more \
+                 memory, or remove the mirror and add it again",
+                room >> 20
+            );
+            return Err(failure(Code::QuotaExceeded, why));
+        }
+        if all > room {
+            Err(failure(Code::Overloaded, "other mirrors need this cell's memory now".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn release(&mut self) {
+        self.all.fetch_sub(std::mem::take(&mut self.own), Relaxed);
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.release();
+    }
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Failure> {

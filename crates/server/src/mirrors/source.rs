@@ -50,11 +50,13 @@ impl Mirrors {
             self.check_addressed(&identity, &source.cell).await?;
             let mut summary = Summary::default();
             summary.history = self.front.cell.read(|state| state.history().id);
-            return Ok(SourceSummary { summary: encode(&summary)? });
+            return Ok(SourceSummary { summary: encode(&summary)?, mirrors: Vec::new() });
         }
         let scope = self.own_scope(&identity, Some(source)).await?;
+        let mirrors =
+            self.front.cell.view().mirrors_behind(&scope).map(|it| self.front.mirror_status(it)).collect();
         let summary = self.read(move |state| state.mirror_summary(&identity.principal, &scope)).await?;
-        Ok(SourceSummary { summary: encode(&summary)? })
+        Ok(SourceSummary { summary: encode(&summary)?, mirrors })
     }
 
     pub(crate) fn serve(
@@ -201,12 +203,13 @@ impl Served<'_> {
     ) -> Result<(), Failure> {
         // After the read, so that a revoked token gets nothing that was written since.
         self.mirrors.front.authenticator.check(&self.identity)?;
-        let mut items = Vec::new();
+        let (mut items, mut value_bytes) = (Vec::new(), difference.value_bytes());
         for item in difference.items {
             item.encode(&mut items);
             if items.len() >= REPLY_BYTES {
                 self.reply(FollowReply {
                     items: std::mem::take(&mut items).into(),
+                    value_bytes: std::mem::take(&mut value_bytes),
                     ..FollowReply::default()
                 })
                 .await?;
@@ -221,7 +224,7 @@ impl Served<'_> {
             timeline: cursor.timeline(),
             upstream_revision: cursor.upstream_revision(),
         };
-        self.reply(FollowReply { items: items.into(), end: Some(end), restored: false }).await
+        self.reply(FollowReply { items: items.into(), end: Some(end), restored: false, value_bytes }).await
     }
 
     async fn reply(&mut self, reply: FollowReply) -> Result<(), Failure> {

@@ -448,3 +448,54 @@ async fn a_part_of_a_mount_is_mirrored_from_its_owner() -> Result<(), Error> {
     assert_eq!(reader.get("/n").await?.contents, "1");
     Ok(())
 }
+
+/// Guarantee I-5. etcd's clients wait for a lock by watching the key before their own, and some do not check their own afterwards.
+#[tokio::test]
+async fn a_waiter_for_a_lock_is_dismissed_when_its_keys_are_switched() -> Result<(), Error> {
+    let (east, _, west, in_west) = pair(1).await;
+    let connect = async |site: &Site| bramah_etcd::Client::connect_in_plain_text(&site.addresses()[0]).await;
+    let (source, target) = (connect(&east).await.expect("east"), connect(&west).await.expect("west"));
+    source.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id: 5, ttl: 600 }).await.expect("granted");
+    let holder = pb::PutRequest { key: "lock/a".into(), lease: 5, ..Default::default() };
+    source.call(methods::PUT, &holder).await.expect("put");
+    let (mut requests, mut events) = source.open(methods::WATCH).await.expect("a stream");
+    let create = pb::WatchCreateRequest { key: holder.key.clone(), ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    requests.send(&pb::WatchRequest { request_union }).expect("sent");
+    in_time(events.next()).await.expect("created");
+
+    let locks = Mirrored::keys("lock/");
+    in_west.add_mirror("east", &locks, &locks).await?;
+    in_west.switch_mirror(&locks).await?;
+    let release = pb::DeleteRangeRequest { key: holder.key, ..Default::default() };
+    target.call(methods::DELETE_RANGE, &release).await.expect("deleted");
+    loop {
+        let next = in_time(events.next()).await.expect("no error").expect("a message");
+        assert!(
+            next.events.iter().all(|event| event.kv.as_ref().is_some_and(|kv| kv.version > 0)),
+            "its turn has come"
+        );
+        if next.canceled {
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_promotion_tells_what_its_source_may_lack() -> Result<(), Error> {
+    let (_east, _, west, in_west) = pair(1).await;
+    let north = Site::start("north", 1, ServerOptions::default()).await;
+    let in_north = north.client().await;
+    in_north.add_cell("west", west.addresses()).await?;
+    in_north.add_mirror("west", &copy(), &copy()).await?;
+    in_north.wait_for_mirror(&copy(), 0).await?;
+    in_west.pause_mirror(&copy()).await?;
+    let compared =
+        async || in_north.preview_promotion(&copy()).await.ok().filter(|it| it.differences.is_some());
+    let upstream = eventually("the source answers", compared).await.source_mirrors;
+    assert_eq!(
+        Vec::from_iter(upstream.iter().map(|it| (&*it.cell, it.state))),
+        [("east", MirrorState::Paused)]
+    );
+    Ok(())
+}

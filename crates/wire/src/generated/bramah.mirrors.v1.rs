@@ -99,6 +99,28 @@ pub struct ListRequest {
 pub struct MirrorList {
     #[prost(message, repeated, tag = "1")]
     pub mirrors: ::prost::alloc::vec::Vec<MirrorStatus>,
+    /// Only for callers that may change the members.
+    #[prost(message, optional, tag = "2")]
+    pub ended: ::core::option::Option<EndedMirrors>,
+}
+/// The last mirror of each target that has none now.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EndedMirrors {
+    #[prost(message, repeated, tag = "1")]
+    pub mirrors: ::prost::alloc::vec::Vec<EndedMirror>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndedMirror {
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<Scope>,
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<Source>,
+    /// Of two ends of the same data, in any cells, the later one has at least the same revision.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    /// A switch has ended it, so its source became read-only.
+    #[prost(bool, tag = "4")]
+    pub switched: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WaitRequest {
@@ -120,7 +142,7 @@ pub struct ChangeRequest {
     pub target: ::core::option::Option<Scope>,
     #[prost(message, optional, tag = "4")]
     pub source: ::core::option::Option<Source>,
-    /// For PROMOTE: how long the subtree grants no locks. Absent: two minutes.
+    /// For PROMOTE and TAKE_OVER: how long the subtree grants no locks. Absent: two minutes.
     #[prost(uint64, optional, tag = "5")]
     pub lock_delay_ms: ::core::option::Option<u64>,
     /// For IDENTIFY.
@@ -162,6 +184,10 @@ pub mod change_request {
         Identify = 10,
         /// After HAND_OVER: the other cell has all the data. The mirror gets the revision 0.
         Confirm = 11,
+        /// PROMOTE, as the end of a switch.
+        TakeOver = 12,
+        /// Makes the target a paused mirror of `source` again, after a restore has undone a switch.
+        Rejoin = 13,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -182,6 +208,8 @@ pub mod change_request {
                 Self::HandOver => "HAND_OVER",
                 Self::Identify => "IDENTIFY",
                 Self::Confirm => "CONFIRM",
+                Self::TakeOver => "TAKE_OVER",
+                Self::Rejoin => "REJOIN",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -199,12 +227,14 @@ pub mod change_request {
                 "HAND_OVER" => Some(Self::HandOver),
                 "IDENTIFY" => Some(Self::Identify),
                 "CONFIRM" => Some(Self::Confirm),
+                "TAKE_OVER" => Some(Self::TakeOver),
+                "REJOIN" => Some(Self::Rejoin),
                 _ => None,
             }
         }
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeReply {
     /// After a removal or promotion, the last status.
     #[prost(message, optional, tag = "1")]
@@ -235,12 +265,24 @@ pub struct ChangeReply {
     /// For IDENTIFY.
     #[prost(fixed64, tag = "11")]
     pub history: u64,
+    /// Without `differences`: why the source could not be compared.
+    #[prost(string, tag = "12")]
+    pub not_compared: ::prost::alloc::string::String,
+    /// For a promotion or a comparison: see SourceSummary.
+    #[prost(message, repeated, tag = "13")]
+    pub source_mirrors: ::prost::alloc::vec::Vec<MirrorStatus>,
+    /// For the same: why the mirror could not follow its source, or empty.
+    #[prost(string, tag = "14")]
+    pub cycle: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SourceSummary {
     /// See "Mirrors" in docs/formats.md, as for the other bytes below.
     #[prost(bytes = "bytes", tag = "1")]
     pub summary: ::prost::bytes::Bytes,
+    /// The mirrors by which the source itself copies the scope, or a part of it.
+    #[prost(message, repeated, tag = "2")]
+    pub mirrors: ::prost::alloc::vec::Vec<MirrorStatus>,
 }
 /// Only the first request of a stream has fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -271,6 +313,9 @@ pub struct FollowReply {
     /// The source does not continue the history and revision of the request. The stream ends.
     #[prost(bool, tag = "3")]
     pub restored: bool,
+    /// In the first reply of a difference: the size of all its values.
+    #[prost(uint64, tag = "4")]
+    pub value_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DifferenceEnd {

@@ -74,7 +74,9 @@ fn mirror(status: MirrorStatus) -> Mirror {
 async fn list(call: Call, MirrorOptions { path, key, revision }: MirrorOptions, (): ()) -> Result<Mirrors> {
     let (front, keys) = (call.front(), key.is_some());
     let found = match (path, key) {
-        (None, None) if revision.is_none() => front.list_mirrors(&call.identity, call.deadline()).await?,
+        (None, None) if revision.is_none() => {
+            front.list_mirrors(&call.identity, call.deadline()).await?.mirrors
+        }
         (Some(name), None) | (None, Some(name)) => {
             call.permit_waiting()?;
             let within = Some(wire::Scope { name: name.into(), keys });

@@ -35,10 +35,19 @@ pub(crate) enum Incident {
     /// The mirrors are promoted, and the former source returns as their mirror.
     LostSource,
     RestoredSource,
-    /// In half of the cases, to a moment at which it still was the source.
+    /// In two of three cases, to a moment at which it still was the source.
     RestoredStandby,
     RolledBackSource,
     RolledBackStandby,
+}
+
+/// What happens between a backup and its restore.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meanwhile {
+    Nothing,
+    Switch,
+    /// The restore is from a single file, so the operator stops the cell's clients until it is resumed.
+    UnarchivedSwitch,
 }
 
 pub(in crate::storm) struct Regions {
@@ -97,17 +106,23 @@ impl Storm {
             Incident::Switch => self.switch_regions(),
             Incident::LostSource => self.fail_over(),
             Incident::RestoredSource => {
-                let copied = self.restore_region(source, false);
+                let copied = self.restore_region(source, Meanwhile::Nothing);
                 self.operate(source, Task::Resume);
                 self.expect_stopped_mirrors(copied);
                 self.operate(standby, Task::Resync);
             }
             Incident::RestoredStandby => {
-                let was_source = self.random.random_bool(0.5);
-                let cell = if was_source { source } else { standby };
-                let restored = self.restore_region(cell, was_source);
-                self.expect_stopped_mirrors(restored);
-                self.operate(cell, Task::Resume);
+                let meanwhile = [Meanwhile::Nothing, Meanwhile::Switch, Meanwhile::UnarchivedSwitch];
+                let meanwhile = meanwhile[self.random.random_range(0..meanwhile.len())];
+                let cell = if meanwhile == Meanwhile::Nothing { standby } else { source };
+                let restored = self.restore_region(cell, meanwhile);
+                if meanwhile == Meanwhile::UnarchivedSwitch {
+                    self.operate(cell, Task::Resume);
+                    self.start_region_clients(cell);
+                } else {
+                    self.expect_stopped_mirrors(restored);
+                    self.operate(cell, Task::Resume);
+                }
             }
             Incident::RolledBackSource => {
                 let copied = self.roll_back(source);
@@ -151,13 +166,15 @@ impl Storm {
     }
 
     /// Restores a cell as its archive would. Returns the counter that the standby has now.
-    fn restore_region(&mut self, cell: &'static str, switches_meanwhile: bool) -> u64 {
+    fn restore_region(&mut self, cell: &'static str, meanwhile: Meanwhile) -> u64 {
         let mut backup = self.newest_of(cell).map(|newest| newest.backup());
-        if switches_meanwhile {
+        if meanwhile != Meanwhile::Nothing {
             self.switch_regions();
         }
         self.run_for(WORK_MS);
-        if let Some((backup, newest)) = backup.as_mut().zip(self.newest_of(cell)) {
+        if meanwhile == Meanwhile::UnarchivedSwitch {
+            self.engine.kill(self.regions.hosts[cell]);
+        } else if let Some((backup, newest)) = backup.as_mut().zip(self.newest_of(cell)) {
             backup.keep_commitments(&newest.read(State::commitments));
         }
         let restored = backup.as_ref().map_or(0, |backup| counter(backup.state()));

@@ -49,7 +49,10 @@ pub(super) async fn carry_out(
             persist(|| client.mkdir_all(APP)).await?;
         }
         Task::Follow => delete_data(&own, &client).await?,
-        Task::Resume => drop(persist(|| client.reopen_mounts()).await?),
+        Task::Resume => {
+            persist(|| redo_switches(&client)).await?;
+            persist(|| client.reopen_mounts()).await?;
+        }
         Task::Switch | Task::Promote | Task::Resync => {}
     }
     for scope in &mirrored() {
@@ -62,6 +65,14 @@ pub(super) async fn carry_out(
     }
     client.close().await;
     Ok(())
+}
+
+async fn redo_switches(client: &Client) -> Result<(), Error> {
+    let (undone, mut silent) = client.undone_switches().await?;
+    for switch in &undone {
+        client.redo_switch(switch).await?;
+    }
+    silent.pop().map_or(Ok(()), |(_, error)| Err(error))
 }
 
 /// Does nothing if an earlier attempt has succeeded.

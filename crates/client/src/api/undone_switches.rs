@@ -1,0 +1,79 @@
+//! Finds data that a restore has made writable again, although a switch gave it to another cell (guarantee I-5).
+
+use bramah_wire::mirrors::EndedMirror;
+use bramah_wire::mirrors::change_request::Verb;
+use futures_util::future::join_all;
+use serde::Serialize;
+
+use super::client::Client;
+use super::mirrors::{Mirrored, change};
+use crate::error::Error;
+
+/// A switch that another cell remembers and this one does not, so that the data is writable in both.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct UndoneSwitch {
+    /// The data in this cell.
+    pub target: Mirrored,
+    /// The cell that has taken it over.
+    pub cell: String,
+    /// The data in that cell.
+    pub source: Mirrored,
+}
+
+impl Client {
+    /// Asks the listed cells what they have taken over from this one, and returns what this cell has forgotten. The second list has
+    /// the cells that could not tell, with the reasons. The client must be allowed to change the members in both cells.
+    ///
+    /// # Errors
+    /// If this cell does not answer.
+    pub async fn undone_switches(&self) -> Result<(Vec<UndoneSwitch>, Vec<(String, Error)>), Error> {
+        let map = self.cell_map().await?;
+        let ask = async |cell: &str| self.client_of(cell).await?.list_mirrors().await;
+        let answers = join_all(map.cells.iter().map(|cell| ask(&cell.name))).await;
+        // Last, so that it has every switch that the others know of.
+        let own = self.list_mirrors().await?;
+        let (mut undone, mut silent) = (Vec::new(), Vec::new());
+        let Some(own_ended) = own.ended else { return Ok((undone, silent)) };
+        let mirrors = own.mirrors.into_iter().map(|mirror| (mirror.target, u64::MAX));
+        let known = mirrors.chain(own_ended.mirrors.into_iter().map(|ended| (ended.target, ended.revision)));
+        let known: Vec<_> = known.map(|(target, revision)| (Mirrored::from_wire(target), revision)).collect();
+        for (cell, answer) in map.cells.into_iter().map(|cell| cell.name).zip(answers) {
+            let ended = answer.map(|list| list.ended).unwrap_or_else(|error| {
+                silent.push((cell.clone(), error));
+                None
+            });
+            for EndedMirror { target, source, revision, switched } in ended.unwrap_or_default().mirrors {
+                let Some(here) = source.filter(|source| switched && source.cell == map.name) else {
+                    continue;
+                };
+                let here = Mirrored::from_wire(here.scope);
+                if !known.iter().any(|(scope, since)| scope.overlaps(&here) && *since >= revision) {
+                    undone.push(UndoneSwitch {
+                        target: here,
+                        cell: cell.clone(),
+                        source: Mirrored::from_wire(target),
+                    });
+                }
+            }
+        }
+        Ok((undone, silent))
+    }
+
+    /// Makes the data read-only again. It stays as it is, in a mirror that a restore has paused. If there is no data, the mirror
+    /// begins to copy.
+    ///
+    /// # Errors
+    /// As [`Client::add_mirror`].
+    pub async fn redo_switch(
+        &self,
+        UndoneSwitch { target, cell, source }: &UndoneSwitch,
+    ) -> Result<(), Error> {
+        match self.add_mirror(cell, source, target).await {
+            Err(Error::InvalidArgument { .. } | Error::QuotaExceeded { .. }) => {
+                self.send_change(change(Verb::Rejoin, target, Some((cell, source)))).await.map(drop)
+            }
+            added => added.map(drop),
+        }
+    }
+}

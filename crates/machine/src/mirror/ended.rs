@@ -1,0 +1,75 @@
+//! What a cell remembers of mirrors that have ended.
+//!
+//! A cell that is restored from before a switch does not know that it has given its data away. The other cell does, and the
+//! records of both tell which of them is behind.
+
+use serde::{Deserialize, Serialize};
+
+use super::item::append;
+use crate::mirror_table::{Mirror, Scope};
+use crate::version::LAPSE_VERSION;
+use crate::{Path, Principal, State};
+
+const RECORDS: &str = "/ls/ended/";
+/// Beyond this, the record with the lowest revision is dropped.
+const MAX_RECORDS: usize = 1024;
+
+/// The last mirror of a target. The order of the fields is part of the durable format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EndedMirror {
+    /// Where the copy was.
+    pub target: Scope,
+    /// The name of the source cell.
+    pub cell: String,
+    /// What was copied.
+    pub source: Scope,
+    /// After a switch, the last revision of the source, and otherwise that of this cell. Promotions pass the revision of the
+    /// source, so a later end of the same data has at least the same number.
+    pub revision: u64,
+    /// Whether a switch has ended it.
+    pub is_switched: bool,
+}
+
+#[doc(hidden)]
+impl State {
+    /// The last mirror of each target that has none now, if the principal administers the cell.
+    pub fn ended_mirrors(&self, principal: &Principal) -> Option<Vec<EndedMirror>> {
+        let is_current = |ended: &EndedMirror| {
+            let is_deleted = matches!(&ended.target, Scope::Tree(top) if self.node(top).is_none());
+            !(ended.is_switched && is_deleted) && self.mirrors().all(|it| !it.target.overlaps(&ended.target))
+        };
+        let all = self.ended_records().map(|(_, ended)| ended);
+        self.administers(principal).then(|| all.filter(is_current).collect())
+    }
+
+    fn ended_records(&self) -> impl Iterator<Item = (&Path, EndedMirror)> {
+        let following = self.tree.nodes.range(Path::internal(RECORDS)..).map(|(path, _)| path);
+        let read = |path| postcard::from_bytes(&self.tree.contents(path).ok()?.contents).ok();
+        following
+            .take_while(|path| path.as_str().starts_with(RECORDS))
+            .filter_map(move |path| Some((path, read(path)?)))
+    }
+
+    /// Replaces the records that overlap the mirror.
+    pub(super) fn record_end(&mut self, mirror: Mirror, is_switched: bool) {
+        if self.version < LAPSE_VERSION {
+            return;
+        }
+        let Mirror { id, target, cell, source, revision, .. } = mirror;
+        let revision = revision.filter(|_| is_switched).unwrap_or(self.revision_of(&target));
+        let (mut dropped, kept): (Vec<_>, Vec<_>) = self
+            .ended_records()
+            .map(|(path, ended)| (path.clone(), ended))
+            .partition(|(_, ended)| ended.target.overlaps(&target));
+        if kept.len() >= MAX_RECORDS {
+            dropped.extend(kept.into_iter().min_by_key(|(_, ended)| ended.revision));
+        }
+        for (path, _) in dropped {
+            self.tree.nodes.remove(&path);
+        }
+        let mut encoded = Vec::new();
+        append(&EndedMirror { target, cell, source, revision, is_switched }, &mut encoded);
+        self.write_internal(Path::internal(&format!("{RECORDS}{id}")), encoded.into());
+    }
+}

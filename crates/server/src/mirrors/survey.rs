@@ -1,0 +1,87 @@
+//! Asks the source of a mirror about itself.
+
+use std::time::Duration;
+
+use bramah_machine::mirror::{Mirror, Scope, Summary};
+use bramah_wire::mirrors::{MirrorStatus, Source};
+use bramah_wire::v1::Failure;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Mirrors;
+use super::dialer::{addresses_of, at_source, more_telling};
+use super::messages::{self, decode, from_status, unavailable, wire_source};
+use crate::front::translate::invalid;
+
+/// How long one replica of a source may be silent before the next one is asked, too.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(200);
+/// No cell has more replicas.
+const MAX_ASKED: u32 = 32;
+
+/// What one replica of a source has answered.
+pub(super) struct Survey {
+    pub(super) address: String,
+    pub(super) summary: Summary,
+    /// The mirrors by which the source itself copies the data.
+    pub(super) mirrors: Vec<MirrorStatus>,
+}
+
+impl Mirrors {
+    /// Asks the replicas that the list of cells has.
+    pub(super) async fn survey(
+        &self,
+        cell: &str,
+        source: &Scope,
+        deadline: Instant,
+    ) -> Result<Survey, Failure> {
+        let addresses = self.front.cell.read(|state| addresses_of(state, cell))?;
+        self.survey_among(wire_source(cell, source), addresses, deadline).await
+    }
+
+    /// The first answer from any of these addresses.
+    pub(super) async fn survey_among(
+        &self,
+        source: Source,
+        addresses: Vec<String>,
+        deadline: Instant,
+    ) -> Result<Survey, Failure> {
+        let (mut asked, mut failed, source) = (FuturesUnordered::new(), None, &source);
+        for (turn, address) in (0..MAX_ASKED).zip(addresses) {
+            asked.push(async move {
+                sleep(ASK_NEXT_AFTER * turn).await;
+                let answer = self.survey_at(source.clone(), &address).await;
+                answer.map_err(|failure| at_source(&source.cell, &address, failure))
+            });
+        }
+        while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+            match answer {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failed = Some(more_telling(failed, failure)),
+            }
+        }
+        Err(failed.unwrap_or_else(|| unavailable(format!("the cell {} did not answer in time", source.cell))))
+    }
+
+    pub(super) async fn survey_at(&self, source: Source, address: &str) -> Result<Survey, Failure> {
+        let mut client = self.dialer.connect(&source.cell, address).await?;
+        let answer = client.summarize(source).await.map_err(from_status)?.into_inner();
+        Ok(Survey { address: address.to_owned(), summary: decode(&answer.summary)?, mirrors: answer.mirrors })
+    }
+
+    /// Refuses a source that copies the mirror's own target. The state finds cycles by histories, but a restore changes those.
+    pub(super) fn check_no_cycle(
+        &self,
+        Mirror { target, cell, .. }: &Mirror,
+        survey: &Survey,
+    ) -> Result<(), Failure> {
+        let sources = survey.mirrors.iter().filter_map(|mirror| messages::source(mirror.source.clone()).ok());
+        if sources.into_iter().any(|(name, scope)| name == self.front.cell.name() && scope.overlaps(target)) {
+            return Err(invalid(&format!(
+                "the cell {cell} itself mirrors {target} from this one, so nobody can write it; compare both with `bramah \
+                 mirror diff`, and run `bramah mirror promote` in the cell whose data is to stay"
+            )));
+        }
+        Ok(())
+    }
+}
