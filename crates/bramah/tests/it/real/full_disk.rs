@@ -24,16 +24,13 @@ async fn a_cell_whose_disk_is_full_refuses_writes_until_there_is_space() {
     let load = Load::with_files_of(&cell, FILE_BYTES).await;
     let reader = cell.client().await;
 
-    cell.disks[0].fill();
-    load.is_refused().await;
-    check_refusal(&cell);
+    check_refusal(&cell, &load).await;
     check_reads(&cell, &reader).await;
 
     cell.kill(1);
     cell.spawn(1);
     check_reads(&cell, &reader).await;
-    load.is_refused().await;
-    check_refusal(&cell);
+    check_refusal(&cell, &load).await;
 
     cell.disks[0].empty();
     load.progresses(200).await;
@@ -97,15 +94,29 @@ async fn a_leader_whose_disk_is_full_hands_over_and_loses_nothing() {
     cell.finish(load).await;
 }
 
-/// A command that writes is refused, certainly not done, and says what has to be done.
-fn check_refusal(cell: &RealCell) {
-    let refused = cell.run(&["set", "/real/refused", "text"]);
-    assert_fails(&refused, 1, &["no space", "bytes free", "free some"]);
-    let refused = cell.run(&["--json", "set", "/real/refused", "text"]);
+/// Fills the disk. A command that writes is then refused, certainly not done, and says what has to be done.
+async fn check_refusal(cell: &RealCell, load: &Load) {
+    let mut answers = None;
+    // A replica may still find room in its own files, which the load then uses up.
+    eventually("the disk stays full", async || {
+        cell.disks[0].fill();
+        load.is_refused().await;
+        let acknowledged = load.acknowledged();
+        let set = ["--json", "set", "/real/refused", "text"];
+        let outputs = [&set[1..], &set, &["status", "--check"]].map(|arguments| cell.run(arguments));
+        if outputs[..2].iter().any(|output| output.status.success()) {
+            eventually("it is removed", async || cell.run(&["rm", "/real/refused"]).status.success()).await;
+        } else if load.acknowledged() == acknowledged {
+            answers = Some(outputs);
+        }
+        answers.is_some()
+    })
+    .await;
+    let [plain, refused, status] = answers.expect("it was waited for");
+    assert_fails(&plain, 1, &["no space", "bytes free", "free some"]);
     let error: serde_json::Value = serde_json::from_str(&stderr(&refused)).expect("an object on one line");
     assert_eq!(error["error"]["code"], "no_space", "{error}");
     assert_eq!(error["error"]["may_have_been_done"], false, "{error}");
-    let status = cell.run(&["status", "--check"]);
     assert_eq!(status.status.code(), Some(1), "{}", stderr(&status));
     assert!(stdout(&status).contains("the disk is full"), "{}", stdout(&status));
 }
