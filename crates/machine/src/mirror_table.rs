@@ -82,12 +82,18 @@ pub struct Mirror {
     pub trouble: String,
     /// Whether it takes no more steps, because the source has lost its history, or because it is paused.
     pub is_stopped: bool,
-    /// Why it has stopped only until it is resumed. This and the next field follow the record, if either is set.
+    /// Why it has stopped only until it is resumed. This and the next fields follow the record, if any is set.
     #[serde(skip)]
     pub pause: Option<Pause>,
     /// What is known of the source's past.
     #[serde(skip)]
     pub past: SourcePast,
+    /// The cell's time when `current_ms` last changed, which no clock can set back. It is 0 before cell version 6.
+    #[serde(skip)]
+    pub confirmed_ms: u64,
+    /// The revision of the keyspace up to which the keys were this cell's own, or 0.
+    #[serde(skip)]
+    pub own_until: i64,
 }
 
 /// Who has paused a mirror. The order is part of the durable format.
@@ -100,6 +106,8 @@ pub enum Pause {
     Restore,
     /// A switch that is not finished, of which the data is the source.
     Switch,
+    /// A switch that a restore had undone, so that the data has been writable in two cells.
+    Rejoin,
 }
 
 /// What a mirror knows of its source's past. The order of the fields is part of the durable format.
@@ -142,6 +150,8 @@ impl Mirror {
             is_stopped: false,
             pause: None,
             past: SourcePast::default(),
+            confirmed_ms: 0,
+            own_until: 0,
         }
     }
 

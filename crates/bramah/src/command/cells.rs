@@ -40,9 +40,7 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
 }
 
 async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Failure> {
-    // This needs no consent, because it keeps the data.
-    let (undone, mut lines) = redo_switches(client, consent.dry_run).await?;
-    let (mut paused, mut mirrors) = (client.mirrors().await?, Vec::new());
+    let (mut paused, mut mirrors, mut lines) = (client.mirrors().await?, Vec::new(), Vec::new());
     paused.retain(|mirror| mirror.restored);
     for mirror in &paused {
         if let Some((line, preview)) = confirm_resuming(client, &mirror.target, consent).await? {
@@ -50,6 +48,8 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
             mirrors.push(preview);
         }
     }
+    let (undone, redone) = redo_switches(client, consent.dry_run).await?;
+    lines.extend(redone);
     let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
     lines.extend(opened.iter().map(|mount| format!("reopened the mount {}", mount.path)));
     let mut closed = client.cell_map().await?.mounts;
@@ -73,7 +73,8 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
     Ok((text, json!({ "opened": opened, "closed": closed, "mirrors": mirrors, "undone_switches": undone })))
 }
 
-/// Makes data read-only that another cell had taken over. Returns it, and a line about each.
+/// Makes data read-only that another cell had taken over, and returns it with a line about each. Only the operator knows which side
+/// is right, so nothing is discarded.
 async fn redo_switches(client: &Client, dry_run: bool) -> Result<(Vec<UndoneSwitch>, Vec<String>), Failure> {
     let (undone, silent) = client.undone_switches().await?;
     for (cell, error) in silent {
@@ -86,7 +87,9 @@ async fn redo_switches(client: &Client, dry_run: bool) -> Result<(Vec<UndoneSwit
     }
     let becomes = if dry_run { "would become" } else { "is now" };
     let line = |UndoneSwitch { target, cell, .. }: &UndoneSwitch| {
-        format!("{target} was switched to {cell}, and {becomes} a mirror of it again")
+        format!(
+            "{target} was switched to {cell}, and {becomes} read-only here; `bramah mirror list` says how to go on"
+        )
     };
     let lines = undone.iter().map(line).collect();
     Ok((undone, lines))

@@ -103,7 +103,9 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
             };
             let delay = lock_delay.map_or("two minutes".to_owned(), |delay| format!("{delay:?}"));
             let mut text = promoted(&promotion, dry_run);
-            if matches!(target, Mirrored::Tree(_)) && !dry_run && lock_delay != Some(Duration::ZERO) {
+            if client.status().await.is_ok_and(|status| status.cell_version < 6) {
+                text += "\nbefore cell version 6 it moves no numbers and delays no locks, so stop all clients of the source";
+            } else if matches!(target, Mirrored::Tree(_)) && !dry_run && lock_delay != Some(Duration::ZERO) {
                 text += &format!("\nit grants no locks for {delay}");
             }
             return Ok((text, json!(promotion)));
@@ -204,7 +206,10 @@ pub(super) async fn confirm_resuming(
 
 pub(super) async fn resume(client: &Client, target: &Mirrored) -> Result<(String, Value), Failure> {
     let status = client.resume_mirror(target).await?;
-    Ok((format!("{target} follows {} again", source(&status)), json!(status)))
+    Ok((
+        format!("{target} is resumed; `bramah mirror list` shows whether it follows {}", source(&status)),
+        json!(status),
+    ))
 }
 
 fn compared(MirrorComparison { only_here, only_at_source, changed, first, .. }: &MirrorComparison) -> String {

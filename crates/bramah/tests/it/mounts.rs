@@ -181,6 +181,9 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     assert_eq!(json(&in_west(&["cell", "resume", "--dry-run"]))["undone_switches"][0]["cell"], "test");
     json(&in_west(&["cell", "resume"]));
     assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
+    json(&in_west(&["cell", "resume"]));
+    assert_eq!(json(&in_west(&["mirror", "list"]))["mirrors"][0]["state"], "paused", "the operator decides");
+    json(&in_west(&["mirror", "resume", "/x"]));
     assert!(look_until(|| json(&in_west(&["get", "/x/f"]))["contents"] == "later", |is_there| *is_there));
     assert!(!complains());
 

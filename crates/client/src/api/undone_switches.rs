@@ -60,7 +60,7 @@ impl Client {
         Ok((undone, silent))
     }
 
-    /// Makes the data read-only again. It stays as it is, in a mirror that a restore has paused. If there is no data, the mirror
+    /// Makes the data read-only again. It stays as it is, in a paused mirror. If there is no data, the mirror
     /// begins to copy.
     ///
     /// # Errors

@@ -1,13 +1,14 @@
 //! Adds, pauses, promotes and removes mirrors, and turns data into one.
 
 use super::command::{Action, MirrorCommand};
+use super::ended::End;
 use super::item::{Difference, Item, malformed, range_of};
 use super::source::Summary;
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
 use crate::failure::Failure;
 use crate::handle::Place;
-use crate::keyspace::Effects;
+use crate::keyspace::{Effects, KeyRange};
 use crate::mirror_table::{Mirror, Pause, Scope};
 use crate::node::NewNode;
 use crate::planted::{self, Bug};
@@ -48,7 +49,7 @@ impl State {
                 Action::Promote => return self.end_mirror(&mirror, Item::is_ephemeral, events, effects),
                 Action::TakeOver { now_ms, lock_delay_ms, is_switch } => {
                     let reply = self.take_over(&mirror, now_ms, lock_delay_ms, events, effects)?;
-                    self.record_end(mirror, is_switch);
+                    self.record_end(mirror, if is_switch { End::Switch } else { End::Promotion });
                     return Ok(reply);
                 }
                 Action::Pause => self.pause_mirror(mirror, Pause::Operator),
@@ -69,15 +70,16 @@ impl State {
                 }
                 Action::Remove => {
                     let reply = self.end_mirror(&mirror, |_| true, events, effects)?;
-                    self.record_end(mirror, false);
+                    self.record_end(mirror, End::Removal);
                     return Ok(reply);
                 }
                 Action::Resync { id, history } if mirror.is_stopped && self.mirror(id).is_none() => {
                     self.forget_mirror(mirror.id);
-                    let Mirror { cell, source, current_ms, upstream, .. } = mirror;
+                    let Mirror { cell, source, current_ms, upstream, own_until, .. } = mirror;
                     self.save_mirror(Mirror {
                         current_ms,
                         upstream,
+                        own_until,
                         ..Mirror::new(id, target, cell, source, history)
                     });
                 }
@@ -112,6 +114,23 @@ impl State {
     /// How many nodes or keys a promotion would delete. This reads the whole mirror.
     pub fn ephemeral_in_mirror(&self, mirror: &Mirror) -> u64 {
         self.count_mirror(&mirror.target).1
+    }
+
+    /// Whether a key, at this revision, belongs to a lease that a switch has ended. A client that waits for its deletion may be in
+    /// the queue of a lock that is now granted in another cell, so it must not be told.
+    pub fn is_left_by_switch(&self, range: &KeyRange, revision: i64) -> bool {
+        let store = self.keyspace.store();
+        let revision =
+            if revision > 0 { revision.clamp(store.compacted(), store.revision()) } else { store.revision() };
+        let mirror = self
+            .mirrors()
+            .find(|it| matches!(&it.target, Scope::Keys(prefix) if range.start.starts_with(prefix)));
+        mirror.filter(|_| range.is_key()).is_some_and(|mirror| {
+            store
+                .scan(range, revision)
+                .flatten()
+                .any(|key| key.lease != 0 && key.revision <= mirror.own_until)
+        })
     }
 
     /// For a restored cell.
@@ -178,7 +197,7 @@ impl State {
     /// id, so that an earlier cancellation fails.
     fn hand_over(
         &mut self,
-        mirror: Mirror,
+        mut mirror: Mirror,
         summary: &Summary,
         events: &mut Vec<Event>,
         effects: &mut Effects,
@@ -211,6 +230,7 @@ impl State {
             (Scope::Keys(_), Scope::Keys(prefix)) if !self.keyspace.is_importing() => {
                 self.keyspace.hand_over(&range_of(prefix), self.time_ms, &mut effects.events);
                 self.count_keyspace();
+                mirror.own_until = self.keyspace.store().revision();
             }
             _ => return Err(malformed()),
         }
@@ -370,6 +390,11 @@ fn paused(mirror: Mirror, pause: Pause) -> Mirror {
         Pause::Restore => {
             "it is paused, because this cell was restored; continue with `bramah mirror resume`".to_owned()
         }
+        Pause::Rejoin => format!(
+            "it was switched to the cell {}, and has been writable in both since; see `bramah mirror diff`, and then discard the \
+             data here with `bramah mirror resume`, or keep it with `bramah mirror promote`",
+            mirror.cell
+        ),
         Pause::Switch => format!(
             "it is being switched to the cell {}; repeat `bramah mirror switch` there if that has failed",
             mirror.cell

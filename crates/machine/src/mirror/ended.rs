@@ -14,7 +14,7 @@ const RECORDS: &str = "/ls/ended/";
 /// Beyond this, the record with the lowest revision is dropped.
 const MAX_RECORDS: usize = 1024;
 
-/// The last mirror of a target. The order of the fields is part of the durable format.
+/// The last mirror of a target from one cell. The order of the fields is part of the durable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct EndedMirror {
@@ -31,13 +31,22 @@ pub struct EndedMirror {
     pub is_switched: bool,
 }
 
+/// How a mirror ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Switch,
+    Promotion,
+    Removal,
+}
+
 #[doc(hidden)]
 impl State {
-    /// The last mirror of each target that has none now, if the principal administers the cell.
+    /// The last mirror of each target and source cell, unless there is one now, if the principal administers the cell.
     pub fn ended_mirrors(&self, principal: &Principal) -> Option<Vec<EndedMirror>> {
         let is_current = |ended: &EndedMirror| {
             let is_deleted = matches!(&ended.target, Scope::Tree(top) if self.node(top).is_none());
-            !(ended.is_switched && is_deleted) && self.mirrors().all(|it| !it.target.overlaps(&ended.target))
+            !(ended.is_switched && is_deleted)
+                && self.mirrors().all(|it| it.cell != ended.cell || !it.target.overlaps(&ended.target))
         };
         let all = self.ended_records().map(|(_, ended)| ended);
         self.administers(principal).then(|| all.filter(is_current).collect())
@@ -51,17 +60,18 @@ impl State {
             .filter_map(move |path| Some((path, read(path)?)))
     }
 
-    /// Replaces the records that overlap the mirror.
-    pub(super) fn record_end(&mut self, mirror: Mirror, is_switched: bool) {
+    /// Replaces the records that overlap the mirror. Those of other cells stay as long as the data does.
+    pub(super) fn record_end(&mut self, mirror: Mirror, end: End) {
         if self.version < LAPSE_VERSION {
             return;
         }
         let Mirror { id, target, cell, source, revision, .. } = mirror;
+        let is_switched = end == End::Switch;
         let revision = revision.filter(|_| is_switched).unwrap_or(self.revision_of(&target));
-        let (mut dropped, kept): (Vec<_>, Vec<_>) = self
-            .ended_records()
-            .map(|(path, ended)| (path.clone(), ended))
-            .partition(|(_, ended)| ended.target.overlaps(&target));
+        let (mut dropped, kept): (Vec<_>, Vec<_>) =
+            self.ended_records().map(|(path, ended)| (path.clone(), ended)).partition(|(_, ended)| {
+                ended.target.overlaps(&target) && (ended.cell == cell || end == End::Removal)
+            });
         if kept.len() >= MAX_RECORDS {
             dropped.extend(kept.into_iter().min_by_key(|(_, ended)| ended.revision));
         }

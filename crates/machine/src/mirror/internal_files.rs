@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::item::append;
-use crate::mirror_table::{Mirror, SourcePast};
+use crate::mirror_table::Mirror;
 use crate::node::NewNode;
+use crate::version::LAPSE_VERSION;
 use crate::{Kind, Node, Path, State};
 
 const RECORDS: &str = "/ls/mirrors/";
@@ -23,8 +24,9 @@ fn piece_path(id: u64, index: u32) -> Path {
 
 fn decode(record: &[u8]) -> Option<Mirror> {
     let (mirror, rest) = postcard::take_from_bytes(record).ok()?;
-    let (pause, past) = if rest.is_empty() { Default::default() } else { postcard::from_bytes(rest).ok()? };
-    Some(Mirror { pause, past, ..mirror })
+    let (pause, past, confirmed_ms, own_until) =
+        if rest.is_empty() { Default::default() } else { postcard::from_bytes(rest).ok()? };
+    Some(Mirror { pause, past, confirmed_ms, own_until, ..mirror })
 }
 
 impl State {
@@ -45,11 +47,16 @@ impl State {
     }
 
     /// Records a mirror. Its pieces were meant for the previous record, and are dropped.
-    pub(super) fn save_mirror(&mut self, mirror: Mirror) {
-        let mut encoded = Vec::new();
+    pub(super) fn save_mirror(&mut self, mut mirror: Mirror) {
+        let is_confirmed = self.mirror(mirror.id).is_none_or(|before| before.current_ms != mirror.current_ms);
+        if is_confirmed && self.version >= LAPSE_VERSION {
+            mirror.confirmed_ms = self.time_ms;
+        }
+        let (mut encoded, rest) =
+            (Vec::new(), (mirror.pause, mirror.past, mirror.confirmed_ms, mirror.own_until));
         append(&mirror, &mut encoded);
-        if mirror.pause.is_some() || mirror.past != SourcePast::default() {
-            append(&(mirror.pause, mirror.past), &mut encoded);
+        if rest != Default::default() {
+            append(&rest, &mut encoded);
         }
         self.drop_pieces(mirror.id);
         self.write_internal(record_path(mirror.id), encoded.into());

@@ -7,9 +7,9 @@ use bramah_metrics::MetricsText;
 use bramah_wire::mirrors::mirror_status::State::{Copying, Following, Interrupted, Stopped};
 
 use super::text::Metrics;
-use crate::warnings::mirror_status::{age_ms, state_of};
+use crate::warnings::mirror_status::{Now, age_ms, state_of};
 
-pub(super) fn write(text: &mut MetricsText, state: &State, now_ms: u64) {
+pub(super) fn write(text: &mut MetricsText, state: &State, now: Now) {
     let mut by_source = BTreeMap::<&str, Vec<_>>::new();
     state.mirrors().for_each(|mirror| by_source.entry(&mirror.cell).or_default().push(mirror));
     // Without any sample, a cell without mirrors would look like a misspelt query.
@@ -19,13 +19,13 @@ pub(super) fn write(text: &mut MetricsText, state: &State, now_ms: u64) {
     let mut counts = text.gauge("mirrors", "Number of mirrors in this cell, by source cell and state");
     for (source, mirrors) in &by_source {
         for wanted in [Copying, Following, Interrupted, Stopped] {
-            let count = mirrors.iter().filter(|mirror| state_of(mirror, now_ms) == wanted).count();
+            let count = mirrors.iter().filter(|mirror| state_of(mirror, now) == wanted).count();
             counts.sample(&[("source", source), ("state", &wanted.as_str_name().to_lowercase())], count);
         }
     }
     let mut ages = text.gauge("mirror_age_seconds", "Age of the oldest mirror of each source cell");
     for (source, mirrors) in &by_source {
-        let oldest = mirrors.iter().map(|mirror| age_ms(mirror, now_ms)).max().unwrap_or(0);
+        let oldest = mirrors.iter().map(|mirror| age_ms(mirror, now)).max().unwrap_or(0);
         ages.sample(&[("source", source)], oldest as f64 / 1_000.0);
     }
 }

@@ -10,6 +10,7 @@ use super::text::Metrics;
 use super::{Sources, etcd_names, keyspace_status};
 use crate::process;
 use crate::warnings::TOPICS;
+use crate::warnings::mirror_status::Now;
 
 /// The text format of Prometheus.
 pub(crate) fn write(sources: &Sources<'_>) -> String {
@@ -24,7 +25,8 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
     write_mounts(&mut text, sources);
-    super::mirrors::write(&mut text, &sources.cell.view(), sources.now_ms);
+    let now = Now { of_day_ms: sources.now_ms, of_cell_ms: sources.cell.estimated_time_ms() };
+    super::mirrors::write(&mut text, &sources.cell.view(), now);
     write_clients(&mut text, sources, &counts);
     write_caches(&mut text, &counts);
     write_limits(&mut text, sources);

@@ -36,7 +36,11 @@ impl Mirrors {
             (reply.size, reply.deleted) = view.count_mirror(&mirror.target);
             match &difference {
                 Ok(difference) => add_differences(&mut reply, &view, &mirror.target, difference),
-                Err(failure) => reply.not_compared.clone_from(&failure.message),
+                Err(failure) if mirror.upstream.is_empty() => reply.not_compared.clone_from(&failure.message),
+                Err(failure) => {
+                    reply.not_compared =
+                        format!("{}; it is itself a mirror, and may lack older writes too", failure.message);
+                }
             }
             (reply, difference.err())
         };

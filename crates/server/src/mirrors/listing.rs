@@ -12,6 +12,7 @@ use super::messages::{self, unavailable};
 use crate::front::calls::Front;
 use crate::front::translate::{failure, invalid};
 use crate::identity::authenticator::Identity;
+use crate::warnings::mirror_status::Now;
 
 impl Front {
     pub(crate) async fn list_mirrors(
@@ -65,7 +66,10 @@ impl Front {
     }
 
     pub(super) fn mirror_status(&self, mirror: &Mirror) -> MirrorStatus {
-        messages::status(mirror, self.sources.clock.now_ms())
+        messages::status(
+            mirror,
+            Now { of_day_ms: self.sources.clock.now_ms(), of_cell_ms: self.cell.estimated_time_ms() },
+        )
     }
 }
 

@@ -52,7 +52,7 @@ impl Mirrors {
             }
             Verb::HandOver | Verb::Rejoin => {
                 let (cell, source, summary) = self.describe(request.source, deadline).await?;
-                let pause = if verb == Verb::Rejoin { Pause::Restore } else { Pause::Switch };
+                let pause = if verb == Verb::Rejoin { Pause::Rejoin } else { Pause::Switch };
                 let action = Action::HandOver { cell, source, summary, now_ms: self.now_ms(), pause };
                 ("hand_over_to_mirror", MirrorCommand::new(rand::random(), target.clone(), action))
             }
@@ -61,6 +61,10 @@ impl Mirrors {
             Verb::Pause => ("pause_mirror", self.at(&target)?.command(Action::Pause)),
             Verb::Confirm => ("confirm_hand_over", self.at(&target)?.command(Action::Confirm)),
             Verb::Resume => match self.at(&target)? {
+                // A restore pauses mirrors under any rules.
+                paused if paused.pause.is_some() && version < LAPSE_VERSION => {
+                    ("resume_mirror", self.resync(&paused, deadline).await?)
+                }
                 paused if paused.pause.is_some() => ("resume_mirror", paused.command(Action::Resume)),
                 stopped if stopped.is_stopped => return Err(invalid(&stopped.trouble)),
                 running => {

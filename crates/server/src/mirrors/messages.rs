@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use crate::front::translate::{self, failure, invalid};
-use crate::warnings::mirror_status::{age_ms, state_of};
+use crate::warnings::mirror_status::{Now, age_ms, state_of};
 
 /// Reads a scope of the cell with this name.
 pub(super) fn scope(scope: Option<wire::Scope>, cell: &str) -> Result<Scope, Failure> {
@@ -45,13 +45,13 @@ pub(super) fn wire_source(cell: &str, scope: &Scope) -> wire::Source {
     wire::Source { cell: cell.to_owned(), scope: Some(wire_scope(scope)) }
 }
 
-pub(super) fn status(mirror: &Mirror, now_ms: u64) -> wire::MirrorStatus {
+pub(super) fn status(mirror: &Mirror, now: Now) -> wire::MirrorStatus {
     wire::MirrorStatus {
         target: Some(wire_scope(&mirror.target)),
         source: Some(wire_source(&mirror.cell, &mirror.source)),
-        state: state_of(mirror, now_ms).into(),
+        state: state_of(mirror, now).into(),
         revision: mirror.revision,
-        age_ms: age_ms(mirror, now_ms),
+        age_ms: age_ms(mirror, now),
         trouble: mirror.trouble.clone(),
         paused: mirror.pause.is_some(),
         id: mirror.id,

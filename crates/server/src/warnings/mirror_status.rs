@@ -12,16 +12,25 @@ pub(crate) const TOPIC: &str = "mirror";
 /// A mirror that works is confirmed every second.
 const MAX_AGE_MS: u64 = 30_000;
 
-pub(crate) fn age_ms(mirror: &Mirror, now_ms: u64) -> u64 {
-    now_ms.saturating_sub(mirror.current_ms)
+/// The present by two clocks. The time of day can be set back, and the cell's time stands still without a leader.
+#[derive(Clone, Copy)]
+pub(crate) struct Now {
+    pub(crate) of_day_ms: u64,
+    pub(crate) of_cell_ms: u64,
 }
 
-pub(crate) fn state_of(mirror: &Mirror, now_ms: u64) -> MirrorState {
+pub(crate) fn age_ms(mirror: &Mirror, now: Now) -> u64 {
+    let of_cell =
+        if mirror.confirmed_ms == 0 { 0 } else { now.of_cell_ms.saturating_sub(mirror.confirmed_ms) };
+    now.of_day_ms.saturating_sub(mirror.current_ms).max(of_cell)
+}
+
+pub(crate) fn state_of(mirror: &Mirror, now: Now) -> MirrorState {
     match mirror.revision {
         _ if mirror.is_stopped => MirrorState::Stopped,
         _ if !mirror.trouble.is_empty() => MirrorState::Interrupted,
         None => MirrorState::Copying,
-        Some(_) if age_ms(mirror, now_ms) > MAX_AGE_MS => MirrorState::Interrupted,
+        Some(_) if age_ms(mirror, now) > MAX_AGE_MS => MirrorState::Interrupted,
         Some(_) => MirrorState::Following,
     }
 }
@@ -38,4 +47,18 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         false => format!("a mirror of the cell {cell} is not being updated: `bramah mirror list` says why"),
     };
     state.mirrors().filter(|mirror| !mirror.trouble.is_empty()).map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bramah_machine::mirror::Scope;
+
+    use super::*;
+
+    #[test]
+    fn a_clock_that_was_set_back_makes_no_mirror_younger() {
+        let mut mirror = Mirror::new(1, Scope::Keys("a".into()), "east".into(), Scope::Keys("a".into()), 2);
+        (mirror.current_ms, mirror.confirmed_ms) = (9_000, 100);
+        assert_eq!(age_ms(&mirror, Now { of_day_ms: 10, of_cell_ms: 600 }), 500);
+    }
 }

@@ -461,12 +461,17 @@ async fn a_waiter_for_a_lock_is_dismissed_when_its_keys_are_switched() -> Result
     let (mut requests, mut events) = source.open(methods::WATCH).await.expect("a stream");
     let create = pb::WatchCreateRequest { key: holder.key.clone(), ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-    requests.send(&pb::WatchRequest { request_union }).expect("sent");
+    let watch = pb::WatchRequest { request_union };
+    requests.send(&watch).expect("sent");
     in_time(events.next()).await.expect("created");
 
     let locks = Mirrored::keys("lock/");
     in_west.add_mirror("east", &locks, &locks).await?;
     in_west.switch_mirror(&locks).await?;
+    // Another waiter has joined the queue in time, and begins to watch only now.
+    let (mut late_requests, mut late_events) = source.open(methods::WATCH).await.expect("a stream");
+    late_requests.send(&watch).expect("sent");
+    assert!(in_time(late_events.next()).await.expect("no error").expect("a message").canceled);
     let release = pb::DeleteRangeRequest { key: holder.key, ..Default::default() };
     target.call(methods::DELETE_RANGE, &release).await.expect("deleted");
     loop {

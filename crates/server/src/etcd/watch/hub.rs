@@ -211,7 +211,11 @@ impl Watcher {
         let table = &mut *self.hub.table.lock();
         let (revision, compacted, permitted) = self.hub.cell.read(|state| {
             let store = state.keyspace().store();
-            (store.revision(), store.compacted(), permit(&self.caller, state, &options.range))
+            let permitted = match state.is_left_by_switch(&options.range, options.start) {
+                true => Err(Error::PermissionDenied),
+                false => permit(&self.caller, state, &options.range),
+            };
+            (store.revision(), store.compacted(), permitted)
         });
         let stream = &mut *self.stream.lock();
         let (is_full, reached) = (!table.has_room(stream, &options.range), table.revision);
